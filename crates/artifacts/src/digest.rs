@@ -1,4 +1,4 @@
-//! Digests of files.
+//! File checksum verification.
 
 use crate::error::FetchError;
 use floe_model::artifact::Algorithm;
@@ -7,7 +7,7 @@ use sha1::Sha1;
 use sha2::{Digest, Sha256, Sha512};
 use std::{fs::File, io::Read, path::Path};
 
-/// Refuses a file with another digest than `wanted`, which is in lower case.
+/// Fails unless the file's digest equals `expected`, which must be lower-case hex.
 pub(crate) fn check(file: &Path, algorithm: Algorithm, wanted: &str) -> Result<(), FetchError> {
     let found = match algorithm {
         Algorithm::Md5 => of::<Md5>(file),

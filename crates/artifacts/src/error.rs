@@ -1,66 +1,66 @@
-//! What can go wrong, in words for the events of a task: they name no query and no password of an address.
+//! Fetch errors. The messages appear in task events, so they omit URL query strings and passwords.
 
 use floe_model::artifact::BadSource;
 use std::{io, time::Duration};
 
-/// Why an artifact was not fetched.
+/// Failure to fetch an artifact.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// Its source is none.
+    /// The source is invalid.
     #[error(transparent)]
     Source(#[from] BadSource),
-    /// No authority is trusted.
+    /// No trusted CA certificates could be loaded.
     #[error(transparent)]
     Trust(#[from] floe_https::TrustError),
-    /// A server did not give it.
+    /// The HTTP request failed.
     #[error("{address}: {why}")]
     Call {
-        /// Whom.
+        /// The requested URL, or the step that failed.
         address: String,
-        /// Why not.
+        /// The cause.
         why: String,
     },
-    /// It is larger than this node allows.
+    /// The download exceeds the node's size limit.
     #[error("it has more than {0} bytes, which is the node's client.artifact.http_max_size")]
     TooLarge(u64),
-    /// It is not what was wanted.
+    /// The checksum does not match.
     #[error("its {algorithm} is {found} and not {wanted}: the file was changed, or the checksum is for another one")]
     Checksum {
-        /// Of the digest.
+        /// The digest algorithm.
         algorithm: &'static str,
-        /// What it is.
+        /// The digest of the download.
         found: String,
-        /// What the job says.
+        /// The digest that the job specifies.
         wanted: String,
     },
-    /// It cannot be unpacked.
+    /// The archive cannot be unpacked.
     #[error("unpack: {0}")]
     Archive(String),
-    /// It has not the shape that the job wants.
+    /// The source or its contents do not fit the job's mode and options.
     #[error("{0}")]
     Shape(String),
-    /// git could not do it.
+    /// A git command failed.
     #[error("git {command}: {why}")]
     Git {
-        /// What it was to do.
+        /// The git subcommand.
         command: &'static str,
-        /// What it said.
+        /// Git's error output.
         why: String,
     },
-    /// It took too long.
+    /// The fetch timed out.
     #[error("it took longer than {} s, which is the node's client.artifact.{setting}", .after.as_secs())]
     TimedOut {
-        /// How long.
+        /// The timeout.
         after: Duration,
-        /// What allows more.
+        /// The setting that raises the timeout.
         setting: &'static str,
     },
-    /// The disk did not take it.
+    /// A local I/O operation failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was done.
+        /// The operation.
         what: &'static str,
-        /// Why it failed.
+        /// The cause.
         #[source]
         source: io::Error,
     },

@@ -1,4 +1,4 @@
-//! One artifact after the other: downloaded, compared with its checksum, unpacked, and brought into the shape that the job wants.
+//! Fetches artifacts in sequence: downloads each, verifies its checksum, unpacks it and lays it out as the job's `mode` requires.
 
 use crate::{Artifact, Limits, Order, Outcome, SHARED, Shape, digest, error::FetchError, git, http, unpack::unpack};
 use floe_model::{
@@ -12,12 +12,13 @@ use std::{
     time::Duration,
 };
 
-/// The largest list of digests, in bytes.
+/// Maximum size of a checksum file, in bytes.
 const MAX_LIST_BYTES: u64 = 1 << 20;
-/// The region of stores that have none.
+/// The region used when an S3 URL does not name one.
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// Fetches until something fails. What was fetched is in `folder`, by its number: a folder whose content is meant, or a file.
+/// Fetches the artifacts into `dir`, stopping at the first failure. Each is named by its number and is either a file or a directory of
+/// files.
 pub async fn fetch(order: &Order, folder: &Path) -> Outcome {
     let mut outcome = Outcome::default();
     for wanted in &order.artifacts {
@@ -45,7 +46,7 @@ async fn one(order: &Order, wanted: &Artifact, folder: &Path) -> Result<(), Fetc
     let work = Work { order, wanted, source, at: folder.join(wanted.number.to_string()) };
     let result = tokio::time::timeout(after, work.run()).await.unwrap_or(Err(FetchError::TimedOut { after, setting }));
     if result.is_err() {
-        // On a full disk there is no room to say so before.
+        // Free the space first: on a full disk the failure could not be reported otherwise.
         let _ = fs::remove_file(work.download());
         let _ = fs::remove_dir_all(work.unpacked());
     }
@@ -64,7 +65,7 @@ struct Work<'a> {
     order: &'a Order,
     wanted: &'a Artifact,
     source: Source,
-    /// Where it is in the end.
+    /// The final path of the artifact.
     at: PathBuf,
 }
 
@@ -89,7 +90,7 @@ impl Work<'_> {
             return self.take_file(&download, &self.source.file_name());
         }
         let (limits, to) = (self.order.limits.clone(), unpacked.clone());
-        // Beside the clock that ends it.
+        // Unpack on a blocking thread so that the timeout can still fire.
         let work = tokio::task::spawn_blocking(move || unpack(&download, packing, &to, &limits));
         work.await.map_err(|e| FetchError::Archive(e.to_string()))??;
         match packing {
@@ -117,7 +118,7 @@ impl Work<'_> {
         }
     }
 
-    /// The digest that a list has for the file.
+    /// Looks up the file's digest in the checksum file at `address`.
     async fn listed(&self, address: &str) -> Result<Checksum, FetchError> {
         let mut list = Vec::new();
         http::download(&http::client()?, address, &StringMap::new(), &mut list, MAX_LIST_BYTES).await?;
@@ -133,7 +134,7 @@ impl Work<'_> {
             return Ok(self.wanted.headers.clone());
         }
         let region = Some(option("region")).filter(|r| !r.is_empty()).unwrap_or_else(|| region(&self.source.address));
-        // As it will be asked for.
+        // Sign the normalized URL, exactly as it will be requested.
         let address = http::address(&self.source.address)?;
         let signed = floe_s3::signed_get(address.as_str(), region, keys);
         let signed = signed.map_err(|e| FetchError::Call { address: "sign the request".to_owned(), why: e.to_string() })?;
@@ -173,7 +174,7 @@ impl Work<'_> {
     }
 }
 
-/// The region that an address of Amazon's names.
+/// Extracts the region from an AWS S3 URL.
 fn region(address: &str) -> &str {
     let host = address.split("://").nth(1).and_then(|rest| rest.split('/').next()).unwrap_or_default();
     let Some(place) = host.strip_suffix(".amazonaws.com") else { return DEFAULT_REGION };
@@ -181,7 +182,7 @@ fn region(address: &str) -> &str {
     if after.is_empty() { DEFAULT_REGION } else { after }
 }
 
-/// Where the helper sees a file of the node.
+/// Maps a host path to its mount in the helper's container, refusing paths outside the allowed directories.
 fn shared(path: &str, folders: &[String]) -> Result<PathBuf, FetchError> {
     let refused = || FetchError::Shape(format!("{path} is not in an allowed directory (client.artifact.file_folders)"));
     let found = folders.iter().enumerate().find_map(|(i, folder)| Some((i, Path::new(path).strip_prefix(folder).ok()?)));

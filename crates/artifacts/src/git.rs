@@ -1,4 +1,4 @@
-//! Repositories, fetched by the node's own git.
+//! Fetches git repositories with the node's `git` executable.
 
 use crate::error::FetchError;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -11,10 +11,10 @@ use std::{
 };
 use tokio::process::Command;
 
-/// As much of what git complains about is told.
+/// Maximum number of characters of git's stderr to report.
 const TOLD_CHARS: usize = 1000;
 
-/// Fetches what `ref` names, or the repository's own choice, with its submodules.
+/// Checks out the `ref` option, or the remote's `HEAD`, including submodules.
 pub(crate) async fn clone(source: &Source, to: &Path) -> Result<(), FetchError> {
     let option = |name: &str| source.options.get(name).filter(|value| !value.is_empty());
     let ssh = key(option("sshkey"), to)?;
@@ -27,7 +27,8 @@ pub(crate) async fn clone(source: &Source, to: &Path) -> Result<(), FetchError> 
     let one: Vec<&str> = common.clone().chain([wanted]).collect();
     let found = match run("fetch", &one).await {
         Ok(()) => "FETCH_HEAD",
-        // Not every server gives a commit by its name, and none by a short one; it is in the history of something.
+        // Some servers refuse to fetch a commit by hash, and none accept an abbreviated hash. For those, fetch all branches and find it in
+        // their history.
         Err(error) if wanted.len() < 4 || !wanted.bytes().all(|b| b.is_ascii_hexdigit()) => return Err(error),
         Err(_) => {
             run("fetch", &["--quiet", "--tags", "--", &source.address, "+refs/heads/*:refs/remotes/origin/*"]).await?;
@@ -41,7 +42,7 @@ pub(crate) async fn clone(source: &Source, to: &Path) -> Result<(), FetchError> 
     run("config", &["--remove-section", "remote.origin"]).await
 }
 
-/// How ssh is called, with the key of a job if it has one.
+/// Builds the `GIT_SSH_COMMAND`, writing the job's SSH key to a file if there is one.
 fn key(key: Option<&String>, to: &Path) -> Result<String, FetchError> {
     let ssh = "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile=/dev/null";
     let Some(key) = key else { return Ok(ssh.to_owned()) };
@@ -59,7 +60,7 @@ async fn git(command: &'static str, arguments: &[&str], folder: &Path, ssh: &str
     let mut git = Command::new("git");
     git.arg(command).args(arguments).current_dir(folder).stdin(Stdio::null()).kill_on_drop(true);
     git.env("HOME", "/tmp").env("GIT_TERMINAL_PROMPT", "0").env("GIT_SSH_COMMAND", ssh).env("GIT_CONFIG_NOSYSTEM", "1");
-    // Submodules, too, come from elsewhere and not from this machine.
+    // Network protocols only, so that submodules cannot reference local paths either.
     git.env("GIT_ALLOW_PROTOCOL", "http:https:ssh:git");
     let output = git.output().await.map_err(|e| match e.kind() {
         std::io::ErrorKind::NotFound => failed("there is no git on this node: install it".to_owned()),

@@ -1,4 +1,4 @@
-//! Downloads by HTTP.
+//! HTTP downloads.
 
 use crate::error::FetchError;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -14,12 +14,10 @@ use percent_encoding::percent_decode_str;
 use std::{io::Write, time::Duration};
 use url::Url;
 
-/// How long a connection may take to come about.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
-/// How often a server may send on.
 const MAX_REDIRECTS: usize = 10;
 
-/// A client that trusts whom the node trusts.
+/// Builds a client that uses the node's trusted CAs.
 pub(crate) fn client() -> Result<Client, FetchError> {
     Ok(floe_https::client(Settings { ca_cert: None, connect_deadline: CONNECT_DEADLINE, keeps_connections: false })?)
 }
@@ -28,7 +26,7 @@ pub(crate) fn address(text: &str) -> Result<Url, FetchError> {
     Url::parse(text).map_err(|e| FetchError::Call { address: "source".to_owned(), why: e.to_string() })
 }
 
-/// Writes what is at `address` to `to`, at most `most` bytes.
+/// Downloads `address` into `to`, failing if the body exceeds `max_bytes`.
 pub(crate) async fn download(
     client: &Client,
     address: &str,
@@ -40,7 +38,7 @@ pub(crate) async fn download(
     let first = self::address(address)?;
     let mut at = first.clone();
     for _ in 0..=MAX_REDIRECTS {
-        // What proves who asks is for nobody else.
+        // Headers may hold credentials, so they only go to the original origin.
         let headers = if at.origin() == first.origin() { Some(headers) } else { None };
         let request = request(&at, headers).map_err(|why| failed(&at, why))?;
         let answer = client.request(request).await.map_err(|e| failed(&at, causes(&e)))?;
@@ -73,7 +71,7 @@ pub(crate) async fn download(
 fn request(at: &Url, headers: Option<&StringMap>) -> Result<Request<Full<Bytes>>, String> {
     let mut plain = at.clone();
     plain.set_fragment(None);
-    // Only an address without a host has no place for these.
+    // This only fails for URLs without a host, which cannot hold credentials.
     let _ = plain.set_username("").and_then(|()| plain.set_password(None));
     let mut request = Request::get(plain.as_str()).body(Full::default()).map_err(|e| e.to_string())?;
     let known = request.headers_mut();
@@ -93,7 +91,7 @@ fn value(text: &str) -> Result<HeaderValue, String> {
     HeaderValue::from_str(text).map_err(|_| "a header contains invalid characters".to_owned())
 }
 
-/// An address without what may be secret.
+/// Formats a URL without its credentials, query and fragment, which may be secret.
 fn shown(address: &Url) -> String {
     format!(
         "{}://{}{}{}",

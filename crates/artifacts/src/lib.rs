@@ -1,14 +1,14 @@
-//! Artifacts of tasks: fetched and unpacked by a process that can do nothing else.
+//! Downloads and unpacks task artifacts in a sandboxed helper process.
 //!
-//! What comes from outside is read by a helper, this same program run again (`floe fetch-artifacts`) in a container without rights, which has a folder to
-//! write to and the node's network. The agent sends it an [`Order`] through a pipe and keeps that open: the helper ends when the agent does. What it leaves
-//! in its folder is only believed when the agent has looked at it.
+//! Untrusted input is only parsed by the helper: this executable, run as `floe fetch-artifacts` in an unprivileged container with a
+//! writable output directory and the node's network. The agent sends a [`FetchRequest`] through a pipe and keeps the pipe open, so the
+//! helper exits when the agent does. The agent validates the helper's output before trusting it.
 //!
-//! | in the helper's container | holds |
+//! | path in the helper's container | contents |
 //! |---|---|
-//! | [`PIPE`] | the order, with a length of four bytes before it |
-//! | [`FOLDER`] | what was fetched, by its number: a folder with files, or one file |
-//! | [`OUTCOME`] | what came of it |
+//! | [`REQUEST_PIPE`] | the request, with a four-byte length prefix |
+//! | [`OUTPUT_DIR`] | the fetched artifacts, named by number: each a directory or a single file |
+//! | [`OUTCOME_FILE`] | the result |
 #![forbid(unsafe_code)]
 
 mod digest;
@@ -27,16 +27,16 @@ pub use order::{Artifact, Limits, MAX_ORDER_BYTES, Order, Outcome, Shape};
 use std::{io, path::Path, process::ExitCode};
 use tokio::{io::AsyncReadExt, net::unix::pipe};
 
-/// Where the helper reads what to do.
+/// The pipe from which the helper reads its request.
 pub const PIPE: &str = "/secrets/order";
-/// Where it puts what it fetched.
+/// The directory that receives the fetched artifacts.
 pub const FOLDER: &str = "/local";
-/// Where it says what came of it.
+/// The file to which the helper writes its [`Outcome`].
 pub const OUTCOME: &str = "/tmp/outcome";
-/// Where folders of the node are that artifacts may come from, by their numbers.
+/// Parent of the mounted host directories that artifacts may be copied from, each named by its index.
 pub const SHARED: &str = "/tmp/shared";
 
-/// The helper's program.
+/// Entry point of the helper process.
 pub fn main() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
@@ -51,21 +51,21 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> io::Result<()> {
-    // Before there is another thread, which would be outside.
+    // Must run before any other thread starts: existing threads would not be sandboxed.
     sandbox::enter(&[Path::new(FOLDER), Path::new("/tmp")])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        // Opened so, it ends at once if the agent is gone already.
+        // The non-blocking open makes the read hit EOF at once if the agent has already exited.
         let mut pipe = pipe::OpenOptions::new().open_receiver(PIPE)?;
         let order = Order::read(&mut pipe).await?;
         let outcome = tokio::select! {
             outcome = fetch(&order, Path::new(FOLDER)) => outcome,
-            // Nothing more is sent.
+            // The agent sends nothing after the request, so this only completes when the pipe closes.
             _ = pipe.read_u8() => return Err(io::Error::other("the agent exited or cancelled the download")),
         };
         std::fs::write(OUTCOME, serde_json::to_vec(&outcome)?)
     })?;
-    // An archive may still be worked on that took too long.
+    // Do not wait for an unpack that timed out and is still running.
     runtime.shutdown_background();
     Ok(())
 }

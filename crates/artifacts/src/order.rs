@@ -1,38 +1,38 @@
-//! What a helper is told, and what it answers.
+//! The request that the agent sends to the helper, and the helper's result.
 
 use floe_model::StringMap;
 use serde::{Deserialize, Serialize};
 use std::{io, time::Duration};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The largest order, in bytes: it fits into a pipe, so that writing it never waits.
+/// Maximum size of an encoded request, in bytes. It fits in a pipe buffer, so the write never blocks.
 pub const MAX_ORDER_BYTES: usize = 60 << 10;
 
-/// What to fetch.
+/// The artifacts for the helper to fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// How much of it.
+    /// Size and time limits.
     pub limits: Limits,
-    /// Folders of the node that files may come from; the helper sees them below [`crate::SHARED`].
+    /// Host directories that files may be copied from. The helper sees them under [`crate::SHARED_DIR`].
     pub folders: Vec<String>,
-    /// What, one after the other.
+    /// The artifacts, fetched in this order.
     pub artifacts: Vec<Artifact>,
 }
 
-/// Bounds of each artifact.
+/// Limits that apply to each artifact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// How long a download by HTTP may take, and unpacking it.
+    /// Timeout of an HTTP download, including unpacking.
     pub http_read_timeout: Duration,
-    /// The same for S3.
+    /// Timeout of an S3 download, including unpacking.
     pub s3_timeout: Duration,
-    /// The same for repositories.
+    /// Timeout of a git clone.
     pub git_timeout: Duration,
-    /// The largest file that is downloaded, in bytes.
+    /// Maximum download size, in bytes.
     pub http_max_size: u64,
-    /// The most files of an archive.
+    /// Maximum number of files in an archive.
     pub decompression_file_count_limit: u64,
-    /// What an archive may come to, in bytes.
+    /// Maximum unpacked size of an archive, in bytes.
     pub decompression_size_limit: u64,
 }
 
@@ -50,51 +50,51 @@ impl Default for Limits {
     }
 }
 
-/// One thing to fetch.
+/// An artifact to fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Artifact {
-    /// What its files are called in the helper's folder.
+    /// The artifact's name in the helper's output directory.
     pub number: usize,
-    /// Where it is.
+    /// The source URL.
     pub source: String,
-    /// Options beside those in the source.
+    /// Options in addition to those in the source URL.
     pub options: StringMap,
-    /// Headers of requests by HTTP.
+    /// HTTP request headers.
     pub headers: StringMap,
-    /// What is wanted of it.
+    /// The job's `mode`.
     pub shape: Shape,
 }
 
-/// What is wanted: `mode` in jobs.
+/// The `mode` of a job's `artifact` block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shape {
-    /// A folder, with the file in it where it is one.
+    /// A directory. A single file is placed inside it.
     #[default]
     Any,
-    /// One file.
+    /// A single file.
     File,
-    /// A folder of files.
+    /// A directory, from an archive or a repository.
     Folder,
 }
 
-/// What came of an order.
+/// The result of a [`FetchRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// The numbers of what was fetched.
+    /// The numbers of the fetched artifacts.
     pub fetched: Vec<usize>,
-    /// What was not, and why. The rest was not tried.
+    /// The number of the artifact that failed, and the error. Later artifacts were not attempted.
     pub failure: Option<(usize, String)>,
 }
 
 impl Outcome {
-    /// What a helper wrote, if it is one.
+    /// Parses the helper's output; `None` if it is invalid.
     pub fn read(text: &str) -> Option<Outcome> {
         serde_json::from_str(text).ok()
     }
 }
 
 impl Order {
-    /// As it goes through the pipe; `None` when it is larger than [`MAX_ORDER_BYTES`].
+    /// Encodes the request for the pipe; `None` if it exceeds [`MAX_REQUEST_BYTES`].
     pub fn to_bytes(&self) -> Option<Vec<u8>> {
         let json = serde_json::to_vec(self).ok()?;
         let length = u32::try_from(json.len()).ok()?.to_le_bytes();

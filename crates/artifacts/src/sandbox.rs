@@ -1,6 +1,7 @@
-//! The helper's second wall, inside its container: Landlock (landlock(7)), as far as the kernel has it.
+//! The helper's second layer of isolation, inside its container: Landlock (landlock(7)), to the extent that the kernel supports it.
 //!
-//! The container shares the node's network, and with that its abstract sockets and its ports. Here the helper loses those, and the right to run what it fetched.
+//! The container shares the node's network namespace, including its abstract sockets and ports. Landlock denies the helper those, and
+//! prevents it from executing what it downloaded.
 
 use landlock::{
     ABI, Access, AccessFs, AccessNet, CompatLevel, Compatible, Ruleset, RulesetAttr, RulesetCreatedAttr, Scope, path_beneath_rules,
@@ -10,13 +11,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The newest Landlock that this was tried with: Linux 6.12.
+/// The newest Landlock ABI that was tested: Linux 6.12.
 const KNOWN: ABI = ABI::V6;
 
-/// From now on this thread and all that it starts write only below `writable`, run nothing from there, bind no TCP port, and reach neither abstract sockets nor
-/// processes of others. A kernel that cannot do some of it does the rest.
+/// Restricts this thread and everything it spawns: writes only under `writable`, no execution from there, no TCP binds, and no access to
+/// abstract sockets or processes outside the sandbox. Restrictions that the kernel does not support are skipped.
 pub(crate) fn enter(writable: &[&Path]) -> io::Result<()> {
-    // Before Linux 5.19 it would forbid every rename between folders.
+    // Before Linux 5.19, Landlock would deny every rename across directories.
     if Ruleset::default().set_compatibility(CompatLevel::HardRequirement).handle_access(AccessFs::Refer).is_err() {
         return Ok(());
     }

@@ -1,7 +1,7 @@
-//! Archives, unpacked into an empty folder.
+//! Extracts archives into an empty directory.
 //!
-//! Links are made last: until then there is none in the folder that a path could go through, so no entry lands outside. Whether links lead out is looked at
-//! by who takes the files, which has to do that anyway.
+//! Symlinks are created last, so no entry can be written through one to a path outside the directory. Checking for symlinks that point
+//! outside is left to the consumer of the files, which must do so anyway.
 
 use crate::{Limits, error::FetchError};
 use bzip2::read::MultiBzDecoder;
@@ -19,10 +19,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The longest target of a link, in bytes.
+/// Maximum length of a symlink target, in bytes.
 const MAX_LINK_BYTES: u64 = 4095;
 
-/// A folder that an archive is unpacked into.
+/// Extraction state for one archive.
 struct Tree<'a> {
     root: &'a Path,
     limits: &'a Limits,
@@ -31,7 +31,7 @@ struct Tree<'a> {
     links: Vec<(PathBuf, PathBuf)>,
 }
 
-/// Unpacks an archive into `to`, which is made; or one compressed file, as `to`.
+/// Extracts an archive into the new directory `to`, or decompresses a single file to the path `to`.
 pub(crate) fn unpack(packed: &Path, packing: Packing, to: &Path, limits: &Limits) -> Result<(), FetchError> {
     let file = File::open(packed).map_err(FetchError::io("read the download"))?;
     let mut tree = Tree { root: to, limits, files: 0, bytes: 0, links: Vec::new() };
@@ -73,7 +73,7 @@ impl Tree<'_> {
                     let Some(other) = self.place(&entry.link)? else { return Ok(()) };
                     fs::hard_link(other, &path).map_err(|e| told(&path, &e))
                 }
-                // No task may open a device, and a pipe is made by who uses it.
+                // Skipped: tasks may not open devices, and a task that needs a FIFO creates it.
                 EntryKind::Special => Ok(()),
             }
         })
@@ -98,7 +98,7 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Where an entry goes, with all folders above it; `None` for the root. Each counts as a file.
+    /// Resolves an entry's path and creates its parent directories; `None` for the root. Each call counts towards the file limit.
     fn place(&mut self, raw: &[u8]) -> Result<Option<PathBuf>, String> {
         self.files += 1;
         if self.files > self.limits.decompression_file_count_limit {
@@ -120,10 +120,10 @@ impl Tree<'_> {
         Ok(Some(path))
     }
 
-    /// Writes a file, and returns how many bytes it has.
+    /// Writes a file and returns its size.
     fn write(&mut self, path: &Path, mode: u32, content: &mut dyn Read) -> Result<u64, String> {
         let told = |e: io::Error| told(path, &e);
-        // An archive may have a file twice, of which the later one counts.
+        // If an archive contains a path twice, the later entry wins.
         match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(told(error)),
             _ => {}
@@ -151,7 +151,7 @@ impl Tree<'_> {
     }
 }
 
-/// The end of a path says enough.
+/// Formats an I/O error with the last path component only.
 fn told(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.file_name().unwrap_or(path.as_os_str()).to_string_lossy())
 }

@@ -1,4 +1,4 @@
-//! Archives, honest and hostile.
+//! Extraction tests with valid and malicious archives.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 use super::*;
 use bzip2::read::BzEncoder;
@@ -13,7 +13,7 @@ const LIMITS: Limits = Limits {
     decompression_size_limit: 10_000,
 };
 
-/// An entry of a tar archive, as no honest tool writes it.
+/// Builds a raw tar entry, including ones that no well-behaved tool would write.
 fn entry(name: &str, kind: u8, link: &str, content: &[u8]) -> Vec<u8> {
     let mut header = [0u8; 512];
     let mut put = |at: usize, text: &[u8]| header[at..at + text.len()].copy_from_slice(text);
@@ -58,7 +58,7 @@ fn hostile_archives_write_nothing_outside() {
     };
     assert!(refused(&[entry("../x", b'0', "", b"x")]).contains("escapes"));
     assert!(refused(&[entry("a/../../x", b'0', "", b"x")]).contains("escapes"));
-    // The link would be in the place of the folder that the file needs.
+    // The symlink collides with the directory that was created for the file.
     assert!(refused(&[entry("a", b'2', target, b""), entry("a/x", b'0', "", b"x")]).contains("a: File exists"));
     assert!(refused(&[entry("a", b'1', "/etc/passwd", b"")]).contains("No such file"));
     assert!(refused(&[entry("a", b'0', "", &[0; 10_001])]).contains("decompression_size_limit"));
@@ -103,7 +103,7 @@ fn all_packings_are_unpacked() {
         let (there, result) = unpacked(&archive, packing);
         result.unwrap();
         assert_eq!(fs::read_to_string(there.path().join("tree/d/link")).unwrap(), "content", "{name}");
-        // Of the plain one, into the file: behind it are only zeroes.
+        // Cut the plain tar inside the file's data, because its second half is only zero padding.
         let half = if name == "a.tar" { 1027 } else { archive.len() / 2 };
         let (_there, result) = unpacked(&archive[..half], packing);
         assert!(result.is_err(), "half of {name}");

@@ -1,4 +1,4 @@
-//! Downloads from servers that send on, break off, or have something else than was wanted.
+//! Downloads from servers that redirect, drop the connection or return unexpected content.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 #[path = "../../images/tests/support/registry.rs"]
@@ -35,7 +35,7 @@ async fn a_server_may_send_on_but_what_proves_who_asks_stays() {
     });
     let (folder, outcome) = fetched(format!("http://{}/a", first.address), Shape::Any).await;
     assert_eq!(outcome, Outcome { fetched: vec![0], failure: None });
-    // The name is that of the source.
+    // The file is named after the original URL.
     assert_eq!(fs::read_to_string(folder.path().join("0/a")).unwrap(), "content");
     assert_eq!(first.asked("/b")[0].authorization.as_deref(), Some("Bearer hush"));
     assert_eq!(second.asked("/there")[0].authorization, None);

@@ -1,8 +1,8 @@
-//! Measures how long an image of 500 MB takes from a registry on this machine until it can be run, side by side with podman. Run as root:
+//! Measures the time to pull and unpack a 500 MB image from a local registry, compared with podman. Run as root:
 //!
 //! `./dev bench pull_bench [ROUNDS] [FOLDER]`
 //!
-//! The image has 5 layers of 5,000 files, packed by gzip. Each round begins with nothing. What the registry does counts for both.
+//! The image has 5 gzip layers of 5,000 files. Each round starts with an empty cache. Both timings include the registry's work.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
 #[path = "../tests/support/registry.rs"]
@@ -55,7 +55,7 @@ fn main() {
 }
 
 fn timed(work: impl FnOnce()) -> Duration {
-    // What the one before left to be written is not for this one to wait for.
+    // Flush the previous run's dirty pages so that they do not count against this one.
     rustix::fs::sync();
     let begun = Instant::now();
     work();
@@ -83,12 +83,12 @@ fn podman(folder: &Path, name: &str) {
         .output()
         .expect("run podman (Debian package podman)");
     assert!(done.status.success(), "podman: {}", String::from_utf8_lossy(&done.stderr));
-    // It leaves a mount over its folder.
+    // podman leaves a mount on its storage directory.
     let mount = folder.join("overlay");
     drop(Command::new("umount").arg(mount).output());
 }
 
-/// Files whose words repeat as those of programs and texts do: gzip makes a third of them.
+/// Generates files with a repeating vocabulary, like code or text, which gzip compresses to about a third.
 fn layer(number: usize) -> Layer {
     let mut builder = tar::Builder::new(Vec::new());
     let mut seed = number as u64 + 1;

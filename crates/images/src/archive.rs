@@ -1,4 +1,4 @@
-//! Files as `docker save` writes them: an archive with `manifest.json`, a configuration and the layers, each an archive again.
+//! `docker save` archives: a tar file with `manifest.json`, a configuration and the layers, which are tar files themselves.
 
 use crate::{
     decompress::Unpacked,
@@ -22,17 +22,17 @@ use std::{
 use tar::EntryType;
 use tokio_util::sync::CancellationToken;
 
-/// The most files of an archive: three for each layer, and a few.
+/// Maximum number of files in an archive: three per layer, plus a few.
 const MAX_FILES: usize = 4096;
 /// How much is decompressed between two checks for cancellation.
 const CHUNK_BYTES: u64 = 4 << 20;
 
-/// What an archive holds.
+/// The contents of an archive.
 #[derive(Debug)]
 pub(crate) struct Contents {
     /// The configuration of its only image.
     pub(crate) config: Vec<u8>,
-    /// Where the layers are in the archive, the lowest first.
+    /// The byte ranges of the layers, lowest first.
     pub(crate) layers: Vec<Span>,
 }
 
@@ -100,7 +100,7 @@ fn seekable(image: &str, path: &Path, temporary: &Path, stop: &CancellationToken
     Err(unusable(LayerError::Bomb.to_string()))
 }
 
-/// How something is packed, by how it begins: layers in these archives say nothing of it.
+/// Detects the compression from the magic bytes, because these archives record no layer media types.
 pub(crate) fn packing(begin: &[u8]) -> Packing {
     match begin {
         [0x1f, 0x8b, ..] => Packing::Gzip,
@@ -109,7 +109,7 @@ pub(crate) fn packing(begin: &[u8]) -> Packing {
     }
 }
 
-/// Looks what an archive holds.
+/// Indexes an archive and reads its manifest and configuration.
 pub(crate) fn contents(image: &str, path: &Path, temporary: &Path, stop: &CancellationToken) -> Result<Contents, ImageError> {
     let unusable = |why: String| ImageError::Unusable { image: image.to_owned(), why };
     let (mut links, mut spans) = (BTreeMap::<PathBuf, PathBuf>::new(), BTreeMap::<PathBuf, Span>::new());
@@ -120,7 +120,7 @@ pub(crate) fn contents(image: &str, path: &Path, temporary: &Path, stop: &Cancel
         }
         let at = layer::path(&item.path)?;
         match item.kind {
-            // A layer that an image has twice is a link to the first.
+            // A layer that occurs twice in an image is stored as a link to the first copy.
             EntryType::Symlink | EntryType::Link if links.len() < MAX_FILES => {
                 let base = if item.kind == EntryType::Symlink { at.parent().unwrap_or(Path::new("")).to_owned() } else { PathBuf::new() };
                 links.insert(at, inside(&base, &String::from_utf8_lossy(&item.link)));
@@ -166,7 +166,7 @@ pub(crate) fn contents(image: &str, path: &Path, temporary: &Path, stop: &Cancel
     Ok(Contents { config, layers })
 }
 
-/// A link's target inside of the archive, in words.
+/// Resolves a link target lexically, confined to the archive root.
 fn inside(base: &Path, target: &str) -> PathBuf {
     let mut path = if target.starts_with('/') { PathBuf::new() } else { base.to_owned() };
     for part in target.split('/') {
@@ -179,7 +179,7 @@ fn inside(base: &Path, target: &str) -> PathBuf {
     path
 }
 
-/// A layer of an archive, and what it is packed in itself.
+/// Returns a reader for one of the archive's layers, and the layer's compression.
 pub(crate) fn layer(image: &str, span: Span) -> Result<(Box<dyn Read + Send>, Packing), ImageError> {
     let packing = span.packing().map_err(|source| ImageError::Io { what: format!("read a layer of {image}"), source })?;
     Ok((Box::new(span), packing))

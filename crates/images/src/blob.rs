@@ -1,5 +1,4 @@
-//! Pieces of content on their way to the disk: a file beside its place, of which the digest is computed while it grows, and which an agent
-//! that starts again goes on with.
+//! Partially downloaded blobs: a file next to the final path, hashed as it grows, which a restarted agent can resume.
 
 use crate::{digest::Digest, error::ImageError};
 use bytes::Bytes;
@@ -24,7 +23,7 @@ fn failed(what: &str, path: &Path, source: io::Error) -> ImageError {
 }
 
 impl Partial {
-    /// Goes on with what is there of a blob of `size` bytes.
+    /// Opens or resumes the partial download of a blob of `size` bytes.
     pub(crate) fn open(path: &Path, size: u64) -> Result<Self, ImageError> {
         let mut options = OpenOptions::new();
         let file = options.read(true).append(true).create(true).mode(0o600).open(path).map_err(|e| failed("open", path, e))?;
@@ -38,19 +37,19 @@ impl Partial {
             partial.hash.update(piece.get(..n).unwrap_or_default());
             partial.bytes += n as u64;
         }
-        // More than there should be: something else was there.
+        // Larger than the blob, so the file holds something else.
         if partial.bytes > size {
             partial.restart()?;
         }
         Ok(partial)
     }
 
-    /// How many bytes are there.
+    /// The number of bytes downloaded so far.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Forgets what is there.
+    /// Discards the downloaded bytes.
     pub(crate) fn restart(&mut self) -> Result<(), ImageError> {
         self.file.set_len(0).map_err(|e| failed("empty", &self.path, e))?;
         self.hash = Sha256::new();
@@ -58,7 +57,7 @@ impl Partial {
         Ok(())
     }
 
-    /// Adds a piece.
+    /// Appends a chunk.
     pub(crate) fn write(&mut self, piece: &Bytes) -> Result<(), ImageError> {
         self.file.write_all(piece).map_err(|e| failed("write", &self.path, e))?;
         self.hash.update(piece);
@@ -66,31 +65,31 @@ impl Partial {
         Ok(())
     }
 
-    /// The digest of all that is there.
+    /// The digest of the bytes downloaded so far.
     pub(crate) fn digest(&self) -> Digest {
         Digest::from_hash(self.hash.clone())
     }
 
-    /// Puts it durably into its place.
+    /// Durably renames the file to `dest`.
     pub(crate) fn keep(self, place: &Path) -> Result<(), ImageError> {
         self.file.sync_all().map_err(|e| failed("write out", &self.path, e))?;
         fs::rename(&self.path, place).map_err(|e| failed("rename", &self.path, e))?;
         sync_folder(place)
     }
 
-    /// Removes it: it is not what it should be.
+    /// Deletes the file, after a failed verification.
     pub(crate) fn discard(self) {
         drop(fs::remove_file(&self.path));
     }
 }
 
-/// Writes out the folder that something is in, so that its name is durable.
+/// Syncs the parent directory of `path`, making its directory entry durable.
 pub(crate) fn sync_folder(of: &Path) -> Result<(), ImageError> {
     let folder = of.parent().unwrap_or(Path::new("/"));
     File::open(folder).and_then(|f| f.sync_all()).map_err(|e| failed("write out", folder, e))
 }
 
-/// Writes a small file durably: a reader sees the old one, or the new one, or none.
+/// Writes a small file atomically and durably: readers never see partial content.
 pub(crate) fn write_file(path: &Path, content: &[u8]) -> Result<(), ImageError> {
     let temporary = path.with_extension("new");
     let attempt = || -> io::Result<()> {

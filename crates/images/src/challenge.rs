@@ -1,20 +1,20 @@
-//! What a registry wants to see before it answers: the header `WWW-Authenticate`.
+//! Parses a registry's `WWW-Authenticate` header.
 
-/// What a registry asks for.
+/// The authentication that a registry requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Challenge {
-    /// A token from another service.
+    /// A bearer token from a token service.
     Bearer {
-        /// Its address.
+        /// The URL of the token service.
         realm: String,
-        /// What the registry is called there.
+        /// The registry's name at the token service.
         service: Option<String>,
     },
-    /// Name and password.
+    /// Username and password.
     Basic,
 }
 
-/// Reads the challenges of one header; a token is preferred to a password. Parameters may be quoted and hold commas.
+/// Parses the challenges in one header, preferring Bearer to Basic. Parameters may be quoted and contain commas.
 pub(crate) fn parse(header: &str) -> Option<Challenge> {
     let (mut realm, mut service, mut scheme, mut basic) = (None, None, String::new(), false);
     for (name, value) in pairs(header) {
@@ -38,7 +38,7 @@ pub(crate) fn parse(header: &str) -> Option<Challenge> {
     realm.map(|realm| Challenge::Bearer { realm, service }).or(basic.then_some(Challenge::Basic))
 }
 
-/// The parts `name=value`, where the first name of a challenge has its scheme before it.
+/// Splits a header into `name=value` pairs. The first name of each challenge is prefixed with its scheme.
 fn pairs(header: &str) -> Vec<(String, String)> {
     let (mut found, mut name, mut value) = (Vec::new(), String::new(), String::new());
     let (mut in_value, mut quoted, mut escaped) = (false, false, false);

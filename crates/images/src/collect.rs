@@ -1,35 +1,36 @@
-//! Which images go: those that nobody has used for a while, and more of them, the longest unused first, when all together are too large.
+//! Image garbage collection policy: evicts images that have been unused for a while, then more, least recently used first, while the cache
+//! is too large.
 
 use std::{collections::BTreeSet, time::Duration};
 
-/// How long images stay that nobody uses.
+/// Retention policy for unused images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
-    /// At least so long after their last use, unless there are too many.
+    /// How long an image is kept after its last use, unless the cache is too large.
     pub delay: Duration,
-    /// As many bytes, unpacked, as all images together may have; what is in use may pass it.
+    /// Maximum total unpacked size of all images, in bytes. Images in use may exceed it.
     pub max_bytes: u64,
 }
 
-/// What the decision is made from.
+/// A cached image, as input to the eviction decision.
 #[derive(Clone, Debug)]
 pub(crate) struct Held<'a> {
     pub(crate) key: &'a str,
-    /// Milliseconds since 1970.
+    /// Time of last use, in milliseconds since the Unix epoch.
     pub(crate) used_at_ms: u64,
     pub(crate) in_use: bool,
-    /// Names and sizes of its layers.
+    /// Names and sizes of the image's layers.
     pub(crate) layers: Vec<(&'a str, u64)>,
 }
 
-/// The keys of the images that go now. A layer counts once, however many images have it.
+/// Returns the keys of the images to evict. A shared layer counts once.
 pub(crate) fn collect(held: &[Held<'_>], now_ms: u64, keep: Keep) -> BTreeSet<String> {
     let delay_ms = u64::try_from(keep.delay.as_millis()).unwrap_or(u64::MAX);
     let mut idle: Vec<&Held<'_>> = held.iter().filter(|h| !h.in_use).collect();
     idle.sort_by_key(|h| (h.used_at_ms, h.key));
     let mut gone: BTreeSet<String> = BTreeSet::new();
     for image in idle {
-        // A clock that was set back makes nothing old.
+        // Saturating, so that setting the clock back expires nothing.
         let is_old = now_ms.saturating_sub(image.used_at_ms) >= delay_ms;
         if is_old || bytes(held, &gone) > keep.max_bytes {
             gone.insert(image.key.to_owned());
@@ -69,7 +70,7 @@ mod tests {
         let all = [held("a", 10, false, &[("x", 50), ("z", 5)]), held("b", 20, false, &[("y", 50)]), held("c", 0, true, &[("x", 50)])];
         assert_eq!(gone(&all, 30, 1000, 105), "");
         assert_eq!(gone(&all, 30, 1000, 104), "a");
-        // Without "a" the layer that "c" uses is still there.
+        // Evicting "a" does not free the layer that it shares with "c".
         assert_eq!(gone(&all, 30, 1000, 99), "a b");
         assert_eq!(gone(&all, 30, 1000, 0), "a b");
     }

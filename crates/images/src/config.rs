@@ -1,4 +1,4 @@
-//! An image's configuration: what a container of it runs where the job says nothing else.
+//! Image configuration: the container defaults that apply unless the job overrides them.
 
 use crate::{
     digest::Digest,
@@ -8,22 +8,22 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What an image says about its containers.
+/// The container defaults of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageConfig {
-    /// Who its program runs as: `name`, `uid`, `name:group` or `uid:gid`; empty for root.
+    /// The user to run as: `name`, `uid`, `name:group` or `uid:gid`; empty for root.
     pub user: String,
-    /// Its environment.
+    /// Environment variables.
     pub env: BTreeMap<String, String>,
-    /// What its program's arguments begin with.
+    /// The start of the command line.
     pub entrypoint: Vec<String>,
-    /// What follows, unless the job says something else.
+    /// The rest of the command line, unless the job overrides it.
     pub cmd: Vec<String>,
-    /// Where its program starts; empty for `/`.
+    /// The working directory; empty for `/`.
     pub work_dir: String,
-    /// What asks it to stop; empty for SIGTERM.
+    /// The stop signal; empty for SIGTERM.
     pub stop_signal: String,
-    /// Whether it is no program of a machine but WebAssembly.
+    /// Whether the image is a WebAssembly module rather than native code.
     #[serde(default)]
     pub is_wasm: bool,
     /// The directories that it declares as volumes, sorted.
@@ -31,23 +31,23 @@ pub struct ImageConfig {
     pub volumes: Vec<String>,
 }
 
-/// What a job says instead.
+/// A job's overrides of the image's command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overrides {
-    /// In the place of the image's entrypoint. The image's `cmd` does not count then.
+    /// Replaces the image's entrypoint. The image's `cmd` is then ignored.
     pub entrypoint: Option<Vec<String>>,
-    /// In the place of the first word of the image's `cmd`.
+    /// Replaces the first element of the image's `cmd`.
     pub command: Option<String>,
-    /// In the place of the others.
+    /// Replaces the remaining elements.
     pub args: Option<Vec<String>>,
 }
 
 /// A program and its arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// The program.
+    /// The executable.
     pub program: String,
-    /// Its arguments, without its name.
+    /// The arguments, excluding the program name.
     pub args: Vec<String>,
 }
 
@@ -91,7 +91,7 @@ struct WireRun {
     volumes: Option<BTreeMap<String, serde::de::IgnoredAny>>,
 }
 
-/// Reads a configuration of an image of so many layers. Returns it with the digests of the unpacked layers, the lowest first.
+/// Parses the configuration of an image with `layers` layers. Also returns the diff IDs (digests of the uncompressed layers), lowest first.
 pub(crate) fn read(content: &[u8], platform: &Platform, layers: usize) -> Result<(ImageConfig, Vec<Digest>), BadConfig> {
     let wire: Wire = serde_json::from_slice(content).map_err(|e| BadConfig::Unreadable(e.to_string()))?;
     let ids = wire.rootfs.diff_ids.unwrap_or_default();
@@ -120,10 +120,10 @@ pub(crate) fn read(content: &[u8], platform: &Platform, layers: usize) -> Result
 }
 
 impl ImageConfig {
-    /// What is run: the entrypoint, then the command. `None` when neither the image nor the job names a program.
+    /// The command line: the entrypoint followed by the command. `None` if neither the image nor the job names a program.
     pub fn command(&self, job: &Overrides) -> Option<Command> {
         let mut words = job.entrypoint.clone().unwrap_or_else(|| self.entrypoint.clone());
-        // An entrypoint of one empty word is how job files say "none".
+        // Job files clear the entrypoint by setting it to a single empty string.
         words.retain(|word| !word.is_empty());
         if job.command.is_some() || job.args.is_some() {
             words.extend(job.command.iter().filter(|c| !c.is_empty()).cloned());

@@ -1,4 +1,4 @@
-//! What a layer is packed in, and the digest of what passes.
+//! Streaming decompression and hashing of layers.
 
 use crate::{digest::Digest, manifest::Packing};
 use flate2::bufread::MultiGzDecoder;
@@ -9,7 +9,7 @@ use ruzstd::decoding::{
 use sha2::{Digest as _, Sha256};
 use std::io::{self, BufRead, BufReader, Read};
 
-/// Computes the digest of what is read through it.
+/// A reader that hashes the bytes read through it.
 pub(crate) struct Hashing<R> {
     inner: R,
     hash: Sha256,
@@ -20,7 +20,7 @@ impl<R: Read> Hashing<R> {
         Self { inner, hash: Sha256::new() }
     }
 
-    /// The digest of what passed.
+    /// The digest of the bytes read so far.
     pub(crate) fn digest(self) -> Digest {
         Digest::from_hash(self.hash)
     }
@@ -34,7 +34,7 @@ impl<R: Read> Read for Hashing<R> {
     }
 }
 
-/// Unpacks while it is read.
+/// A reader that decompresses its input.
 pub(crate) enum Unpacked<R: Read> {
     Plain(BufReader<R>),
     Gzip(Box<MultiGzDecoder<BufReader<R>>>),
@@ -62,7 +62,7 @@ impl<R: Read> Read for Unpacked<R> {
     }
 }
 
-/// All frames of a stream, one after the other; the decoder knows only one at a time.
+/// Reads all frames of a zstd stream in sequence; the decoder handles only one frame at a time.
 pub(crate) enum Frames<R: Read> {
     Between(R),
     Inside(R, Box<FrameDecoder>),
@@ -97,7 +97,7 @@ impl<R: BufRead> Read for Frames<R> {
     }
 }
 
-/// Begins a frame, or skips one that holds no data.
+/// Starts decoding the next frame, or skips it if it is a skippable frame.
 fn next_frame<R: BufRead>(mut inner: R) -> io::Result<Frames<R>> {
     let mut decoder = FrameDecoder::new();
     match decoder.init(&mut inner) {

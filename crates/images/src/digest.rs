@@ -1,31 +1,31 @@
-//! Digests: what content is known by.
+//! Content digests.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::{fmt, str::FromStr};
 
-/// The SHA-256 of some content.
+/// A SHA-256 content digest.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest([u8; 32]);
 
-/// A text that is no digest that floe can compute.
+/// A string that is not a valid or supported digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a supported digest: it must be sha256: and 64 lower-case hexadecimal digits")]
 pub struct BadDigest(String);
 
 impl Digest {
-    /// The digest of some bytes.
+    /// Computes the digest of `content`.
     pub fn of(content: &[u8]) -> Self {
         Self(Sha256::digest(content).into())
     }
 
-    /// What a computation came to.
+    /// Finalizes a running hash.
     pub(crate) fn from_hash(hash: Sha256) -> Self {
         Self(hash.finalize().into())
     }
 
-    /// The 64 digits.
+    /// The 64 hex digits, without the algorithm prefix.
     pub fn hex(&self) -> String {
         self.0.iter().fold(String::with_capacity(64), |text, byte| text + &format!("{byte:02x}"))
     }

@@ -1,4 +1,4 @@
-//! Why an image cannot be had, in words for those who want to run it.
+//! Image errors, worded for the job's submitter.
 
 use crate::{
     config::BadConfig, digest::Digest, layer::BadPath, limits::MAX_ENTRIES, limits::MAX_UNPACKED_BYTES, manifest::BadManifest,
@@ -6,26 +6,26 @@ use crate::{
 };
 use std::{io, path::PathBuf, time::Duration};
 
-/// Why an image cannot be had.
+/// Failure to obtain an image.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// The name is none.
+    /// The image reference is invalid.
     #[error(transparent)]
     Name(#[from] BadReference),
-    /// There is no such image, or it is hidden from those without credentials.
+    /// The image does not exist, or is hidden from anonymous clients.
     #[error("image {image} does not exist in {place}, or needs credentials: check its name and tag, or give auth")]
     Missing {
         /// The image.
         image: String,
-        /// Where it was looked for.
+        /// The registry or path that was searched.
         place: String,
     },
-    /// The credentials do not do.
+    /// The credentials were rejected.
     #[error("{place} refuses image {image} (status {status}): check the credentials in auth or in client.images.registry")]
     Denied {
         /// The image.
         image: String,
-        /// Who refused.
+        /// The server that rejected them.
         place: String,
         /// The HTTP status.
         status: u16,
@@ -48,20 +48,20 @@ pub enum ImageError {
         image: String,
         /// The registry.
         place: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// The registry answered something else than what was asked for.
+    /// The registry returned an invalid or unexpected response.
     #[error("registry {place} returned an invalid response for image {image}: {why}")]
     Answer {
         /// The image.
         image: String,
         /// The registry.
         place: String,
-        /// What was wrong.
+        /// The problem with the response.
         why: String,
     },
-    /// What came is not what was promised.
+    /// Downloaded content does not match its digest.
     #[error(
         "{what} of image {image} has the digest {found}, but {wanted} was expected: it was modified in transit or in the registry; push it \
          again"
@@ -69,69 +69,69 @@ pub enum ImageError {
     Digest {
         /// The image.
         image: String,
-        /// Which part.
+        /// The affected part of the image.
         what: String,
-        /// What came.
+        /// The digest of the received content.
         found: Digest,
-        /// What should have come.
+        /// The expected digest.
         wanted: Digest,
     },
-    /// The image is none that this node can run.
+    /// This node cannot run the image.
     #[error("image {image} cannot be run: {why}")]
     Unusable {
         /// The image.
         image: String,
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// A layer does what no image should.
+    /// A layer is malformed or malicious.
     #[error("layer {layer} of image {image} was refused: {why}")]
     Hostile {
         /// The image.
         image: String,
-        /// Its layer.
+        /// The layer's digest.
         layer: Digest,
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// The node's folder or file.
+    /// A local image is outside the allowed directories.
     #[error("image {image}: {path} is not in an allowed image directory: add one to client.images.sources")]
     Folder {
         /// The image.
         image: String,
-        /// The folder or file.
+        /// The image's directory or file.
         path: PathBuf,
     },
-    /// The disk.
+    /// A local I/O operation failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation.
         what: String,
-        /// Why not.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// It took too long.
+    /// The pull timed out.
     #[error("pulling image {image} timed out after {} s: raise image_pull_timeout; the next attempt resumes the download", after.as_secs())]
     Timeout {
         /// The image.
         image: String,
-        /// The time that it had.
+        /// The timeout.
         after: Duration,
     },
-    /// Nobody wants it any more.
+    /// The pull was cancelled because no caller is waiting for it.
     #[error("the pull of image {image} was cancelled")]
     Cancelled {
         /// The image.
         image: String,
     },
-    /// Somebody else's pull of the same image failed.
+    /// A shared pull of the same image failed.
     #[error("{0}")]
     Shared(std::sync::Arc<ImageError>),
 }
 
 impl ImageError {
-    /// The error itself, whoever's pull it came from.
+    /// The underlying error, without the `Shared` and `Explained` wrappers.
     pub fn own(&self) -> &ImageError {
         match self {
             ImageError::Shared(error) => error.own(),
@@ -140,7 +140,7 @@ impl ImageError {
         }
     }
 
-    /// Whether another try would fail alike.
+    /// Whether a retry would fail the same way.
     pub fn is_fatal(&self) -> bool {
         match self {
             ImageError::Shared(error) => error.is_fatal(),
@@ -162,7 +162,7 @@ impl ImageError {
     }
 }
 
-/// Why a layer cannot be unpacked.
+/// Failure to unpack a layer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LayerError {
     #[error("{0}")]
@@ -192,7 +192,7 @@ impl LayerError {
         Self::Io { what: what.into(), source: source.into() }
     }
 
-    /// The same for those who want the image.
+    /// Converts to an [`ImageError`] for the given image and layer.
     pub(crate) fn of(self, image: &str, layer: Digest) -> ImageError {
         let image = image.to_owned();
         match self {
@@ -204,7 +204,7 @@ impl LayerError {
     }
 }
 
-/// Words for a manifest or a configuration that cannot be used.
+/// Constructors for unusable manifests and configurations.
 impl ImageError {
     pub(crate) fn manifest(image: &str, error: &BadManifest) -> Self {
         Self::Unusable { image: image.to_owned(), why: error.to_string() }

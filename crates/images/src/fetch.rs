@@ -1,11 +1,11 @@
-//! A blob on its way from a registry to the disk, in as many tries as it makes progress.
+//! Downloads a blob from a registry to disk, retrying for as long as it makes progress.
 
 use crate::{blob::Partial, error::ImageError, manifest::Blob, registry::Repository, store::Store};
 
-/// How often a layer is gone on with after its connection broke.
+/// Maximum consecutive attempts without progress per layer.
 const LAYER_TRIES: u32 = 5;
 
-/// Fetches a blob into its place; goes on where an earlier try ended.
+/// Downloads a blob into the store, resuming an earlier partial download.
 pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, came: impl Fn(u64)) -> Result<(), ImageError> {
     let place = store.blob(&blob.digest);
     if tokio::fs::try_exists(&place).await.unwrap_or(false) {
@@ -25,7 +25,7 @@ pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, c
             Err(error) if tries == LAYER_TRIES || error.is_fatal() => return Err(error),
             Err(error) => {
                 tracing::debug!(%error, digest = %blob.digest, "resuming a layer download");
-                // What makes progress may go on for long.
+                // Progress resets the attempt count.
                 tries = if partial.bytes() > before { 1 } else { tries + 1 };
             }
         }
@@ -34,14 +34,14 @@ pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, c
         if found == blob.digest {
             return partial.keep(&place);
         }
-        // Kept, it would be taken for its beginning the next time.
+        // Otherwise the next attempt would resume from the corrupt file.
         partial.discard();
         let image = repository.image();
         Err(ImageError::Digest { image, what: format!("layer {}", blob.digest), found, wanted: blob.digest })
     })
 }
 
-/// Asks for the rest of a blob, and writes what comes.
+/// Requests the rest of a blob and appends the response to `partial`.
 async fn append(
     repository: &Repository,
     blob: &Blob,
@@ -72,7 +72,7 @@ async fn append(
     }
 }
 
-/// Does what waits for the disk beside the async workers.
+/// Runs blocking disk work off the async worker threads.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, ImageError> + Send + 'static) -> Result<T, ImageError> {
     match tokio::task::spawn_blocking(work).await {
         Ok(outcome) => outcome,

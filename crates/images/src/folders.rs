@@ -1,7 +1,7 @@
-//! Folders that go from one machine to another as an archive.
+//! Tar archives for transferring directories between machines.
 //!
-//! Both ends may be hostile: who packs goes down from descriptors and follows no link of a task, and who unpacks believes nothing of what comes
-//! (as with layers, see [`crate::unpack`]).
+//! Either end may be malicious. The packer descends through file descriptors and never follows a task's symlinks, and the unpacker treats
+//! the archive as untrusted, as it does layers (see [`crate::unpack`]).
 
 use crate::{
     error::LayerError,
@@ -25,28 +25,28 @@ use std::{
 use tar::{Builder, EntryType, Header};
 use tokio_util::sync::CancellationToken;
 
-/// The last entry: an archive without it was cut off.
+/// Name of the final entry. An archive without it is truncated.
 const COMPLETE: &str = "complete";
 
-/// An archive that was not taken.
+/// Failure to unpack a directory archive.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// It ended before it was complete.
+    /// The archive is truncated.
     #[error("it was truncated")]
     CutOff,
-    /// It has more than there is room for.
+    /// The archive exceeds the size limit.
     #[error("it exceeds the limit of {0} bytes")]
     TooLarge(u64),
-    /// Something is wrong with it, or with the disk.
+    /// The archive is invalid, or a disk operation failed.
     #[error("{0}")]
     Other(String),
 }
 
-/// Writes `folders`, which are relative to `root`, with all that is in them: folders, files and links. Other things (pipes, sockets, devices) and
-/// what is mounted there are left out, and so are folders that are not there.
+/// Archives `dirs`, which are relative to `root`, recursively: directories, files and symlinks. Special files (FIFOs, sockets, devices),
+/// mounts and missing directories are skipped.
 ///
 /// # Errors
-/// When something cannot be read, or written.
+/// If reading a file or writing the archive fails.
 pub fn pack(root: &Path, folders: &[PathBuf], to: impl Write) -> io::Result<()> {
     let root = rustix::fs::open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
     let mut archive = Builder::new(to);
@@ -69,7 +69,7 @@ pub fn pack(root: &Path, folders: &[PathBuf], to: impl Write) -> io::Result<()> 
                 let target = Path::new(std::ffi::OsStr::from_bytes(target.as_bytes()));
                 archive.append_link(&mut header(&entry.metadata()?, EntryType::Symlink, 0), &path, target)?;
             } else if kind.is_file() {
-                // It may have become something else since, on which one could wait for ever.
+                // Non-blocking, because the file may have been replaced by one whose open blocks forever.
                 let file = File::from(below(&root, &path, OFlags::NONBLOCK)?);
                 let metadata = file.metadata()?;
                 if metadata.is_file() {
@@ -109,15 +109,15 @@ fn header(metadata: &Metadata, kind: EntryType, size: u64) -> Header {
     header
 }
 
-/// Reads what [`pack`] wrote into an empty folder: at most `budget` bytes, where each entry counts 512 more. What is there after an error is of
-/// no use.
+/// Extracts an archive written by [`pack_dirs`] into an empty directory. `budget` limits the total bytes, with each entry counting an extra
+/// 512. After an error the directory's contents are unusable.
 ///
 /// # Errors
-/// When it is not whole, too large or hostile, the disk does not take it, or `stop` was called.
+/// If the archive is truncated, too large or malicious, a disk write fails, or `stop` is cancelled.
 pub fn unpack_folders(from: impl Read, into: &Path, budget: u64, stop: &CancellationToken) -> Result<(), FolderError> {
     let failed = |error| match error {
         LayerError::Bomb => FolderError::TooLarge(budget),
-        // The reader cannot tell an archive that ends early from one that is damaged.
+        // The tar reader reports truncation as corruption.
         LayerError::Damaged(error) if error.kind() == io::ErrorKind::UnexpectedEof => FolderError::CutOff,
         other => FolderError::Other(other.to_string()),
     };
@@ -203,7 +203,7 @@ mod tests {
         fs::create_dir_all(source.path().join("t/local")).unwrap();
         fs::write(source.path().join("t/local/a"), vec![0; 10_000]).unwrap();
         let archive = packed(source.path());
-        // Folder, file and end.
+        // Three entries: the directory, the file and the end marker.
         unpacked(&archive, 10_000 + 3 * 512).1.unwrap();
         assert!(matches!(unpacked(&archive, 10_000 + 3 * 512 - 1).1, Err(FolderError::TooLarge(_))));
 

@@ -1,4 +1,5 @@
-//! What the entries of a layer mean. A layer is an archive of what it changes in those below it; names that begin with `.wh.` take away.
+//! Interprets layer entries. A layer is a tar archive of changes to the layers below it; names that start with `.wh.` are whiteouts, which
+//! delete.
 
 use crate::limits::{MAX_ID, MAX_NAME_BYTES, MAX_PATH_BYTES};
 use std::{
@@ -9,27 +10,27 @@ use std::{
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
-/// Book-keeping of file systems that nobody uses any more.
+/// Prefix of the internal metadata of obsolete file systems such as AUFS.
 const RESERVED: &[u8] = b".wh..wh.";
-/// Who owns what belongs to an id that no container has.
+/// The owner of files whose ID does not exist in containers.
 const NOBODY: u32 = 65_534;
 
-/// What an entry stands for. Paths are relative to the layer's root, and have neither `.` nor `..`.
+/// The effect of a layer entry. Paths are relative to the layer's root and contain neither `.` nor `..`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
-    /// The root folder itself.
+    /// The root directory.
     Root,
-    /// Something that is there.
+    /// A regular entry.
     Entry(PathBuf),
-    /// What lower layers have here is gone.
+    /// Hides this path in lower layers.
     Whiteout(PathBuf),
-    /// What lower layers have in this folder is gone.
+    /// Hides this directory's contents in lower layers.
     Opaque(PathBuf),
-    /// Nothing.
+    /// An entry that has no effect.
     Nothing,
 }
 
-/// A path that no honest tool writes.
+/// A path that no well-behaved tool writes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadPath {
     #[error("the path {0:?} escapes the image through '..'")]
@@ -44,7 +45,7 @@ pub(crate) enum BadPath {
     Bare(String),
 }
 
-/// The path that some bytes of an archive stand for: absolute ones begin at the image's root, as everywhere.
+/// Normalizes a raw archive path. By convention, absolute paths start at the image's root.
 pub(crate) fn path(raw: &[u8]) -> Result<PathBuf, BadPath> {
     let shown = || String::from_utf8_lossy(raw).chars().take(200).collect();
     if raw.len() > MAX_PATH_BYTES {
@@ -65,12 +66,12 @@ pub(crate) fn path(raw: &[u8]) -> Result<PathBuf, BadPath> {
     Ok(path)
 }
 
-/// What an entry with this path stands for.
+/// Determines the effect of the entry with this path.
 pub(crate) fn meaning(raw: &[u8]) -> Result<Meaning, BadPath> {
     let path = path(raw)?;
     let Some(name) = path.file_name().map(OsStr::as_bytes) else { return Ok(Meaning::Root) };
     let folder = path.parent().unwrap_or(Path::new(""));
-    // Below a name that takes away there is nothing.
+    // Entries under a whiteout are ignored.
     if folder.iter().any(|part| part.as_bytes().starts_with(WHITEOUT)) {
         return Ok(Meaning::Nothing);
     }
@@ -78,24 +79,23 @@ pub(crate) fn meaning(raw: &[u8]) -> Result<Meaning, BadPath> {
         None => Ok(Meaning::Entry(path)),
         Some(_) if name == OPAQUE => Ok(Meaning::Opaque(folder.to_owned())),
         Some(_) if name.starts_with(RESERVED) => Ok(Meaning::Nothing),
-        // "." and ".." would be other folders than the one that is meant.
+        // "." and ".." would white out a different directory.
         Some(b"" | b"." | b"..") => Err(BadPath::Bare(path.display().to_string())),
         Some(hidden) => Ok(Meaning::Whiteout(folder.join(OsStr::from_bytes(hidden)))),
     }
 }
 
-/// The owner as containers know it: they have no ids above [`MAX_ID`].
+/// Maps an ID to one that exists in containers, which have no IDs above [`MAX_ID`].
 pub(crate) fn owner(id: u64) -> u32 {
     u32::try_from(id).ok().filter(|id| u64::from(*id) <= MAX_ID).unwrap_or(NOBODY)
 }
 
-/// The permissions that a file keeps. Set-user-id and set-group-id programs have no effect in a task, and are worth nothing to it; on the
-/// node they would be a danger.
+/// The mode bits that a file keeps. Setuid and setgid have no effect in a task and would be dangerous on the host.
 pub(crate) fn file_mode(mode: u32) -> u32 {
     mode & 0o1777
 }
 
-/// The permissions that a folder keeps. Set-group-id says there who owns new files, and is kept.
+/// The mode bits that a directory keeps. Setgid stays because it determines the group of new files.
 pub(crate) fn folder_mode(mode: u32) -> u32 {
     mode & 0o3777
 }

@@ -1,4 +1,4 @@
-//! Image layouts: folders of the node that hold images as registries do, by digest.
+//! OCI image layouts: local directories that store images by digest, as registries do.
 
 use crate::{
     digest::Digest,
@@ -13,10 +13,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// How many indexes may lead to each other.
+/// Maximum nesting depth of image indexes.
 const MAX_INDEXES: usize = 4;
 
-/// Opens a file of the node; no pipe or device keeps anybody waiting.
+/// Opens a local regular file, without blocking on FIFOs or devices.
 pub(crate) fn open(image: &str, path: &Path) -> Result<File, ImageError> {
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound => ImageError::Missing { image: image.to_owned(), place: path.display().to_string() },
@@ -38,7 +38,7 @@ fn small(image: &str, path: &Path, max_bytes: usize) -> Result<Vec<u8>, ImageErr
     Ok(content)
 }
 
-/// Where a blob is.
+/// The path of a blob in a layout.
 pub(crate) fn blob_path(folder: &Path, digest: &Digest) -> PathBuf {
     folder.join("blobs/sha256").join(digest.hex())
 }
@@ -52,13 +52,13 @@ fn blob(image: &str, folder: &Path, digest: &Digest, what: &str, max_bytes: usiz
     Err(ImageError::Digest { image: image.to_owned(), what: what.to_owned(), found, wanted: *digest })
 }
 
-/// The manifest of an image, its digest, and its configuration.
+/// Reads an image's manifest, the manifest's digest, and the configuration.
 pub(crate) fn read(image: &str, folder: &Path, tag: Option<&str>, platform: &Platform) -> Result<(Manifest, Digest, Vec<u8>), ImageError> {
     let bad = |e| ImageError::manifest(image, &e);
     let index = small(image, &folder.join("index.json"), MAX_MANIFEST_BYTES)?;
     let mut next: Blob = match manifest::tagged(&index, tag).map_err(bad)? {
         Ok(found) => found,
-        // Several images without a name may be one for several platforms.
+        // Several untagged entries may be one multi-platform image.
         Err(names) if tag.is_none() && names.iter().all(String::is_empty) => match manifest::read(&index, platform).map_err(bad)? {
             Document::Elsewhere(found) => found,
             Document::Image(_) => {

@@ -1,17 +1,18 @@
-//! Images of containers: found by their names, pulled from registries, folders and archives, unpacked once, and kept while somebody uses them.
+//! Container images: resolved by reference, pulled from registries, directories and archives, unpacked once, and cached while in use.
 //!
-//! What decides is pure and does no I/O: names ([`reference`]), which image of several ([`manifest`]), what a container gets ([`config`]),
-//! what an entry of a layer means ([`layer`]), who must prove what to whom ([`challenge`]), and what goes ([`collect`]). What does is beside it:
+//! The decision logic is pure and does no I/O: reference parsing ([`reference`]), platform selection ([`manifest`]), container defaults
+//! ([`config`]), layer entry semantics ([`layer`]), authentication challenges ([`challenge`]) and garbage collection ([`collect`]). These
+//! tasks do the I/O:
 //!
-//! | task | in | out |
+//! | task | input | output |
 //! |---|---|---|
-//! | a pull, one for all who wait for the same image ([`Images::acquire`]) | a name, credentials | the image's configuration and layers |
-//! | a writer beside each download, on a blocking thread | pieces of a layer | a file with the digest that was promised |
-//! | an unpacker beside each pull, on a blocking thread | an archive | a folder that overlayfs can have as a lower layer |
-//! | [`Images::collect_garbage`], as often as its owner likes | time | folders of images that nobody has used for a while, removed |
+//! | a pull, shared by all callers that wait for the same image ([`Images::acquire`]) | a reference, credentials | the image's configuration and layers |
+//! | a writer per download, on a blocking thread | chunks of a layer | a file with the expected digest |
+//! | an unpacker per pull, on a blocking thread | an archive | a directory usable as an overlayfs lower layer |
+//! | [`Images::collect_garbage`], called by the owner | time | removal of images that have been unused for a while |
 //!
-//! Nothing that is pulled is believed: sizes have bounds, digests are computed while reading, and no path of a layer leads out of its folder. A
-//! layer is seen only when it is whole and on disk.
+//! Pulled data is untrusted: sizes are bounded, digests are computed while reading, and no path in a layer can escape its directory. A
+//! layer only becomes visible once it is complete and on disk.
 #![forbid(unsafe_code)]
 
 mod archive;

@@ -1,4 +1,4 @@
-//! Manifests and indexes: what an image is made of, and which of several is for this node.
+//! Parses image manifests and indexes, and selects the manifest for this node's platform.
 
 use crate::{
     digest::Digest,
@@ -7,14 +7,14 @@ use crate::{
 use serde::Deserialize;
 use std::fmt;
 
-/// The architecture of modules of WebAssembly.
+/// The architecture name of WebAssembly modules.
 pub(crate) const WASM: &str = "wasm";
 
-/// What floe asks registries for.
+/// The `Accept` header of manifest requests.
 pub(crate) const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
      application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
 
-/// A machine that programs are built for, in the words of images.
+/// A target platform, named as in OCI images.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Platform {
     /// `amd64`, `arm64` and so on.
@@ -22,7 +22,7 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// The platform of a machine, by the name that its kernel or compiler has for it.
+    /// Converts a kernel or compiler architecture name.
     pub fn of(machine: &str) -> Self {
         let architecture = match machine {
             "x86_64" => "amd64",
@@ -41,25 +41,25 @@ impl fmt::Display for Platform {
     }
 }
 
-/// A piece of content.
+/// A content descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Blob {
     pub(crate) digest: Digest,
-    /// Bytes.
+    /// Size in bytes.
     pub(crate) size: u64,
 }
 
-/// How a layer is packed.
+/// The encoding of a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Packing {
     Plain,
     Gzip,
     Zstd,
-    /// No archive, but a module of WebAssembly.
+    /// A WebAssembly module instead of a tar archive.
     Module,
 }
 
-/// What an image is made of; the lowest layer first.
+/// An image's configuration and layers, lowest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Manifest {
     pub(crate) config: Blob,
@@ -67,18 +67,18 @@ pub(crate) struct Manifest {
 }
 
 impl Manifest {
-    /// The digests of its layers if it is no image of a container but modules of WebAssembly.
+    /// The layer digests, if all layers are WebAssembly modules.
     pub(crate) fn modules(&self) -> Option<Vec<Digest>> {
         let are_modules = !self.layers.is_empty() && self.layers.iter().all(|(_, packing)| *packing == Packing::Module);
         are_modules.then(|| self.layers.iter().map(|(blob, _)| blob.digest).collect())
     }
 }
 
-/// An answer to the question for a name.
+/// The document that an image reference resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Document {
     Image(Manifest),
-    /// Another document says what the image is made of.
+    /// An index, reduced to the descriptor of the manifest for this platform.
     Elsewhere(Blob),
 }
 
@@ -156,7 +156,7 @@ impl WireBlob {
     }
 }
 
-/// Reads a manifest or an index, and chooses.
+/// Parses a manifest, or parses an index and selects the entry for `platform`.
 pub(crate) fn read(content: &[u8], platform: &Platform) -> Result<Document, BadManifest> {
     let wire: Wire = serde_json::from_slice(content).map_err(|e| BadManifest::Unreadable(e.to_string()))?;
     match (wire.manifests, wire.config, wire.layers) {
@@ -168,7 +168,7 @@ pub(crate) fn read(content: &[u8], platform: &Platform) -> Result<Document, BadM
     }
 }
 
-/// Reads the index of an image layout: the image with the tag, or the only one.
+/// Finds the tagged image, or the only one, in an image layout's index. The inner error lists the available names.
 pub(crate) fn tagged(content: &[u8], tag: Option<&str>) -> Result<Result<Blob, Vec<String>>, BadManifest> {
     const NAME: &str = "org.opencontainers.image.ref.name";
     let wire: Wire = serde_json::from_slice(content).map_err(|e| BadManifest::Unreadable(e.to_string()))?;
@@ -177,7 +177,7 @@ pub(crate) fn tagged(content: &[u8], tag: Option<&str>) -> Result<Result<Blob, V
     let found = match (tag, entries.as_slice()) {
         (None, [only]) => Some(only),
         (None, _) => None,
-        // Some tools write the whole name.
+        // Some tools store the full reference instead of the tag.
         (Some(tag), all) => all.iter().find(|e| name(e) == tag).or_else(|| all.iter().find(|e| name(e).ends_with(&format!(":{tag}")))),
     };
     match found {
@@ -219,8 +219,8 @@ fn packing(media_type: &str) -> Option<Packing> {
     }
 }
 
-/// The image for the platform: the one without a variant, else the first that every such machine can run. An index of one image that
-/// says nothing of platforms is that image; its configuration is asked later.
+/// Selects the entry for the platform: the one without a variant, otherwise the first with the baseline variant. If the index has a single
+/// entry without a platform, that entry is used, and its configuration is checked later.
 fn choose(entries: &[WireEntry], wanted: &Platform) -> Result<Blob, BadManifest> {
     if let [WireEntry { blob, platform: None, .. }] = entries {
         return blob.blob();
@@ -234,7 +234,7 @@ fn choose(entries: &[WireEntry], wanted: &Platform) -> Result<Blob, BadManifest>
         e.platform.as_ref().is_some_and(|p| p.os == "linux" && p.architecture == wanted.architecture && variant(&p.variant))
     };
     let found = entries.iter().find(|e| fits(e, &str::is_empty)).or_else(|| entries.iter().find(|e| fits(e, &base)));
-    // WebAssembly is for every machine.
+    // WebAssembly runs on every platform.
     let found = found.or_else(|| entries.iter().find(|e| e.platform.as_ref().is_some_and(|p| p.architecture == WASM)));
     match found {
         Some(entry) => entry.blob.blob(),

@@ -1,8 +1,8 @@
-//! Where a layer is unpacked: a folder that nothing written in it leads out of.
+//! The directory that a layer is unpacked into, and that no write can escape.
 //!
-//! The kernel follows no link on the way to anything (`openat2` with BENEATH and NO_SYMLINKS). Links are followed here, in words: what a path
-//! means is decided as a container with all lower layers would see it, so an entry `lib/x` above a layer in which `lib` is a link to
-//! `usr/lib` lands in `usr/lib`, and a folder that an archive does not name has the owner and permissions that it has below.
+//! The kernel never follows a symlink (`openat2` with BENEATH and NO_SYMLINKS). This module resolves symlinks itself, as a container would
+//! see them with all lower layers: an entry `lib/x` above a layer in which `lib` links to `usr/lib` lands in `usr/lib`, and a directory
+//! that the archive does not list inherits its owner and mode from the lower layers.
 
 use crate::{error::LayerError, limits::MAX_ENTRIES};
 use rustix::{
@@ -24,43 +24,43 @@ use std::{
     rc::Rc,
 };
 
-/// How overlayfs marks a folder whose namesakes below do not count.
+/// The overlayfs attribute that hides same-named directories in lower layers.
 const OPAQUE: &str = "trusted.overlay.opaque";
-/// As many links as the kernel follows.
+/// The kernel's limit on symlinks in one path.
 const MAX_LINKS: usize = 40;
-/// No link on the way, and nothing outside.
+/// Resolves without following symlinks or leaving the root.
 const INSIDE: ResolveFlags = ResolveFlags::BENEATH.union(ResolveFlags::NO_SYMLINKS).union(ResolveFlags::NO_MAGICLINKS);
 
-/// A layer that is being unpacked, and those below it.
+/// A layer that is being unpacked, with its lower layers.
 pub(crate) struct Place {
     path: PathBuf,
     root: OwnedFd,
-    /// The highest first.
+    /// Highest layer first.
     lowers: Vec<OwnedFd>,
-    /// The folder that was looked for last: archives come folder by folder.
+    /// Caches the most recent lookup, because archives list entries directory by directory.
     last: Option<(PathBuf, Rc<Folder>)>,
-    /// How many folders may still be made that the archive does not name.
+    /// How many more directories may be created that the archive does not list.
     unnamed_left: u64,
 }
 
-/// A folder of the layer.
+/// An open directory in the layer.
 pub(crate) struct Folder {
-    /// Where it really is, from the root.
+    /// The resolved path, relative to the root.
     pub(crate) at: PathBuf,
     pub(crate) fd: OwnedFd,
 }
 
-/// What is at a path.
+/// The kind of file at a path.
 enum Seen {
     Nothing,
-    /// Something that hides whatever lower layers have here.
+    /// Hides the path in lower layers.
     Whiteout,
     Folder(Box<Stat>),
     Link(PathBuf),
     Other,
 }
 
-/// Who owns something, and what they may.
+/// Owner and mode of a file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attributes {
     pub(crate) uid: u32,
@@ -105,7 +105,7 @@ fn is_opaque(root: BorrowedFd<'_>, path: &Path) -> Result<bool, Errno> {
     }
 }
 
-/// What one lower layer says about a path, and whether those below it may say something else.
+/// Looks up a path in one lower layer. Also returns whether the lookup should continue in the layers below it.
 fn look_in_lower(root: BorrowedFd<'_>, path: &Path) -> Result<(Seen, bool), Errno> {
     let mut at = PathBuf::new();
     let mut deeper = true;
@@ -117,7 +117,7 @@ fn look_in_lower(root: BorrowedFd<'_>, path: &Path) -> Result<(Seen, bool), Errn
             Seen::Folder(_) => deeper &= !is_opaque(root, &at)?,
             Seen::Whiteout => return Ok((Seen::Whiteout, false)),
             seen if at == path => return Ok((seen, false)),
-            // A file or link in the place of a folder hides what is below.
+            // A file or symlink in place of a parent directory hides the lower layers.
             _ => return Ok((Seen::Nothing, false)),
         }
     }
@@ -125,7 +125,7 @@ fn look_in_lower(root: BorrowedFd<'_>, path: &Path) -> Result<(Seen, bool), Errn
 }
 
 impl Place {
-    /// An empty folder for a layer above `lowers`, the lowest first.
+    /// Opens the empty directory `path` for a layer above `lowers`, which are given lowest first.
     pub(crate) fn open(path: &Path, lowers: &[PathBuf]) -> Result<Self, LayerError> {
         let lowers = lowers.iter().rev().map(|lower| root_of(lower)).collect::<Result<_, _>>()?;
         Ok(Self { path: path.to_owned(), root: root_of(path)?, lowers, last: None, unnamed_left: MAX_ENTRIES })
@@ -141,7 +141,7 @@ impl Place {
         Ok(Seen::Nothing)
     }
 
-    /// The folder of this layer that a path means; made with all above it where it is missing.
+    /// Resolves `path` to a directory in this layer, creating it and its parents if they are missing.
     pub(crate) fn folder(&mut self, path: &Path) -> Result<Rc<Folder>, LayerError> {
         if let Some((_, folder)) = self.last.as_ref().filter(|(known, _)| known == path) {
             return Ok(folder.clone());
@@ -153,12 +153,12 @@ impl Place {
         Ok(folder)
     }
 
-    /// Follows a path, in words.
+    /// Resolves a path component by component, following symlinks in userspace.
     fn resolve(&mut self, path: &Path) -> Result<PathBuf, LayerError> {
         let mut todo: VecDeque<OsString> = path.iter().map(OsStr::to_owned).collect();
         let (mut at, mut links) = (PathBuf::new(), 0);
         while let Some(part) = todo.pop_front() {
-            // Only links have these, and what they lead out of was followed already. Above the root is the root.
+            // Only symlink targets contain `..`, and the preceding components are already resolved. The root is its own parent.
             if part == ".." {
                 at.pop();
                 continue;
@@ -180,7 +180,7 @@ impl Place {
                         None
                     }
                 },
-                // It was taken away by this very layer, and comes back as another.
+                // This layer deleted the path and now recreates it, so the lower contents must stay hidden.
                 Seen::Whiteout => {
                     self.remove(&next)?;
                     self.make_unnamed(&next, PLAIN_FOLDER)?;
@@ -205,7 +205,7 @@ impl Place {
         Ok(at)
     }
 
-    /// A folder that the archive does not name: one entry could need thousands of them.
+    /// Creates a directory that the archive does not list. These are counted, because one entry could imply thousands.
     fn make_unnamed(&mut self, at: &Path, attributes: Attributes) -> Result<(), LayerError> {
         self.unnamed_left = self.unnamed_left.checked_sub(1).ok_or(LayerError::Entries)?;
         self.make_folder(at, attributes)
@@ -225,7 +225,7 @@ impl Place {
         Ok((fd, name))
     }
 
-    /// Makes room for an entry: whatever this layer had there before is gone. Tells whether it had taken away what is below.
+    /// Removes whatever this layer has at `name`, to make way for a new entry. Returns whether that was a whiteout.
     pub(crate) fn make_room(&mut self, folder: &Folder, name: &OsStr) -> Result<bool, LayerError> {
         let at = folder.at.join(name);
         match look(self.root.as_fd(), &at).map_err(|e| failed("inspect", &at, e))? {
@@ -241,13 +241,13 @@ impl Place {
     fn remove(&self, at: &Path) -> Result<(), LayerError> {
         let (folder, name) = self.parent(at)?;
         match unlinkat(&folder, name, AtFlags::empty()) {
-            // The layer is in a folder of root's alone, and no part of `at` is a link.
+            // Safe by path: only root can access the layer's parent directory, and no component of `at` is a symlink.
             Err(Errno::ISDIR) => fs::remove_dir_all(self.path.join(at)).map_err(|e| LayerError::io(format!("remove {}", at.display()), e)),
             result => result.map_err(|e| failed("remove", at, e)),
         }
     }
 
-    /// A folder as an entry of its own.
+    /// Applies a directory entry.
     pub(crate) fn put_folder(&mut self, folder: &Folder, name: &OsStr, attributes: Attributes) -> Result<(), LayerError> {
         let at = folder.at.join(name);
         if let Seen::Folder(_) = look(self.root.as_fd(), &at).map_err(|e| failed("inspect", &at, e))? {
@@ -259,14 +259,14 @@ impl Place {
         if was_gone { self.mark_opaque(&at) } else { Ok(()) }
     }
 
-    /// The root's own attributes.
+    /// Sets the owner and mode of the root directory.
     pub(crate) fn put_root(&self, attributes: Attributes) -> Result<(), LayerError> {
         let fd =
             open(self.root.as_fd(), Path::new(""), OFlags::RDONLY | OFlags::DIRECTORY).map_err(|e| failed("open", Path::new("/"), e))?;
         apply(&fd, attributes).map_err(|e| failed("set the owner and mode of", Path::new("/"), e))
     }
 
-    /// Hides what lower layers have at a path. What this layer has there stays: a layer takes away from others only.
+    /// Hides a path in the lower layers. This layer's own entry stays: whiteouts only apply to lower layers.
     pub(crate) fn hide(&mut self, path: &Path) -> Result<(), LayerError> {
         let folder = self.folder(path.parent().unwrap_or(Path::new("")))?;
         let Some(name) = path.file_name() else { return Ok(()) };
@@ -280,14 +280,14 @@ impl Place {
         }
     }
 
-    /// Hides what lower layers have in a folder.
+    /// Hides a directory's contents in the lower layers.
     pub(crate) fn hide_all(&mut self, path: &Path) -> Result<(), LayerError> {
         let folder = self.folder(path)?;
-        // The lowest layer has nothing to hide, and nothing may be said about the root itself.
+        // The root cannot be marked opaque.
         if folder.at.as_os_str().is_empty() { self.hide_root() } else { self.mark_opaque(&folder.at) }
     }
 
-    /// overlayfs asks no root whether it is opaque: everything in lower roots is hidden by name.
+    /// overlayfs ignores the opaque attribute on a root, so each entry in the lower roots is whited out by name.
     fn hide_root(&mut self) -> Result<(), LayerError> {
         let wrong = |e: io::Error| LayerError::io("list a lower layer", e);
         let mut names = Vec::new();
@@ -305,7 +305,7 @@ impl Place {
         fsetxattr(&fd, OPAQUE, b"y", XattrFlags::empty()).map_err(|e| failed("mark as opaque", at, e))
     }
 
-    /// The folder and name of something that this layer has already.
+    /// Finds the target of a hard link, which must already exist in this layer. Returns its directory and name.
     pub(crate) fn existing(&mut self, path: &Path) -> Result<(Rc<Folder>, OsString), LayerError> {
         let folder = self.folder(path.parent().unwrap_or(Path::new("")))?;
         let name = path.file_name().ok_or_else(|| LayerError::Odd("a hard link leads to the root".to_owned()))?;
@@ -316,7 +316,7 @@ impl Place {
         }
     }
 
-    /// Waits until everything is on disk.
+    /// Flushes the layer to disk.
     pub(crate) fn sync(&self) -> Result<(), LayerError> {
         let fd =
             open(self.root.as_fd(), Path::new(""), OFlags::RDONLY | OFlags::DIRECTORY).map_err(|e| failed("open", Path::new("/"), e))?;
@@ -324,7 +324,7 @@ impl Place {
     }
 }
 
-/// Puts a link's target before what is still to go.
+/// Prepends a symlink's target to the components that remain to be resolved.
 fn follow(target: &Path, at: &mut PathBuf, todo: &mut VecDeque<OsString>) {
     if target.is_absolute() {
         at.clear();
@@ -340,16 +340,16 @@ fn apply(fd: &OwnedFd, Attributes { uid, gid, mode }: Attributes) -> Result<(), 
     fchmod(fd, Mode::from_raw_mode(mode))
 }
 
-/// Gives away something that cannot be opened: a link or a pipe.
+/// Sets the owner of a file that cannot be opened: a symlink or a FIFO.
 pub(crate) fn give_away(folder: &Folder, name: &OsStr, Attributes { uid, gid, .. }: Attributes) -> Result<(), LayerError> {
     chownat(&folder.fd, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::SYMLINK_NOFOLLOW)
         .map_err(|e| failed("set the owner and mode of", &folder.at.join(name), e))
 }
 
-/// An error about something in the layer.
+/// Converts the error of an operation on a path in the layer.
 pub(crate) fn failed(what: &str, at: &Path, error: Errno) -> LayerError {
     match error {
-        // What the archive says, and not the node, is to blame.
+        // These are caused by the archive, not by the node.
         Errno::LOOP | Errno::XDEV | Errno::NAMETOOLONG => LayerError::Odd(format!("{what} {}: {error}", at.display())),
         error => LayerError::io(format!("{what} {}", at.display()), error),
     }

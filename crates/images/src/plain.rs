@@ -1,44 +1,44 @@
-//! Archives that are no layers, for who puts their entries somewhere else.
+//! Reads tar archives other than layers, for callers that extract the entries themselves.
 
 use crate::{decompress::Unpacked, error::LayerError, manifest::Packing, tarball};
 use std::io::Read;
 use tar::EntryType;
 
-/// What an entry is.
+/// The type of a tar entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// A folder.
+    /// A directory.
     Folder,
-    /// A file.
+    /// A regular file.
     File,
     /// A symbolic link to [`ArchiveEntry::link`].
     Link,
-    /// Another name of the file [`ArchiveEntry::link`], which came before.
+    /// A hard link to the earlier entry [`ArchiveEntry::link`].
     SameFile,
-    /// A pipe or a device.
+    /// A FIFO or a device.
     Special,
 }
 
-/// An entry of an archive. Nothing of it was checked.
+/// An unvalidated tar entry.
 pub struct ArchiveEntry<'a> {
-    /// Its path as it is written.
+    /// The raw path.
     pub path: Vec<u8>,
-    /// Where a link leads.
+    /// The link target.
     pub link: Vec<u8>,
-    /// What it is.
+    /// The entry type.
     pub kind: EntryKind,
-    /// Its permissions.
+    /// The permission bits.
     pub mode: u32,
-    /// As many bytes must be in it: fewer come of an archive that was cut off.
+    /// The declared size in bytes. Shorter content means that the archive is truncated.
     pub size: u64,
-    /// What is in it.
+    /// The content.
     pub content: &'a mut dyn Read,
 }
 
-/// Calls `take` for each entry of a tar archive, at most [`crate::MAX_ENTRIES`] times.
+/// Calls `visit` for each entry of a tar archive, at most [`crate::MAX_ENTRIES`] times.
 ///
 /// # Errors
-/// In words, when it is damaged or odd, or `take` does not want an entry.
+/// A message, if the archive is corrupt or unsupported, or `visit` rejects an entry.
 pub fn read_tar(archive: impl Read, mut take: impl FnMut(ArchiveEntry<'_>) -> Result<(), String>) -> Result<(), String> {
     let each = |item: tarball::Item<'_>| {
         let kind = match item.kind {
@@ -55,12 +55,12 @@ pub fn read_tar(archive: impl Read, mut take: impl FnMut(ArchiveEntry<'_>) -> Re
     tarball::each(archive, each).map_err(|e| e.to_string())
 }
 
-/// Unpacks gzip, all members of it.
+/// Decompresses all members of a gzip stream.
 pub fn gunzip<'a>(packed: impl Read + 'a) -> impl Read + 'a {
     Unpacked::new(packed, Packing::Gzip)
 }
 
-/// Unpacks Zstandard, all frames of it.
+/// Decompresses all frames of a Zstandard stream.
 pub fn unzstd<'a>(packed: impl Read + 'a) -> impl Read + 'a {
     Unpacked::new(packed, Packing::Zstd)
 }

@@ -1,4 +1,4 @@
-//! Pulls: one for all who want the same image at the same time, which ends when nobody waits for it any more.
+//! Image pulls. Concurrent callers share one pull per image, which is cancelled when the last of them stops waiting.
 
 use crate::{
     config::ImageConfig,
@@ -23,7 +23,7 @@ use std::{
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// All images of a node. Clones share them.
+/// A node's image cache. Clones share state.
 #[derive(Clone)]
 pub struct Images {
     inner: Arc<Inner>,
@@ -33,52 +33,52 @@ pub(crate) struct Inner {
     pub(crate) settings: Arc<Settings>,
     pub(crate) store: Store,
     pub(crate) platform: Platform,
-    /// The pulls that somebody waits for, by key.
+    /// Pulls that a caller is waiting for, by cache key.
     pulls: Mutex<HashMap<String, Weak<Shared>>>,
-    /// Who works on a blob or a layer.
+    /// Per-blob and per-layer locks.
     locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// What is wanted.
+/// A request for an image.
 #[derive(Clone, Debug)]
 pub struct Pull {
-    /// Where from.
+    /// The image's location.
     pub source: Source,
-    /// Who asks, where the job says so.
+    /// The job's registry credentials, if any.
     pub credentials: Option<Credentials>,
-    /// Whether the registry is asked even if the image is here.
+    /// Whether to contact the registry even if the image is cached.
     pub force: bool,
-    /// How long it may take.
+    /// The timeout of the pull.
     pub deadline: Duration,
-    /// Who uses it afterwards: letters, digits, `.`, `_` and `-`.
+    /// Identifies the holder of the image: letters, digits, `.`, `_` and `-`.
     pub user: String,
 }
 
-/// An image that can be run. It stays until its user is released.
+/// A runnable image. It stays cached until its user is released.
 #[derive(Clone, Debug)]
 pub struct Image {
-    /// Its complete name.
+    /// The fully qualified reference.
     pub name: String,
-    /// The digest of its manifest (of its configuration, for an archive).
+    /// The manifest digest; for an archive, the configuration digest.
     pub digest: Digest,
-    /// What it says about its containers.
+    /// The container defaults.
     pub config: ImageConfig,
-    /// The folders of its layers, the lowest first.
+    /// The layer directories, lowest first.
     pub layers: Vec<PathBuf>,
-    /// What came of asking for it, when it is not what was asked for: the registry could not be asked, and an older one is used.
+    /// Set if the pull failed and an older cached image is used instead.
     pub warning: Option<String>,
 }
 
-/// How far a pull is.
+/// Progress of a pull.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Layers that are there.
+    /// Layers completed.
     pub layers: usize,
-    /// All layers; zero while that is not known.
+    /// Total number of layers; zero until known.
     pub all_layers: usize,
-    /// Bytes that came.
+    /// Bytes received.
     pub bytes: u64,
-    /// All bytes that must come.
+    /// Total bytes to download.
     pub all_bytes: u64,
 }
 
@@ -89,13 +89,13 @@ impl fmt::Display for Progress {
     }
 }
 
-/// A pull that several may wait for; the last one who goes ends it.
+/// A pull with one or more waiters. Dropping the last reference cancels it.
 struct Shared {
     state: watch::Receiver<State>,
     _stop: DropGuard,
 }
 
-/// How far a pull is, and what came of it.
+/// Progress and result of a pull.
 #[derive(Clone, Default)]
 pub(crate) struct State {
     pub(crate) progress: Progress,
@@ -103,10 +103,10 @@ pub(crate) struct State {
 }
 
 impl Images {
-    /// Opens the folder of a node's images.
+    /// Opens a node's image directory.
     ///
     /// # Errors
-    /// When it cannot be used.
+    /// If the directory cannot be created or read.
     pub fn open(folder: &Path, settings: Settings) -> Result<Self, ImageError> {
         let store = Store::open(folder)?;
         let platform = Platform::of(std::env::consts::ARCH);
@@ -114,15 +114,15 @@ impl Images {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Gets an image, and keeps it for its user. `told` hears how far it is, while something must be fetched.
+    /// Pulls an image if necessary and retains it for `pull.user`. `on_progress` is called while a pull is running.
     ///
     /// # Errors
-    /// In words for those who want to run it.
+    /// If the image cannot be obtained. The message is worded for the job's submitter.
     pub async fn acquire(&self, pull: &Pull, mut told: impl FnMut(Progress)) -> Result<Image, ImageError> {
         let name = pull.source.to_string();
         let (inner, wanted) = (self.inner.clone(), pull.clone());
         let (key, moves) = blocking(move || inner.key(&wanted)).await?;
-        // From here on the image stays, if it is there.
+        // From here on, a cached image cannot be garbage-collected.
         let _pin = self.inner.store.pin(Pinned::Image(key.clone()));
         let mut warning = None;
         let known = self.inner.store.record(&key);
@@ -132,7 +132,7 @@ impl Images {
                 Err(_) => Err(ImageError::Timeout { image: name.clone(), after: pull.deadline }),
             };
             match pulled {
-                // A task that runs already must be able to start again while its registry is away, or its password has expired.
+                // A task must be able to restart while its registry is down or its password has expired.
                 Err(error) if known.is_some() && !pull.force && (!error.is_fatal() || matches!(error.own(), ImageError::Denied { .. })) => {
                     warning = Some(format!("{error}; using the cached image"));
                 }
@@ -140,7 +140,7 @@ impl Images {
             }
         }
         let (store, user) = (self.inner.store.clone(), pull.user.clone());
-        // Gone with this call: who gives it up will not release what it never got.
+        // Dropped with this future: a caller that cancels will not release an image that it never received.
         let wanted = Arc::new(());
         let still_wanted = Arc::downgrade(&wanted);
         let record =
@@ -149,7 +149,7 @@ impl Images {
         Ok(Image { name, digest: record.digest, config: record.config, layers, warning })
     }
 
-    /// Waits for the pull that is under way, or begins one.
+    /// Joins the running pull for `key`, or starts one, and waits for it.
     async fn wait(&self, pull: &Pull, name: &str, key: &str, told: &mut impl FnMut(Progress)) -> Result<(), ImageError> {
         let shared = self.shared(pull, name, key);
         let mut state = shared.state.clone();
@@ -182,12 +182,12 @@ impl Images {
         shared
     }
 
-    /// A user does not need its image any more.
+    /// Releases the image that `user` holds.
     pub fn release(&self, user: &str) {
         self.inner.store.release(user);
     }
 
-    /// Releases all users but these: those that an earlier agent had and nobody has now.
+    /// Releases every user for which `is_user` is false, such as those left over from a previous agent run.
     pub fn keep_only(&self, is_user: impl Fn(&str) -> bool) {
         for user in self.inner.store.users() {
             if !is_user(&user) {
@@ -196,18 +196,18 @@ impl Images {
         }
     }
 
-    /// Removes what nobody has used for a while. Returns the names of the images that went. It waits for the disk.
+    /// Removes images that have been unused for a while and returns their names. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When something cannot be removed.
+    /// If a file cannot be removed.
     pub fn collect_garbage(&self) -> Result<Vec<String>, ImageError> {
         self.inner.store.collect(self.inner.settings.keep)
     }
 }
 
 impl Inner {
-    /// Under what an image is known, and whether its name may stand for another image now. Who asks is part of it: an image that one job
-    /// got with its credentials is not given to another that has none. What both have in common is on disk once nevertheless.
+    /// Returns an image's cache key, and whether its reference may now resolve to different content. The key includes the credentials, so
+    /// that an image pulled with one job's credentials is not served to a job without them. Common layers are still stored only once.
     fn key(&self, pull: &Pull) -> Result<(String, bool), ImageError> {
         let mut text = pull.source.to_string();
         let moves = match &pull.source {
@@ -231,7 +231,7 @@ impl Inner {
         Ok((Digest::of(text.as_bytes()).hex(), moves))
     }
 
-    /// A job may not have the agent read whatever there is.
+    /// Checks `path` against the allowed sources, so that a job cannot make the agent read arbitrary files.
     fn check_folder(&self, image: &str, path: &Path) -> Result<(), ImageError> {
         let refused = || ImageError::Folder { image: image.to_owned(), path: path.to_owned() };
         let missing = |_| ImageError::Missing { image: image.to_owned(), place: path.display().to_string() };
@@ -243,7 +243,7 @@ impl Inner {
         if sources.into_iter().any(|source| real.starts_with(source)) { Ok(()) } else { Err(refused()) }
     }
 
-    /// One at a time works on what is called `name`.
+    /// Acquires the exclusive lock called `name`.
     pub(crate) async fn lock(&self, name: String) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);

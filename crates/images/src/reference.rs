@@ -1,62 +1,60 @@
-//! Names of images, as people write them.
+//! Image references.
 //!
-//! | written | means |
+//! | reference | meaning |
 //! |---|---|
 //! | `nginx`, `nginx:1.27` | `docker.io/library/nginx`, tag `latest` or `1.27` |
 //! | `ghcr.io/a/b@sha256:...` | exactly this content |
-//! | `oci:/srv/images/web:v1` | an image layout in a folder of the node, by its tag |
-//! | `docker-archive:/srv/web.tar` | a file that `docker save` wrote, on the node |
+//! | `oci:/srv/images/web:v1` | a tag in an image layout directory on the node |
+//! | `docker-archive:/srv/web.tar` | a `docker save` archive on the node |
 
 use crate::{digest::Digest, limits::MAX_REFERENCE_BYTES};
 use std::{fmt, path::PathBuf, str::FromStr};
 
-/// The registry of names that name none.
+/// The registry of references that do not name one.
 const DEFAULT_REGISTRY: &str = "docker.io";
-/// The longest tag.
 const MAX_TAG_BYTES: usize = 128;
-/// The longest path of a repository.
 const MAX_REPOSITORY_BYTES: usize = 255;
 
-/// Where an image comes from.
+/// The location of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Source {
     /// A registry.
     Registry(Reference),
-    /// A folder with an image layout, by tag; without one it must hold one image.
+    /// An OCI image layout directory. Without a tag, it must contain a single image.
     Layout {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
         /// The tag.
         tag: Option<String>,
     },
-    /// A file as `docker save` writes it, plain or in gzip.
+    /// A `docker save` archive, optionally compressed.
     Archive {
         /// The file.
         file: PathBuf,
     },
 }
 
-/// The name of an image in a registry, complete.
+/// A fully qualified reference to an image in a registry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Reference {
     /// The registry's host, with its port if it has one.
     pub registry: String,
-    /// The path in the registry.
+    /// The repository path.
     pub repository: String,
-    /// Which one.
+    /// The tag or digest.
     pub version: Version,
 }
 
-/// Which image of a repository.
+/// Selects an image in a repository.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Version {
-    /// Whatever has the tag now.
+    /// The image that currently has this tag.
     Tag(String),
-    /// This content and no other.
+    /// The image with exactly this digest.
     Digest(Digest),
 }
 
-/// A text that names no image.
+/// An invalid image reference.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid image reference: {why}")]
 pub struct BadReference {
@@ -135,7 +133,7 @@ impl FromStr for Reference {
 }
 
 impl Reference {
-    /// Whether the name stands for other content from time to time, by custom.
+    /// Whether the tag is, by convention, moved to new content over time.
     pub(crate) fn is_moving(&self) -> bool {
         matches!(&self.version, Version::Tag(tag) if tag == "latest")
     }
@@ -167,7 +165,7 @@ fn is_tag(tag: &str) -> bool {
     first && tag.len() <= MAX_TAG_BYTES && tag.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'))
 }
 
-/// Runs of lower-case letters and digits; between two of them one dot, one or two underscores, or hyphens.
+/// Whether `part` consists of runs of lower-case letters and digits, separated by one dot, one or two underscores, or hyphens.
 fn is_component(part: &str) -> bool {
     let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let ends = part.bytes().next().is_some_and(plain) && part.bytes().last().is_some_and(plain);
@@ -175,7 +173,7 @@ fn is_component(part: &str) -> bool {
     ends && separators.into_iter().all(|s| matches!(s, "." | "_" | "__") || s.bytes().all(|b| b == b'-'))
 }
 
-/// Whether a text is a host with or without a port, and nothing that would mean something else in an address.
+/// Whether `text` is a host with an optional port, and has no characters with another meaning in a URL.
 pub(crate) fn is_host(text: &str) -> bool {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, rest)) => {

@@ -1,4 +1,4 @@
-//! Registries: the protocol that every one speaks (version 2 of the distribution API), with tokens, redirects and another try.
+//! Registry client for version 2 of the distribution API, with token authentication, redirects and retries.
 
 use crate::{
     challenge::{self, Challenge},
@@ -23,53 +23,52 @@ use std::{
     time::Duration,
 };
 
-/// How long a connection may take to come about.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
-/// How long the beginning of an answer may take.
+/// Timeout for the response headers.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
-/// How long a body may pause.
+/// Maximum time without data while reading a body.
 const IDLE_DEADLINE: Duration = Duration::from_secs(60);
-/// How often a request is sent again to a registry that is busy or away for a moment.
+/// Attempts per request while the registry is busy or unreachable.
 const TRIES: u32 = 4;
-/// The pause before the second try; it doubles.
+/// Delay before the first retry; it doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause that a registry may ask for.
+/// Maximum retry delay, including one that the registry requests.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// Redirects of one request.
+/// Maximum redirects per request.
 const MAX_REDIRECTS: usize = 5;
 /// Largest error response that is read.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 /// How much of a registry's error message is shown.
 const MAX_MESSAGE_CHARS: usize = 400;
 
-/// A repository at one place: the registry itself, or a mirror of it.
+/// A repository at one endpoint: the registry itself or a mirror.
 pub(crate) struct Repository {
     settings: Arc<Settings>,
     endpoint: Endpoint,
     client: Client,
     reference: Reference,
-    /// What goes into the header `Authorization`, once it is known.
+    /// The `Authorization` header value, once authenticated.
     authorization: Mutex<Option<String>>,
 }
 
-/// What is asked for.
+/// A request relative to the repository.
 struct Question<'a> {
     method: Method,
     path: String,
     accept: &'a str,
-    /// The first byte that is wanted.
+    /// Start of the requested byte range.
     from: u64,
 }
 
-/// An answer's body, in pieces.
+/// A streaming response body.
 pub(crate) struct Pieces {
     body: Incoming,
-    /// Whether it begins where it was asked to, and not at its beginning.
+    /// Whether the body starts at the requested offset rather than at byte zero.
     pub(crate) goes_on: bool,
 }
 
 impl Repository {
-    /// Connects to nothing yet.
+    /// Creates the client without connecting.
     pub(crate) fn open(settings: Arc<Settings>, endpoint: Endpoint, reference: Reference) -> Result<Self, ImageError> {
         let client = floe_https::client(floe_https::Settings {
             ca_cert: endpoint.ca_cert.as_deref(),
@@ -84,22 +83,22 @@ impl Repository {
         Ok(Self { settings, endpoint, client, reference, authorization: Mutex::new(None) })
     }
 
-    /// The host, as it is shown.
+    /// The endpoint's host, for messages.
     pub(crate) fn place(&self) -> &str {
         self.endpoint.host()
     }
 
-    /// The image's name.
+    /// The image reference, for messages.
     pub(crate) fn image(&self) -> String {
         self.reference.to_string()
     }
 
-    /// A layer ended too early.
+    /// The error for a layer that ended early.
     pub(crate) fn cut_short(&self, blob: &Blob) -> ImageError {
         self.unreachable(format!("layer {} ended before all {} bytes were received", blob.digest, blob.size))
     }
 
-    /// A layer does not end.
+    /// The error for a layer that exceeds its declared size.
     pub(crate) fn too_long(&self, blob: &Blob) -> ImageError {
         self.improper(format!("layer {} has more than the {} bytes that its manifest declares", blob.digest, blob.size))
     }
@@ -121,7 +120,7 @@ impl Repository {
         Ok(digest.and_then(|digest| digest.to_str().ok()?.parse().ok()))
     }
 
-    /// The manifest or index of the image, and its digest.
+    /// Fetches the image's manifest or index, and computes its digest.
     pub(crate) async fn manifest(&self) -> Result<(Bytes, Digest), ImageError> {
         let content = self.small(&self.manifest_path(), ACCEPT, MAX_MANIFEST_BYTES).await?;
         let digest = Digest::of(&content);
@@ -132,21 +131,21 @@ impl Repository {
         Ok((content, digest))
     }
 
-    /// The manifest that an index names.
+    /// Fetches a manifest that an index refers to.
     pub(crate) async fn manifest_of(&self, blob: &Blob) -> Result<Bytes, ImageError> {
         let content = self.small(&format!("manifests/{}", blob.digest), ACCEPT, MAX_MANIFEST_BYTES).await?;
         self.check("the manifest", Digest::of(&content), blob.digest)?;
         Ok(content)
     }
 
-    /// An image's configuration.
+    /// Fetches an image's configuration.
     pub(crate) async fn config(&self, blob: &Blob) -> Result<Bytes, ImageError> {
         let content = self.small(&format!("blobs/{}", blob.digest), "*/*", MAX_CONFIG_BYTES).await?;
         self.check("the configuration", Digest::of(&content), blob.digest)?;
         Ok(content)
     }
 
-    /// A layer, from one of its bytes on.
+    /// Starts downloading a layer at byte `offset`.
     pub(crate) async fn layer(&self, blob: &Blob, from: u64) -> Result<Pieces, ImageError> {
         let question = Question { method: Method::GET, path: format!("blobs/{}", blob.digest), accept: "*/*", from };
         let answer = self.ask(&question).await?;
@@ -154,7 +153,7 @@ impl Repository {
         Ok(Pieces { body: answer.into_body(), goes_on })
     }
 
-    /// The next piece of a layer; `None` at its end.
+    /// Reads the next chunk of a layer; `None` at the end.
     pub(crate) async fn piece(&self, pieces: &mut Pieces) -> Result<Option<Bytes>, ImageError> {
         loop {
             let frame = tokio::time::timeout(IDLE_DEADLINE, pieces.body.frame()).await;
@@ -191,7 +190,7 @@ impl Repository {
         for _ in 1..TRIES {
             let answer = self.ask(&question).await?;
             match self.body(answer, max_bytes).await {
-                // Its beginning came, so it is worth another try.
+                // The headers arrived, so a retry is worthwhile.
                 Err(ImageError::Unreachable { why, .. }) => tracing::debug!(image = %self.reference, %why, "retrying the registry request"),
                 outcome => return outcome,
             }
@@ -209,13 +208,13 @@ impl Repository {
         }
     }
 
-    /// The successful response to a request.
+    /// Sends a request and fails unless the response is successful.
     async fn ask(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
         let response = self.exchange(question).await?;
         if response.status().is_success() { Ok(response) } else { Err(self.refusal(response).await) }
     }
 
-    /// The final response to a request, after authenticating if the registry requires it.
+    /// Sends a request and returns the final response, authenticating first if the registry requires it.
     async fn exchange(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
         let response = self.retry(|| self.follow(question)).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
@@ -270,7 +269,7 @@ impl Repository {
         ImageError::Explained(Box::new(error), message)
     }
 
-    /// Sends a request, and after a redirect another. Who asks is told to the registry alone, not to where it sends on.
+    /// Sends a request and follows redirects. Credentials go only to the registry's own origin.
     async fn follow(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
         let mut address = format!("{}/v2/{}{}/{}", self.endpoint.base, self.endpoint.prefix, self.reference.repository, question.path);
         let mut authorization = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
@@ -297,7 +296,7 @@ impl Repository {
         Err(self.improper(format!("it redirects more than {MAX_REDIRECTS} times")))
     }
 
-    /// Where a redirect leads: never from an encrypted place to one that is not.
+    /// Resolves a redirect target, refusing downgrades from HTTPS to HTTP.
     fn next(&self, from: &str, to: &str) -> Result<String, ImageError> {
         // An absolute URL may be signed, so it is not normalized.
         let is_relative = !to.is_empty() && !to.starts_with("https://") && !to.starts_with("http://");
@@ -317,7 +316,7 @@ impl Repository {
         let host = |rest: &str| rest.split('/').next().unwrap_or_default().to_owned();
         match (address.strip_prefix("https://"), address.strip_prefix("http://")) {
             (Some(rest), _) => !host(rest).contains('@'),
-            // To be sent back to where one was is no step down.
+            // A redirect back to the plain HTTP endpoint itself is not a downgrade.
             (_, Some(rest)) => {
                 !host(rest).contains('@') && (self.settings.speaks_plainly(&host(rest)) || origin(address) == self.endpoint.base)
             }
@@ -334,7 +333,7 @@ impl Repository {
         }
     }
 
-    /// Finds out what the registry wants to see.
+    /// Answers the registry's authentication challenge and stores the `Authorization` value.
     async fn prove(&self, answer: &Response<Incoming>) -> Result<(), ImageError> {
         let headers = answer.headers().get_all(WWW_AUTHENTICATE);
         let wanted = headers.iter().filter_map(|h| challenge::parse(h.to_str().ok()?)).next();
@@ -350,7 +349,7 @@ impl Repository {
         Ok(())
     }
 
-    /// A token for reading this repository, from the service that the registry names.
+    /// Gets a pull token for this repository from the registry's token service.
     async fn token(&self, realm: &str, service: Option<&str>) -> Result<String, ImageError> {
         #[derive(serde::Deserialize)]
         struct Answer {
@@ -415,14 +414,14 @@ fn basic(credentials: &Credentials) -> String {
     format!("Basic {}", STANDARD.encode(format!("{}:{}", credentials.username, credentials.password)))
 }
 
-/// Scheme, host and port.
+/// The scheme, host and port of a URL.
 fn origin(address: &str) -> &str {
     let begin = address.find("://").map_or(0, |at| at + 3);
     let end = address.get(begin..).and_then(|rest| rest.find(['/', '?', '#'])).map_or(address.len(), |at| begin + at);
     address.get(..end).unwrap_or(address)
 }
 
-/// A value in an address.
+/// Percent-encodes a query value.
 fn escaped(text: &str) -> String {
     text.bytes().fold(String::new(), |out, b| match b {
         b if b.is_ascii_alphanumeric() || b"-._~:/".contains(&b) => out + char::from(b).encode_utf8(&mut [0; 4]),

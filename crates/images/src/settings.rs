@@ -1,14 +1,14 @@
-//! What an operator says about registries and images.
+//! Operator settings for registries and images.
 
 use crate::{collect::Keep, reference::is_host};
 use floe_https::secret_file::{self, Readers};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, path::PathBuf, time::Duration};
 
-/// A name and a password, or a token in its place. Never shown.
+/// A username and a password or token. `Debug` output omits the password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
-    /// The name.
+    /// The username.
     pub username: String,
     /// The password.
     pub password: String,
@@ -20,16 +20,16 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// What an operator says about one registry.
+/// Settings for one registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegistrySettings {
-    /// Addresses (`https://host[:port][/prefix]`) that are asked first, in this order.
+    /// Mirror URLs (`https://host[:port][/prefix]`), tried in order before the registry.
     pub mirrors: Vec<String>,
-    /// Whether it speaks plain HTTP; by default only those on this machine do.
+    /// Whether to use plain HTTP. By default, only loopback registries do.
     pub plain_http: Option<bool>,
-    /// A PEM file of the authorities that count for it, instead of the system's.
+    /// A PEM file of CA certificates to trust instead of the system's.
     pub ca_cert: Option<PathBuf>,
-    /// Who the node is there.
+    /// The node's credentials for this registry.
     pub credentials: Option<Credentials>,
     /// The file that the password in `credentials` came from. It is read again for every pull, because some passwords last only hours.
     pub password_file: Option<PathBuf>,
@@ -52,14 +52,14 @@ impl RegistrySettings {
     }
 }
 
-/// What an operator says about images.
+/// A node's image settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Registries, by host or host:port as images name them.
+    /// Registry settings, keyed by `host` or `host:port` as in image references.
     pub registries: BTreeMap<String, RegistrySettings>,
-    /// Folders of the node from which images may be taken.
+    /// Local directories that images may be loaded from.
     pub sources: Vec<PathBuf>,
-    /// How long unused images stay.
+    /// Retention policy for unused images.
     pub keep: Keep,
     /// Further sources of credentials.
     pub docker_auth: crate::DockerAuth,
@@ -76,7 +76,7 @@ impl Default for Settings {
     }
 }
 
-/// Where requests for a registry go.
+/// A server that handles requests for a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     /// `https://host:port`.
@@ -88,17 +88,17 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// The host as it is shown.
+    /// The host and port, for messages.
     pub(crate) fn host(&self) -> &str {
         self.base.split_once("://").map_or(self.base.as_str(), |(_, host)| host)
     }
 }
 
 impl Settings {
-    /// Refuses what makes no sense.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// In words, with the key.
+    /// A message that names the invalid key.
     pub fn check(&self) -> Result<(), String> {
         for (name, registry) in &self.registries {
             if !is_host(name) {
@@ -121,13 +121,13 @@ impl Settings {
         }
     }
 
-    /// Whether a host is spoken to without TLS: those that an operator names so, and those on this machine unless an operator says otherwise.
+    /// Whether to connect to `host` without TLS: as configured, and by default only on loopback.
     pub(crate) fn speaks_plainly(&self, host: &str) -> bool {
         self.registries.get(host).and_then(|r| r.plain_http).unwrap_or_else(|| is_loopback(host))
     }
 
-    /// Where a registry is asked: its mirrors, then itself. A mirror gets the credentials that stand beside its own name, never those of
-    /// the registry that it stands in for.
+    /// The endpoints to try for a registry: its mirrors, then the registry itself. A mirror only gets the credentials configured for its
+    /// own host, never those of the upstream registry.
     pub(crate) fn endpoints(&self, registry: &str, credentials: Option<&Credentials>) -> Vec<Endpoint> {
         let settings = self.registries.get(registry);
         let mirrors =
@@ -140,7 +140,7 @@ impl Settings {
                     credentials: own.and_then(RegistrySettings::current_credentials),
                 }
             });
-        // The registry's API has another name than its images.
+        // Docker Hub's API host differs from the name in image references.
         let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
         let scheme = if self.speaks_plainly(registry) { "http" } else { "https" };
         let own = Endpoint {

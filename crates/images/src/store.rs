@@ -1,13 +1,13 @@
-//! What of images is on the node's disk, and who uses it.
+//! The on-disk image store, and the record of which users hold which images.
 //!
 //! ```text
-//! <folder>/blobs/<digest>[.part]       layers on their way, as they are transferred
-//!          layers/<chain>/{fs,bytes}   unpacked ones; a chain is a layer with all below it
-//!          images/<key>.json           what is known of an image; a key is a name and who may have it
-//!          users/<user>.json           who uses which
+//! <dir>/blobs/<digest>[.part]       layer downloads, as transferred
+//! <dir>/layers/<chain>/{fs,bytes}   unpacked layers; a chain ID covers a layer and all below it
+//! <dir>/images/<key>.json           image records; a key covers the reference and the credentials
+//! <dir>/users/<user>.json           the image that each user holds
 //! ```
 //!
-//! A layer has its name only when it is whole and on disk. What somebody uses or is about to is never removed.
+//! A layer gets its final name only once it is complete and on disk. Anything in use or pinned is never removed.
 
 use crate::{
     blob::{sync_folder, write_file},
@@ -26,30 +26,30 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// What is known of an image that is there.
+/// Metadata of a cached image.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Its name.
+    /// The image reference.
     pub(crate) name: String,
-    /// The digest of its manifest, or of its configuration where it has no manifest.
+    /// The manifest digest, or the configuration digest if there is no manifest.
     pub(crate) digest: Digest,
     pub(crate) config: ImageConfig,
-    /// The lowest first.
+    /// Lowest layer first.
     pub(crate) layers: Vec<Layer>,
-    /// Milliseconds since 1970.
+    /// Time of last use, in milliseconds since the Unix epoch.
     pub(crate) used_at_ms: u64,
 }
 
-/// A layer that is there.
+/// An unpacked layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Layer {
-    /// The digest of this layer and all below it.
+    /// The chain ID: the digest of this layer and all layers below it.
     pub(crate) chain: Digest,
-    /// Unpacked.
+    /// Unpacked size.
     pub(crate) bytes: u64,
 }
 
-/// Somebody who uses an image.
+/// The image and layers that one user holds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct User {
     key: String,
@@ -60,27 +60,27 @@ struct User {
 struct Known {
     records: BTreeMap<String, Record>,
     users: BTreeMap<String, User>,
-    /// How many are about to use something.
+    /// Reference counts of pinned objects.
     pins: BTreeMap<Pinned, usize>,
 }
 
-/// What somebody is about to use.
+/// An object that is protected from garbage collection because it is about to be used.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Pinned {
     Image(String),
     Layer(Digest),
-    /// It goes when nobody needs it any more.
+    /// The blob is deleted when its last pin is dropped.
     Blob(Digest),
 }
 
-/// See the module. Clones share it.
+/// The image store. Clones share state.
 #[derive(Clone)]
 pub(crate) struct Store {
     folder: Arc<PathBuf>,
     known: Arc<Mutex<Known>>,
 }
 
-/// Keeps something as long as it lives.
+/// Protects an object from garbage collection until dropped.
 pub(crate) struct Pin {
     store: Store,
     what: Pinned,
@@ -96,7 +96,7 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 impl Store {
-    /// Opens the folder, which is made if it is not there. What an agent left half made is removed.
+    /// Opens the store, creating it if necessary. Removes unfinished layers left by a previous agent run.
     pub(crate) fn open(folder: &Path) -> Result<Self, ImageError> {
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
@@ -131,7 +131,7 @@ impl Store {
         Ok(())
     }
 
-    /// Where a blob is put.
+    /// The path of a complete blob.
     pub(crate) fn blob(&self, digest: &Digest) -> PathBuf {
         self.folder.join("blobs").join(digest.hex())
     }
@@ -141,7 +141,7 @@ impl Store {
         self.folder.join("blobs")
     }
 
-    /// Where a blob grows.
+    /// The path of a partial download.
     pub(crate) fn part(&self, digest: &Digest) -> PathBuf {
         self.folder.join("blobs").join(format!("{}.part", digest.hex()))
     }
@@ -150,22 +150,22 @@ impl Store {
         self.folder.join("layers").join(chain.hex())
     }
 
-    /// The files of a layer.
+    /// The directory with a layer's files.
     pub(crate) fn files(&self, chain: &Digest) -> PathBuf {
         self.layer(chain).join("fs")
     }
 
-    /// Whether a layer is there.
+    /// Whether a layer is unpacked.
     pub(crate) fn has(&self, chain: &Digest) -> bool {
         self.layer(chain).exists()
     }
 
-    /// How many bytes a layer has, if it is there.
+    /// The unpacked size of a layer, if it exists.
     pub(crate) fn layer_bytes(&self, chain: &Digest) -> Option<u64> {
         fs::read_to_string(self.layer(chain).join("bytes")).ok()?.trim().parse().ok()
     }
 
-    /// An empty folder to make a layer in. One at a time may do that for a chain.
+    /// Creates an empty staging directory for a layer. The caller must hold the chain's lock.
     pub(crate) fn begin_layer(&self, chain: &Digest) -> Result<PathBuf, ImageError> {
         let path = self.unfinished(chain);
         match fs::remove_dir_all(&path) {
@@ -181,7 +181,7 @@ impl Store {
         self.folder.join("layers").join(format!("{}.new", chain.hex()))
     }
 
-    /// The layer is whole and on disk: it gets its name.
+    /// Moves a layer that is complete and on disk to its final name.
     pub(crate) fn finish_layer(&self, chain: &Digest, bytes: u64) -> Result<(), ImageError> {
         let (from, to) = (self.unfinished(chain), self.layer(chain));
         write_file(&from.join("bytes"), bytes.to_string().as_bytes())?;
@@ -189,23 +189,23 @@ impl Store {
         sync_folder(&to)
     }
 
-    /// Nothing is to be left of a layer that could not be made.
+    /// Removes the staging directory of a layer that failed to unpack.
     pub(crate) fn give_up_layer(&self, chain: &Digest) {
         drop(fs::remove_dir_all(self.unfinished(chain)));
     }
 
-    /// Keeps something as long as the pin lives.
+    /// Protects an object from garbage collection until the pin is dropped.
     pub(crate) fn pin(&self, what: Pinned) -> Pin {
         *self.lock().pins.entry(what.clone()).or_default() += 1;
         Pin { store: self.clone(), what }
     }
 
-    /// What is known under a key.
+    /// The record for a cache key.
     pub(crate) fn record(&self, key: &str) -> Option<Record> {
         self.lock().records.get(key).cloned()
     }
 
-    /// Remembers an image whose layers are all there.
+    /// Stores the record of an image whose layers are all unpacked.
     pub(crate) fn put_record(&self, key: &str, record: Record) -> Result<(), ImageError> {
         let mut known = self.lock();
         self.save(key, &record)?;
@@ -213,7 +213,7 @@ impl Store {
         Ok(())
     }
 
-    /// Only under the lock: two at once would share a temporary file, and an older record could come last.
+    /// Requires the lock: concurrent calls would share a temporary file, and an older record could be written last.
     fn save(&self, key: &str, record: &Record) -> Result<(), ImageError> {
         let json = serde_json::to_vec(record).map_err(|e| failed("write", Path::new(key), e.into()))?;
         write_file(&self.folder.join("images").join(format!("{key}.json")), &json)
@@ -223,17 +223,17 @@ impl Store {
         self.folder.join("users").join(format!("{user}.json"))
     }
 
-    /// Notes that somebody uses an image, until it is released; or nothing, when nobody wants it any more.
+    /// Records that `user` holds an image until it is released. Returns `None` if the caller has cancelled or the image is not cached.
     pub(crate) fn take(&self, user: &str, key: &str, wanted: &Weak<()>) -> Result<Option<Record>, ImageError> {
         let mut known = self.lock();
-        // Under the lock: a release that comes after it was given up finds what was noted before.
+        // Checked under the lock, so a release that follows a cancellation sees any entry written before it.
         if wanted.strong_count() == 0 {
             return Ok(None);
         }
         let Some(record) = known.records.get_mut(key) else { return Ok(None) };
         record.used_at_ms = now_ms();
         let record = record.clone();
-        // On disk first: an agent that starts again must know what the tasks that it finds stand on.
+        // Persist first: a restarted agent must know which layers its running tasks use.
         let entry = User { key: key.to_owned(), layers: record.layers.iter().map(|l| l.chain).collect() };
         let json = serde_json::to_vec(&entry).map_err(|e| failed("write", Path::new(user), e.into()))?;
         write_file(&self.user_file(user), &json)?;
@@ -241,7 +241,7 @@ impl Store {
         Ok(Some(record))
     }
 
-    /// Somebody does not use its image any more.
+    /// Releases the image that `user` holds.
     pub(crate) fn release(&self, user: &str) {
         let mut known = self.lock();
         let Some(entry) = known.users.remove(user) else { return };
@@ -254,12 +254,12 @@ impl Store {
         }
     }
 
-    /// Who uses an image.
+    /// The users that hold an image.
     pub(crate) fn users(&self) -> Vec<String> {
         self.lock().users.keys().cloned().collect()
     }
 
-    /// Removes what nobody has used for a while. Returns the names of the images that went.
+    /// Removes images that have been unused for a while and returns their names.
     pub(crate) fn collect(&self, keep: Keep) -> Result<Vec<String>, ImageError> {
         let (names, trash) = {
             let mut known = self.lock();
@@ -270,7 +270,7 @@ impl Store {
                 fs::remove_file(&path).map_err(|e| failed("remove", &path, e))?;
                 names.extend(known.records.remove(&key).map(|r| r.name));
             }
-            // Renamed under the lock, so that nobody finds a layer that is about to go; removed without it.
+            // Layers are renamed under the lock, so that no pull finds one that is being removed, and deleted after it is released.
             (names, self.discard_layers(&known, keep.delay)?)
         };
         for path in trash {
@@ -280,7 +280,8 @@ impl Store {
         Ok(names)
     }
 
-    /// Layers of no image, and of no user, go; those of a pull that did not come to its end wait, for the next try wants them.
+    /// Renames layers that no image, user or pin references, and returns the new paths. Layers newer than `delay` stay, because a retry of
+    /// an interrupted pull needs them.
     fn discard_layers(&self, known: &Known, delay: Duration) -> Result<Vec<PathBuf>, ImageError> {
         let mut wanted: BTreeSet<Digest> = known.records.values().flat_map(|r| r.layers.iter().map(|l| l.chain)).collect();
         wanted.extend(known.users.values().flat_map(|u| u.layers.iter().copied()));
@@ -335,7 +336,7 @@ fn is_old(path: &Path, delay: Duration) -> bool {
     changed.is_none_or(|at| SystemTime::now().duration_since(at).is_ok_and(|age| age >= delay))
 }
 
-/// Reads the files of a folder. One that cannot be read is as good as none: what it told of is found again or fetched again.
+/// Reads all JSON records in a directory. Unreadable ones are skipped, because their content can be rebuilt or pulled again.
 fn read_all<T: DeserializeOwned>(folder: &Path) -> Result<BTreeMap<String, T>, ImageError> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(folder).map_err(|e| failed("list", folder, e))?.flatten() {
@@ -363,7 +364,7 @@ impl Drop for Pin {
         if left == Some(0) {
             known.pins.remove(&self.what);
             if let Pinned::Blob(digest) = &self.what {
-                // What came of it is in its layer. One that is not whole stays for the next try.
+                // The blob is unpacked and no longer needed. A partial download stays for the next attempt.
                 drop(fs::remove_file(self.store.blob(digest)));
             }
         }

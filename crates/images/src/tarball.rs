@@ -1,4 +1,4 @@
-//! Archives, entry by entry. Long names and attributes of the formats in use are read here, because only here they have bounds.
+//! Streaming tar reader. Parses GNU long names and PAX attributes itself, in order to limit their size.
 //!
 //! The tar crate only decodes header blocks here. Its reader either buffers extended headers without a limit or ignores the sizes in them,
 //! and it splits PAX records at newlines.
@@ -10,31 +10,31 @@ use crate::{
 use std::io::{self, Read};
 use tar::{EntryType, Header};
 
-/// Archives are made of these.
+/// The tar block size.
 const BLOCK_BYTES: u64 = 512;
 /// The largest size that fits a header in octal: 8 GiB less one byte.
 const MAX_OCTAL_SIZE: u64 = (8 << 30) - 1;
 
-/// An entry.
+/// A tar entry.
 pub(crate) struct Item<'a> {
-    /// Its path as it is written.
+    /// The raw path.
     pub(crate) path: Vec<u8>,
-    /// Where a link leads.
+    /// The link target.
     pub(crate) link: Vec<u8>,
     pub(crate) kind: EntryType,
     pub(crate) uid: u64,
     pub(crate) gid: u64,
     pub(crate) mode: u32,
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     pub(crate) mtime: i64,
-    /// Bytes of content.
+    /// Content size in bytes.
     pub(crate) size: u64,
     /// Where the content starts in the archive.
     pub(crate) offset: u64,
     pub(crate) content: &'a mut dyn Read,
 }
 
-/// What entries before one say about it.
+/// Values from the extended headers that precede an entry.
 #[derive(Default)]
 struct Said {
     path: Option<Vec<u8>>,
@@ -45,12 +45,12 @@ struct Said {
     size: Option<u64>,
 }
 
-/// Calls `take` for each entry.
+/// Calls `visit` for each entry.
 pub(crate) fn each<R: Read>(reader: R, take: impl FnMut(Item<'_>) -> Result<(), LayerError>) -> Result<(), LayerError> {
     up_to(MAX_ENTRIES, reader, take)
 }
 
-/// As [`each`], with another bound.
+/// Like [`each`], with a custom limit on the number of entries.
 pub(crate) fn up_to<R: Read>(most: u64, mut reader: R, mut take: impl FnMut(Item<'_>) -> Result<(), LayerError>) -> Result<(), LayerError> {
     let mut said = Said::default();
     let (mut count, mut offset) = (0, 0);
@@ -137,7 +137,7 @@ fn extension<R: Read>(entry: &mut io::Take<R>) -> Result<Vec<u8>, LayerError> {
     Ok(content)
 }
 
-/// A long name ends with a NUL.
+/// Strips the NUL terminator from a long name.
 fn name(mut content: Vec<u8>) -> Vec<u8> {
     while content.last() == Some(&0) {
         content.pop();
@@ -166,7 +166,7 @@ fn attributes(mut content: &[u8], said: &mut Said) -> Result<(), LayerError> {
             b"size" => said.size = Some(number().ok_or_else(|| LayerError::Odd("an entry's size is not a number".to_owned()))?),
             b"mtime" => said.mtime = std::str::from_utf8(value).ok().and_then(|t| t.split('.').next()?.parse().ok()),
             key if key.starts_with(b"GNU.sparse.") => return Err(LayerError::Odd("not supported yet: sparse files".to_owned())),
-            // Extended attributes would have no effect in a task, and some of them would on the node.
+            // Extended attributes are ignored: they would have no effect in a task, but some would on the host.
             _ => {}
         }
     }

@@ -1,4 +1,4 @@
-//! A layer, from its archive to a folder that overlayfs takes as a lower layer.
+//! Unpacks a layer archive into a directory that overlayfs can use as a lower layer.
 
 use crate::{
     decompress::{Hashing, Unpacked},
@@ -24,32 +24,32 @@ use tokio_util::sync::CancellationToken;
 #[path = "unpack_tests.rs"]
 mod tests;
 
-/// What an entry costs at least, so that empty files have a bound, too.
+/// The minimum charge per entry, so that the budget also limits empty files.
 const ENTRY_BYTES: u64 = 512;
-/// How much is copied between two looks at whether anybody still wants it.
+/// How much is copied between two checks for cancellation.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// What the file of a layer is called that is a module of WebAssembly.
+/// The file name that a WebAssembly layer is unpacked to.
 pub const MODULE: &str = "module.wasm";
 
-/// A layer that is to be unpacked.
+/// Parameters for unpacking one layer.
 pub(crate) struct Order<'a> {
-    /// An empty folder.
+    /// The empty destination directory.
     pub(crate) into: &'a Path,
-    /// Those below it, the lowest first.
+    /// The lower layers, lowest first.
     pub(crate) lowers: &'a [PathBuf],
     pub(crate) packing: Packing,
-    /// The digest of the archive.
+    /// The digest of the uncompressed archive.
     pub(crate) diff_id: Digest,
-    /// The digest of what it is packed in, if that is known.
+    /// The digest of the compressed blob, if known.
     pub(crate) packed: Option<Digest>,
-    /// As many bytes it may have at most, unpacked.
+    /// Maximum unpacked size, in bytes.
     pub(crate) budget: u64,
-    /// Nobody wants it any more.
+    /// Cancels the unpacking.
     pub(crate) stop: &'a CancellationToken,
 }
 
-/// Unpacks a layer, and returns how many bytes it has. What is there after an error is of no use.
+/// Unpacks a layer and returns its size in bytes. After an error the directory's contents are unusable.
 pub(crate) fn unpack(reader: impl Read, order: &Order<'_>) -> Result<u64, LayerError> {
     let mut packed = Hashing::new(reader);
     let mut archive = Hashing::new(Unpacked::new(&mut packed, order.packing));
@@ -59,7 +59,7 @@ pub(crate) fn unpack(reader: impl Read, order: &Order<'_>) -> Result<u64, LayerE
         Packing::Module => module(&mut archive, &order.into.join(MODULE), &mut work.left)?,
         Packing::Plain | Packing::Gzip | Packing::Zstd => tarball::each(&mut archive, |item| work.entry(item))?,
     }
-    // An archive ends before its file does. What follows must be there, for the digest, and may not be much.
+    // Data may follow the tar end marker. It is part of the digest, and counts against the budget.
     drain(&mut archive, &mut work.left)?;
     let found = archive.digest();
     if found != order.diff_id {
@@ -76,7 +76,7 @@ pub(crate) fn unpack(reader: impl Read, order: &Order<'_>) -> Result<u64, LayerE
     Ok(order.budget - work.left)
 }
 
-/// Writes the one file of a layer that is a module.
+/// Writes the single file of a WebAssembly layer.
 fn module(reader: &mut impl Read, path: &Path, left: &mut u64) -> Result<(), LayerError> {
     let failed = |e| LayerError::io(format!("write {MODULE}"), e);
     let mut file = File::options().write(true).create_new(true).open(path).map_err(failed)?;
@@ -96,26 +96,26 @@ fn drain(reader: &mut impl Read, left: &mut u64) -> Result<(), LayerError> {
     }
 }
 
-/// What names of entries mean.
+/// How entry names are interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Names {
-    /// Some take away what lower layers have.
+    /// Whiteout names hide files in lower layers.
     Layer,
-    /// All are names.
+    /// All names are literal.
     Plain,
 }
 
-/// An archive on its way to a folder.
+/// Extracts tar entries into a directory.
 pub(crate) struct Work<'a> {
     pub(crate) place: Place,
     pub(crate) stop: &'a CancellationToken,
-    /// As many bytes it may still have.
+    /// The remaining byte budget.
     pub(crate) left: u64,
     pub(crate) names: Names,
 }
 
 impl Work<'_> {
-    /// Takes the next entry.
+    /// Applies the next entry.
     pub(crate) fn entry(&mut self, item: Item<'_>) -> Result<(), LayerError> {
         if self.stop.is_cancelled() {
             return Err(LayerError::Cancelled);
@@ -137,7 +137,7 @@ impl Work<'_> {
 
     fn put(&mut self, path: &Path, mut item: Item<'_>) -> Result<(), LayerError> {
         let attributes = attributes(&item);
-        // First, for a link to itself would take its own target away.
+        // Resolved first, because a hard link to itself would otherwise remove its own target.
         let target = match item.kind {
             EntryType::Link => Some(self.place.existing(&layer::path(&item.link)?)?),
             _ => None,
@@ -175,7 +175,7 @@ impl Work<'_> {
                 rustix::fs::mknodat(&folder.fd, name, FileType::Fifo, mode, 0).map_err(|e| failed("make pipe", path, e))?;
                 give_away(&folder, name, attributes)
             }
-            // No task may open one; the runtime makes the few that every program wants.
+            // Skipped: tasks may not open devices, and the runtime creates the few standard ones.
             EntryType::Block | EntryType::Char => Ok(()),
             kind => {
                 Err(LayerError::Odd(format!("not supported yet: {} is an entry of kind {:?}", path.display(), char::from(kind.as_byte()))))

@@ -1,4 +1,5 @@
-//! Layers, honest and hostile. They need root: whiteouts are devices, and opaque folders have an attribute that only root may set.
+//! Tests with valid and malicious layers. They need root: whiteouts are device nodes, and opaque directories have an attribute that only
+//! root may set.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::*;
@@ -10,7 +11,7 @@ use std::{
 };
 use tar::{Builder, Header};
 
-/// A layer in the making.
+/// Builds a layer archive.
 struct Layer(Builder<Vec<u8>>);
 
 impl Layer {
@@ -18,7 +19,7 @@ impl Layer {
         Self(Builder::new(Vec::new()))
     }
 
-    /// The path goes in as it is: the library would refuse what hostile tools write.
+    /// Writes the path into the header verbatim, because the tar crate would refuse malicious paths.
     fn add(mut self, kind: EntryType, path: &str, link: &str, content: &[u8], change: impl FnOnce(&mut Header)) -> Self {
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
@@ -51,7 +52,7 @@ impl Layer {
     }
 }
 
-/// Layers on each other, in a folder that has a neighbour nobody may touch.
+/// A stack of unpacked layers, next to a `victim` file that must stay untouched.
 struct Ground {
     folder: tempfile::TempDir,
     layers: Vec<PathBuf>,
@@ -59,7 +60,7 @@ struct Ground {
 
 impl Ground {
     fn new() -> Self {
-        // In memory: each layer is written out before it has its name.
+        // On tmpfs, because each layer is synced when it is unpacked.
         let folder = tempfile::tempdir_in("/dev/shm").unwrap();
         fs::write(folder.path().join("victim"), "untouched").unwrap();
         Self { folder, layers: Vec::new() }
@@ -193,7 +194,7 @@ fn what_is_taken_away_is_marked() {
     ground.put(layer).unwrap();
     assert!(ground.is_whiteout("a/one") && !ground.top("a/two").exists());
     assert!(ground.is_opaque("b") && ground.top("b/new").is_file());
-    // What the layer itself has stays: it takes away from those below.
+    // The layer's own entries stay: whiteouts only apply to lower layers.
     assert!(ground.is_opaque("c") && ground.top("c/new").is_file());
     assert!(ground.is_opaque("gone") && ground.top("gone/back").is_file());
     assert!(!ground.is_opaque("a") && !ground.top(".wh..wh.aufs").exists());
@@ -225,13 +226,13 @@ fn folders_that_are_not_named_are_as_they_are_below() {
 
 #[test]
 fn links_lead_nowhere_else() {
-    // Each of them tries to have the file "victim" beside the layer written.
+    // Each case tries to overwrite the `victim` file next to the layer.
     for target in ["../victim", "/../../victim", "../../../../../../../tmp"] {
         let mut ground = Ground::new();
         let through =
             Layer::new().link(EntryType::Symlink, "out", "..").link(EntryType::Symlink, "file", target).file("out/victim", "changed");
         ground.put(through).unwrap();
-        // Above the root is the root.
+        // The root is its own parent.
         assert_eq!(fs::read_to_string(ground.top("victim")).unwrap(), "changed");
         ground.put(Layer::new().link(EntryType::Symlink, "file", target).file("file", "changed")).unwrap();
         assert!(fs::symlink_metadata(ground.top("file")).unwrap().is_file(), "the link is replaced, not followed");
@@ -246,7 +247,7 @@ fn links_lead_nowhere_else() {
     assert!(Ground::refusal(Layer::new().file("a", "").file("a/b", "")).contains("not a directory"));
     let own = Layer::new().link(EntryType::Symlink, "self", "..").link(EntryType::Link, "x", "self/victim");
     assert!(Ground::refusal(own).contains("not a file in the same layer"));
-    // An absolute path begins at the image's root.
+    // An absolute path starts at the image's root.
     let mut ground = Ground::new();
     ground.put(Layer::new().file("/etc/passwd", "root")).unwrap();
     assert!(ground.top("etc/passwd").is_file());
@@ -276,13 +277,13 @@ fn bombs_and_damage_are_told() {
     let digest = Digest::of(&layer());
     let unpack =
         |bytes: &[u8], digest, budget| Ground::new().unpack_bytes(bytes, Packing::Plain, digest, budget).map_err(|e| e.to_string());
-    // The entry, its content, and what stands behind the end of the archive.
+    // The size covers the entry, its content and the data after the end marker.
     let needed = unpack(&layer(), digest, 1 << 20).unwrap();
     assert_eq!(unpack(&layer(), digest, needed), Ok(needed));
     assert!(unpack(&layer(), digest, needed - 1).unwrap_err().contains("bomb"));
     assert!(unpack(&layer(), digest, ENTRY_BYTES + 9).unwrap_err().contains("bomb"));
     assert!(unpack(&layer(), Digest::of(b""), 1 << 20).unwrap_err().contains("instead of"));
-    // Its content must be there; what fills its last block, and what says that it ends, need not.
+    // The content is required; the padding and the end marker are optional.
     assert!(unpack(&layer()[..521], Digest::of(&layer()[..521]), 1 << 20).unwrap_err().contains("damaged"));
     assert!(unpack(&layer()[..522], Digest::of(&layer()[..522]), 1 << 20).is_ok());
     assert!(unpack(b"no archive", Digest::of(b"no archive"), 1 << 20).is_err());
@@ -320,7 +321,7 @@ fn entries_are_taken_up_to_the_bound() {
     assert!(matches!(tarball::up_to(2, &*layer, |_| Ok(())), Err(LayerError::Entries)));
 }
 
-/// Paths of few names, so that entries meet each other, and links.
+/// Paths made of few distinct names, so that entries and links collide.
 fn path() -> impl Strategy<Value = String> {
     let name = prop_oneof![8 => "[ab]", 2 => Just("..".to_owned()), 1 => Just(String::new()), 1 => Just(".wh.a".to_owned()),
         1 => Just(".wh..wh..opq".to_owned()), 1 => Just("victim".to_owned())];
@@ -345,7 +346,7 @@ proptest! {
     fn no_generated_layer_leaves_its_folder(layers in proptest::collection::vec(layer(), 1..3), cut in 0usize..4_096) {
         let mut ground = Ground::new();
         for bytes in &layers {
-            // Some end early. Each is unpacked on what came of those before, also where these were refused.
+            // Some archives are truncated. Each is unpacked on top of the previous results, even of rejected layers.
             let bytes = &bytes[..bytes.len() - cut.saturating_sub(2_048).min(bytes.len())];
             drop(ground.unpack_bytes(bytes, Packing::Plain, Digest::of(bytes), 1 << 20));
         }

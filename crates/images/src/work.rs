@@ -1,4 +1,4 @@
-//! One pull at work: asks what the image is made of, has its layers fetched, and unpacks each on those before it.
+//! The task that runs one pull: resolves the manifest, downloads the layers, and unpacks each on top of the previous ones.
 
 use crate::{
     archive,
@@ -20,19 +20,19 @@ use std::{collections::HashMap, fmt, io::Read, path::PathBuf, sync::Arc};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-/// Layers of an image that are fetched at the same time.
+/// Maximum concurrent layer downloads per image.
 const DOWNLOADS: usize = 3;
-/// How many indexes may lead to each other.
+/// Maximum nesting depth of image indexes.
 const MAX_INDEXES: usize = 4;
 
-/// A layer as it is read, and what it is packed in.
+/// A reader of a layer blob, and the blob's format.
 type Packed = (Box<dyn Read + Send>, Packing);
 
 fn open_file(path: PathBuf, packing: Packing) -> impl FnOnce(&str) -> Result<Packed, ImageError> {
     move |image| layout::open(image, &path).map(|file| (Box::new(file) as Box<dyn Read + Send>, packing))
 }
 
-/// A pull at work.
+/// A running pull.
 pub(crate) struct Work {
     pub(crate) inner: Arc<Inner>,
     pub(crate) name: String,
@@ -41,7 +41,7 @@ pub(crate) struct Work {
     pub(crate) state: watch::Sender<State>,
 }
 
-/// The digest of a layer with all below it.
+/// Computes a chain ID: the digest of a layer and all layers below it.
 fn chain(below: Option<Digest>, diff_id: Digest) -> Digest {
     below.map_or(diff_id, |below| Digest::of(format!("{below} {diff_id}").as_bytes()))
 }
@@ -57,7 +57,7 @@ fn chains(ids: &[Digest]) -> Vec<Digest> {
 }
 
 impl Work {
-    /// Pulls, until it is done or nobody waits any more.
+    /// Pulls the image until done or cancelled, and publishes the result.
     pub(crate) async fn run(self, source: Source, credentials: Option<Credentials>) {
         let stop = self.stop.clone();
         let outcome = match stop.run_until_cancelled(self.pull(source, credentials)).await {
@@ -127,7 +127,7 @@ impl Work {
         let mut layers = Vec::new();
         for (i, ((blob, packing), id)) in manifest.layers.iter().zip(&ids).enumerate() {
             let Some(chain) = chains.get(i) else { break };
-            // Fetched already, or not needed.
+            // No download was started if the layer is already unpacked.
             let _blob = match downloads.remove(&i) {
                 Some(download) => Some(download.await.map_err(|e| self.broken(e))??),
                 None => None,
@@ -144,7 +144,7 @@ impl Work {
         ImageError::Io { what: format!("pull image {}", self.name), source: std::io::Error::other(error.to_string()) }
     }
 
-    /// Modules of WebAssembly need no configuration.
+    /// Parses the configuration. WebAssembly modules need none.
     fn config_of(&self, content: &[u8], manifest: &Manifest) -> Result<(ImageConfig, Vec<Digest>), ImageError> {
         match manifest.modules() {
             Some(ids) => Ok((ImageConfig { is_wasm: true, ..ImageConfig::default() }, ids)),
@@ -156,14 +156,14 @@ impl Work {
         config::read(content, &self.inner.platform, layers).map_err(|e| ImageError::config(&self.name, &e))
     }
 
-    /// Says what must come.
+    /// Publishes the total number of layers and of bytes to download.
     fn expect(&self, manifest: &Manifest, chains: &[Digest]) {
         let missing = manifest.layers.iter().zip(chains).filter(|(_, chain)| !self.inner.store.has(chain));
         let all_bytes = missing.fold(0, |sum: u64, ((blob, _), _)| sum.saturating_add(blob.size));
         self.state.send_modify(|s| s.progress = Progress { all_layers: chains.len(), all_bytes, ..Progress::default() });
     }
 
-    /// Fetches what is missing, a few layers at a time. A blob is kept as long as what is returned for it.
+    /// Starts downloading the missing layers, a few at a time. Each task returns a pin that keeps its blob on disk.
     fn downloads(
         &self,
         repository: &Arc<Repository>,
@@ -187,7 +187,7 @@ impl Work {
             .collect()
     }
 
-    /// Unpacks a layer on those before it, unless it is there.
+    /// Unpacks a layer on top of `layers`, unless it is already in the store.
     async fn layer(
         &self,
         layers: &mut Vec<Layer>,
@@ -201,7 +201,7 @@ impl Work {
         let lock = self.inner.lock(format!("layer {chain}")).await;
         let (store, name, stop) = (self.inner.store.clone(), self.name.clone(), self.stop.clone());
         let work = move || {
-            // Held to the end, even if nobody waits for it any more.
+            // Held until unpacking ends, even if the pull is cancelled.
             let _lock = lock;
             if let Some(bytes) = store.layer_bytes(&chain) {
                 return Ok(bytes);

@@ -1,7 +1,7 @@
-//! Measures attaching and detaching in a private namespace: the 1st, 100th and 1,000th allocation.
+//! Measures attaching and detaching the 1st, 100th and 1,000th allocation in a private namespace.
 //!
-//! Needs root, touches nothing of the machine's own network, and removes everything it made. Run it with
-//! `cargo run --release -p floe-network --example attach_bench [allocations]`.
+//! Needs root. It does not touch the machine's own network, and removes everything it creates. Run it with `cargo run --release -p
+//! floe-network --example attach_bench [allocations]`.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use std::fs::File;
@@ -13,7 +13,7 @@ use floe_network::{AttachRequest, Network, NetworkConfig, PortMap, Protocol};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 
-/// How many neighbours a median is taken over.
+/// Number of adjacent samples that each median is taken over.
 const WINDOW: usize = 25;
 
 #[tokio::main]
@@ -22,7 +22,7 @@ async fn main() {
     assert!(count <= MAX_BRIDGE_PORTS, "a bridge has at most {MAX_BRIDGE_PORTS} ports");
     let directory = PathBuf::from(format!("/run/floe-bench-{}", std::process::id()));
     std::fs::create_dir_all(&directory).unwrap();
-    // Names of namespaces live in memory, as they do below /run on every machine that runs systemd.
+    // Keep the namespace files on tmpfs, as /run is on systemd machines.
     mount(None::<&str>, &directory, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
     let host = directory.join("host");
     create_netns(&host);
@@ -76,7 +76,7 @@ fn table(count: usize, attached: &[Duration], detached: &[Duration]) {
     println!("{count} attached in {total:.2?}, the very first in {:.2?}", attached[0]);
 }
 
-/// Fastest, median and slowest around the n-th.
+/// Formats the minimum, median and maximum of the samples around the n-th.
 fn window(times: &[Duration], n: usize) -> String {
     let end = (n + WINDOW / 2).max(WINDOW).min(times.len());
     let mut around = times[end.saturating_sub(WINDOW)..end].to_vec();

@@ -1,7 +1,7 @@
-//! What a caller asks for and what it gets: the types that cross the crate's border.
+//! The public request and result types for attaching an allocation.
 //!
-//! Pure. [`Attachment`] is serialisable because the client keeps it in its local database and hands it
-//! back to [`Network::open`](crate::Network::open) after a restart.
+//! No I/O. [`Attachment`] is serialisable because the client stores it in its local database and passes it back to
+//! [`Network::open`](crate::Network::open) after a restart.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,26 +10,26 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// Longest id of an attachment, in bytes; an allocation's id has 36.
+/// Maximum length of an attachment ID, in bytes. An allocation ID has 36.
 pub const MAX_ID: usize = 64;
-/// Most port maps of one attachment.
+/// Maximum number of port maps per attachment.
 pub const MAX_PORTS: usize = 1_024;
 /// Name of the interface inside an allocation's namespace.
 pub const INTERFACE: &str = "eth0";
 
-/// Asks for a namespace on the bridge.
+/// A request for a network namespace attached to the bridge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachRequest {
-    /// Name of the attachment: the allocation's id, 1 to [`MAX_ID`] letters, digits, `-`, `_` or `.`.
+    /// The attachment's name, which is the allocation ID: 1 to [`MAX_ID`] letters, digits, `-`, `_` or `.`.
     pub id: String,
-    /// Ports of the host that lead to the allocation, at most [`MAX_PORTS`].
+    /// Host ports to forward to the allocation, at most [`MAX_PORTS`].
     pub ports: Vec<PortMap>,
 }
 
-/// A port of the host that leads to a port of an allocation.
+/// Forwards a host port to a port of an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PortMap {
-    /// The only address of the host that answers; none means all of them.
+    /// The host address to publish on; `None` for all addresses.
     pub host_ip: Option<IpAddr>,
     /// Port on the host, not 0.
     pub host_port: u16,
@@ -50,7 +50,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The number in the IP header.
+    /// The IP protocol number.
     #[must_use]
     pub fn number(self) -> u8 {
         match self {
@@ -73,14 +73,14 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// A namespace that belongs to an allocation.
+/// An allocation's network namespace.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Attachment {
     /// As in the request.
     pub id: String,
     /// Path of the namespace, for `setns` or the runtime's configuration.
     pub netns: PathBuf,
-    /// The way to the bridge; none when the namespace has only its loopback.
+    /// The connection to the bridge; `None` if the namespace only has loopback.
     pub link: Option<Link>,
     /// As in the request.
     pub ports: Vec<PortMap>,
@@ -89,12 +89,12 @@ pub struct Attachment {
     pub cni: Option<Box<floe_model::alloc::AllocNetworkStatus>>,
 }
 
-/// The pair of interfaces that ties a namespace to the bridge.
+/// The veth pair that connects a namespace to the bridge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     /// Name inside the namespace: [`INTERFACE`].
     pub interface: String,
-    /// Name of the end on the host.
+    /// Name of the host end.
     pub host_interface: String,
     /// The allocation's address.
     pub address: Ipv4Addr,
@@ -104,10 +104,10 @@ pub struct Link {
     pub prefix_len: u8,
 }
 
-/// What is wrong with a request, whatever the state of the node.
+/// A request that is invalid regardless of the node's state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The id cannot name a file.
+    /// The ID is not usable as a file name.
     #[error("attachment id `{0}` is not usable: use 1 to {MAX_ID} letters, digits, `-`, `_` or `.`, no leading `.`")]
     Id(String),
     /// Too many ports.
@@ -115,10 +115,10 @@ pub enum RequestError {
     TooManyPorts {
         /// The attachment.
         id: String,
-        /// How many were asked for.
+        /// The number of ports requested.
         count: usize,
     },
-    /// Port 0 is nobody's.
+    /// A port is 0.
     #[error("attachment `{id}` publishes port 0: give host and container port explicitly")]
     PortZero {
         /// The attachment.
@@ -141,12 +141,12 @@ pub enum RequestError {
     Ipv6 {
         /// The attachment.
         id: String,
-        /// The address asked for.
+        /// The requested address.
         host_ip: IpAddr,
     },
 }
 
-/// A port map after validation: "all addresses" written in one way.
+/// A validated port map, with unspecified addresses normalized to `None`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Port {
     pub(crate) protocol: Protocol,
@@ -155,14 +155,14 @@ pub(crate) struct Port {
     pub(crate) container_port: u16,
 }
 
-/// Checks an id, which also becomes a file name.
+/// Validates an ID, which is also used as a file name.
 pub(crate) fn check_id(id: &str) -> Result<(), RequestError> {
     let good =
         (1..=MAX_ID).contains(&id.len()) && !id.starts_with('.') && id.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
     if good { Ok(()) } else { Err(RequestError::Id(id.chars().take(MAX_ID + 1).collect())) }
 }
 
-/// Checks a request's port maps and brings them into one form.
+/// Validates and normalizes a request's port maps.
 pub(crate) fn check_ports(id: &str, ports: &[PortMap]) -> Result<Vec<Port>, RequestError> {
     if ports.len() > MAX_PORTS {
         return Err(RequestError::TooManyPorts { id: id.into(), count: ports.len() });

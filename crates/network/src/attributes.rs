@@ -1,7 +1,7 @@
-//! Reading netlink frames and attributes that may be anything.
+//! Parsers for untrusted netlink frames and attributes.
 //!
-//! Pure, and never panics: other people's nftables rules and connections pass through here. Where the
-//! kernel's answers concern only our own links the typed parsers of the packet crates are used instead.
+//! No I/O, and no panics: other programs' nftables rules and connections pass through here. Responses that only concern floe's own links
+//! use the typed parsers of the packet crates instead.
 
 /// Length of a netlink message header, in bytes.
 const FRAME_HEADER: usize = 16;
@@ -9,7 +9,7 @@ const FRAME_HEADER: usize = 16;
 const ATTRIBUTE_HEADER: usize = 4;
 /// Length of the header of a netfilter message (family, version, resource), in bytes.
 pub(crate) const NETFILTER_HEADER: usize = 4;
-/// The bits of an attribute's type that are its type; the others are flags.
+/// Masks out the flag bits of an attribute type.
 const TYPE_MASK: u16 = 0x3fff;
 
 /// One netlink message.
@@ -22,13 +22,13 @@ pub(crate) struct Frame<'a> {
 }
 
 impl Frame<'_> {
-    /// The error number of an acknowledgement or of the end of a dump: 0 or negative.
+    /// The error code of an ACK or of the end of a dump: 0 or a negative errno.
     pub(crate) fn status(&self) -> Option<i32> {
         self.payload.first_chunk().map(|bytes| i32::from_ne_bytes(*bytes))
     }
 }
 
-/// Splits a datagram into messages; stops at the first one that is cut off.
+/// Splits a datagram into messages, stopping at the first truncated one.
 pub(crate) fn frames(mut datagram: &[u8]) -> impl Iterator<Item = Frame<'_>> {
     std::iter::from_fn(move || {
         let (header, _) = datagram.split_at_checked(FRAME_HEADER)?;
@@ -44,12 +44,12 @@ pub(crate) fn frames(mut datagram: &[u8]) -> impl Iterator<Item = Frame<'_>> {
     })
 }
 
-/// The attributes of a netfilter message, behind its own header.
+/// The attributes that follow a netfilter message's header.
 pub(crate) fn netfilter_attributes(payload: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     attributes(payload.get(NETFILTER_HEADER..).unwrap_or_default())
 }
 
-/// Splits a buffer into attributes (type without flags, value); stops at the first one that is cut off.
+/// Splits a buffer into attributes (type without flags, value), stopping at the first truncated one.
 pub(crate) fn attributes(mut buffer: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16_ne(buffer, 0)?);
@@ -65,13 +65,13 @@ pub(crate) fn find(buffer: &[u8], kind: u16) -> Option<&[u8]> {
     attributes(buffer).find(|(k, _)| *k == kind).map(|(_, value)| value)
 }
 
-/// A NUL-terminated name.
+/// Decodes a NUL-terminated string.
 pub(crate) fn text(value: &[u8]) -> String {
     let value = value.split(|b| *b == 0).next().unwrap_or_default();
     String::from_utf8_lossy(value).into_owned()
 }
 
-/// A number in network byte order.
+/// Decodes a number in network byte order.
 pub(crate) fn u32_be(value: &[u8]) -> Option<u32> {
     value.first_chunk().map(|bytes| u32::from_be_bytes(*bytes))
 }

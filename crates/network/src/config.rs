@@ -1,6 +1,6 @@
-//! What an operator may say about the node's network, and the check that it makes sense.
+//! Operator settings for the node's network, and their validation.
 //!
-//! Pure: nothing here asks the kernel anything.
+//! No I/O: nothing here queries the kernel.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::subnet::Subnet;
 
-/// Longest name of a network interface (the kernel's `IFNAMSIZ` less the closing NUL), in bytes.
+/// Maximum length of an interface name (the kernel's `IFNAMSIZ` minus the terminating NUL), in bytes.
 pub const MAX_INTERFACE_NAME: usize = 15;
-/// Longest name of the nftables table, in bytes.
+/// Maximum length of the nftables table name, in bytes.
 pub const MAX_TABLE_NAME: usize = 32;
-/// Smallest and largest prefix length of the subnet: 65,533 and 5 addresses for allocations.
+/// Allowed prefix lengths of the subnet, which give 65,533 down to 5 allocation addresses.
 pub const SUBNET_PREFIX: std::ops::RangeInclusive<u8> = 16..=29;
-/// Smallest and largest MTU that may be set, in bytes.
+/// Allowed MTUs, in bytes.
 pub const MTU: std::ops::RangeInclusive<u32> = 576..=65_535;
 /// The smallest MTU of a link with IPv6.
 pub const MIN_IPV6_MTU: u32 = 1_280;
@@ -26,23 +26,23 @@ pub const MIN_IPV6_MTU: u32 = 1_280;
 pub struct NetworkConfig {
     /// Name of the bridge, at most [`MAX_INTERFACE_NAME`] bytes.
     pub bridge: String,
-    /// Addresses of the allocations; the first one is the bridge's and the allocations' gateway.
+    /// The allocation subnet. Its first address belongs to the bridge, which is the allocations' gateway.
     pub subnet: Subnet,
     /// Makes the bridge dual-stack. An allocation has the same offset in both subnets.
     pub subnet_ipv6: Option<Subnet<Ipv6Addr>>,
-    /// Where service addresses are taken from, if not from [the default](Self::service_subnet).
+    /// Overrides [the default](Self::service_subnet) range of service addresses.
     pub service_subnet: Option<Subnet>,
     /// Whether attachments reach each other's addresses only within a [zone](crate::Network::set_zones).
     pub isolate: bool,
-    /// Name of the nftables table (family `ip`); everything in it is ours.
+    /// Name of the nftables table (family `ip`). floe owns everything in it.
     pub table: String,
-    /// Directory of the named network namespaces; everything in it is ours.
+    /// Directory of the named network namespaces. floe owns everything in it.
     pub netns_dir: PathBuf,
-    /// MTU of the bridge and the allocations' interfaces in bytes; none follows the uplinks given to [`crate::Network::maintain`].
+    /// MTU of the bridge and the allocations' interfaces, in bytes. `None` follows the uplinks passed to [`crate::Network::maintain`].
     pub mtu: Option<u32>,
     /// Whether an allocation reaches itself through its own published port.
     pub hairpin: bool,
-    /// The network namespace that plays the host; none means that of this process.
+    /// The network namespace to treat as the host; `None` for that of this process.
     pub host_netns: Option<PathBuf>,
 }
 
@@ -63,22 +63,22 @@ impl Default for NetworkConfig {
     }
 }
 
-/// What is wrong with a [`NetworkConfig`].
+/// An invalid [`NetworkConfig`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// The bridge's name cannot be the name of an interface.
+    /// The bridge name is not a valid interface name.
     #[error("bridge name `{0}` is not usable: use 1 to {MAX_INTERFACE_NAME} letters, digits, `-`, `_` or `.`")]
     Bridge(String),
-    /// The table's name is not usable.
+    /// The table name is invalid.
     #[error("table name `{0}` is not usable: use 1 to {MAX_TABLE_NAME} letters, digits, `-` or `_`")]
     Table(String),
-    /// The directory of the namespaces is relative or the root.
+    /// The namespace directory is relative or the root.
     #[error("namespace directory `{0}` is not usable: give an absolute path below the root")]
     NetnsDir(PathBuf),
     /// The MTU is out of bounds.
     #[error("mtu {0} is not usable: use {min} to {max} bytes, and at least {MIN_IPV6_MTU} with IPv6", min = MTU.start(), max = MTU.end())]
     Mtu(u32),
-    /// The subnet is not written as an IPv4 network.
+    /// The subnet is not in CIDR notation.
     #[error("subnet `{0}` is not a network such as 172.26.64.0/20 or fd00:f10e::/64")]
     SubnetSyntax(String),
     /// The IPv6 subnet cannot hold the allocations.
@@ -97,7 +97,7 @@ pub enum ConfigError {
         max = SUBNET_PREFIX.end()
     )]
     SubnetSize(Subnet),
-    /// The address has bits below the prefix.
+    /// The address has host bits set.
     #[error("subnet {given} has host bits set: did you mean {meant}?")]
     SubnetHostBits {
         /// As configured.
@@ -105,16 +105,16 @@ pub enum ConfigError {
         /// The network that contains it.
         meant: Subnet,
     },
-    /// The range belongs to something that is not unicast.
+    /// The subnet is not in a usable unicast range.
     #[error("subnet {0} is not usable: it lies in a loopback, link-local, multicast or reserved range")]
     SubnetRange(Subnet),
 }
 
 impl NetworkConfig {
-    /// Checks everything that can be checked without the kernel.
+    /// Validates everything that does not depend on the kernel.
     ///
     /// # Errors
-    /// The first thing that is wrong, with what to do about it.
+    /// The first problem found, with advice on fixing it.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if !is_interface_name(&self.bridge) {
             return Err(ConfigError::Bridge(self.bridge.clone()));
@@ -145,8 +145,8 @@ impl NetworkConfig {
         self.subnet.validate()
     }
 
-    /// Where service addresses are taken from. By default it is a /12 of the reserved 240.0.0.0/4 that follows from the bridge's subnet,
-    /// so that two agents on one machine differ.
+    /// The range of service addresses. The default is a /12 in the reserved 240.0.0.0/4, derived from the bridge's subnet so that two
+    /// agents on one machine do not collide.
     #[must_use]
     pub fn service_subnet(&self) -> Subnet {
         let block = |subnet: Subnet| i64::from(subnet.network.to_bits() >> 12);
@@ -154,8 +154,9 @@ impl NetworkConfig {
         self.service_subnet.unwrap_or(Subnet::new(Ipv4Addr::from_bits(0xf000_0000 + (index << 20)), 12))
     }
 
-    /// Loopback addresses that lead to the DNS server on the gateway, which sees the one that was asked as the query's source. They follow
-    /// from the bridge's subnet, so that two agents on one machine differ, and lie above the loopback addresses in common use.
+    /// Loopback addresses that are forwarded to the DNS server on the gateway, which sees the queried address as the query's source. They
+    /// are derived from the bridge's subnet so that two agents on one machine do not collide, and lie above the loopback addresses in
+    /// common use.
     #[must_use]
     pub fn resolver_subnet(&self) -> Subnet {
         Subnet::new(Ipv4Addr::from_bits(0x7f80_0000 | (self.subnet.network.to_bits() & 0x007f_f000)), 20)

@@ -1,9 +1,8 @@
-//! Connections that the kernel remembers and must forget when an allocation goes or a port changes hands.
+//! Conntrack entries that must be flushed when an allocation is detached or a port is reassigned.
 //!
-//! Pure: builds and reads messages. A UDP "connection" lives as long as packets keep coming, with the
-//! translation of its first packet: without this, a client that never pauses would go on talking to the
-//! allocation that is gone, or, having met a closed port in between, never reach the new one. TCP
-//! connections to an allocation that is gone end with a reset instead of silence.
+//! No I/O: builds and parses messages. A UDP entry keeps the translation of its first packet for as long as packets keep arriving. Without
+//! a flush, a client that never pauses would keep sending to the old allocation or, if it hit the closed port in between, never reach the
+//! new one. TCP connections to a detached allocation get a reset instead of hanging.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
@@ -26,34 +25,34 @@ const ID: u16 = 12;
 const ZONE: u16 = 18;
 const FEATURE: &str = "CONFIG_NF_CT_NETLINK (module nf_conntrack_netlink)";
 
-/// Which connections are to be forgotten.
+/// Selects the conntrack entries to flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stale {
-    /// All from and to an allocation that is gone.
+    /// All connections from and to a detached allocation.
     Allocation(IpAddr),
-    /// Those that left the subnet for another machine without source NAT.
+    /// Connections that left the subnet for another machine without source NAT.
     Unmasqueraded(Subnet<IpAddr>),
     /// The UDP flows that a service address sent to a backend that it no longer has. TCP connections may finish.
     Withdrawn { service: Ipv4Addr, backend: SocketAddrV4 },
-    /// Those that were translated to an unreachable machine, and never got a response.
+    /// Connections that were translated to an unreachable machine and never got a reply.
     Unanswered(IpAddr),
-    /// Those to a UDP port of the host that nobody translated, now that it is published.
+    /// Untranslated flows to a UDP host port that has just been published.
     Untranslated {
         /// Port on the host.
         host_port: u16,
-        /// The only address it is published on.
+        /// The host address that the port is published on; `None` for all.
         host_ip: Option<IpAddr>,
     },
 }
 
 impl Stale {
-    /// What publishing these ports makes stale.
+    /// The entries that become stale when these ports are published.
     pub(crate) fn by_publishing(ports: &[Port]) -> Vec<Self> {
         let udp = ports.iter().filter(|port| port.protocol == Protocol::Udp);
         udp.map(|p| Self::Untranslated { host_port: p.host_port, host_ip: p.host_ip }).collect()
     }
 
-    /// Whether this connection is to be forgotten; `local` are the addresses of the host.
+    /// Whether this filter selects `connection`. `local` lists the host's addresses.
     pub(crate) fn covers(&self, connection: &Connection, local: &[IpAddr]) -> bool {
         match *self {
             Self::Allocation(address) => connection.source == address || connection.answered_by == address,
@@ -79,28 +78,28 @@ impl Stale {
     }
 }
 
-/// A connection that the kernel remembers.
+/// A conntrack entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Connection {
     pub(crate) source: IpAddr,
     pub(crate) destination: IpAddr,
     pub(crate) destination_port: u16,
     pub(crate) protocol: u8,
-    /// Where the answers come from: not the destination when that was translated.
+    /// The source of the reply tuple. It differs from `destination` after DNAT.
     pub(crate) answered_by: IpAddr,
     answered_from: u16,
     has_source_nat: bool,
     has_response: bool,
-    /// The attributes that name it to the kernel, as they came.
+    /// The raw attributes that identify the entry to the kernel.
     identity: Vec<(u16, Vec<u8>)>,
 }
 
-/// Asks for the connections of both families.
+/// Builds a request that dumps the entries of both address families.
 pub(crate) fn dump_connections() -> Request {
     request(0, "list the connections", GET, vec![], NLM_F_DUMP)
 }
 
-/// Makes the kernel forget a connection.
+/// Builds a request that deletes an entry.
 pub(crate) fn delete_connection(connection: &Connection) -> Request {
     let attributes = connection.identity.iter().map(|(kind, value)| {
         let nested = if *kind == TUPLE_ORIGINAL { NLA_F_NESTED } else { 0 };
@@ -110,7 +109,7 @@ pub(crate) fn delete_connection(connection: &Connection) -> Request {
     request(IpFamily::of(connection.source) as u8, operation, DELETE, attributes.collect(), 0)
 }
 
-/// The connection in an answer to [`dump_connections`]; none for protocols without ports.
+/// Parses an entry from the response to [`dump_connections`]; `None` if it is malformed.
 pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
     let attribute = |wanted| netfilter_attributes(payload).find(|(k, _)| *k == wanted).map(|(_, v)| v);
     let original = tuple(attribute(TUPLE_ORIGINAL)?)?;
@@ -146,9 +145,9 @@ fn tuple(bytes: &[u8]) -> Option<Tuple> {
     const SOURCE_PORT: u16 = 2;
     const DESTINATION_PORT: u16 = 3;
     let (ip, proto) = (find(bytes, IP)?, find(bytes, PROTO)?);
-    // The IPv6 attributes follow the two of IPv4.
+    // The IPv6 attribute numbers follow the two IPv4 ones.
     let address = |kind: u16| from_octets(find(ip, kind).or_else(|| find(ip, kind + 2))?);
-    // Absent for ICMP, which has none.
+    // ICMP has no ports.
     let port = |kind| find(proto, kind).and_then(|port| port.first_chunk()).map_or(0, |port| u16::from_be_bytes(*port));
     Some(Tuple {
         source: address(V4_SOURCE)?,
@@ -243,9 +242,9 @@ mod tests {
     fn only_untranslated_packets_to_this_host_are_stale_when_a_port_is_published() {
         let all = Stale::Untranslated { host_port: 53, host_ip: None };
         assert!(all.covers(&connection(CLIENT, HOST, HOST), &[HOST]));
-        // Translated: another allocation's, or its own.
+        // Already translated, to this allocation or another.
         assert!(!all.covers(&connection(CLIENT, HOST, ALLOCATION), &[HOST]));
-        // Forwarded elsewhere: somebody's DNS query through this host.
+        // Forwarded traffic, such as a DNS query that passes through this host.
         assert!(!all.covers(&connection(ALLOCATION, CLIENT, CLIENT), &[HOST]));
         let other_port = Connection { destination_port: 54, ..connection(CLIENT, HOST, HOST) };
         assert!(!all.covers(&other_port, &[HOST]));

@@ -1,4 +1,4 @@
-//! Gets queries to the node's DNS server, also while an allocation serves port 53.
+//! Routes queries to the node's DNS server, even while an allocation publishes port 53.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -11,16 +11,16 @@ use crate::owner::Owner;
 /// The port to which queries are sent.
 pub const DNS_PORT: u16 = 53;
 
-/// Where the node's DNS server listens.
+/// The addresses and port of the node's DNS server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsRules {
     /// Queries to port 53 of these addresses reach the server, whatever ports are published.
     pub addresses: Vec<Ipv4Addr>,
-    /// The port of its sockets.
+    /// The port that the server's sockets are bound to.
     pub port: u16,
 }
 
-/// What is wanted, and the table as it was last written.
+/// The desired rules, and the table as it was last written.
 #[derive(Default)]
 pub(crate) struct Dns {
     rules: Option<DnsRules>,

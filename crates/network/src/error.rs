@@ -1,6 +1,6 @@
-//! What can go wrong, one enum per operation.
+//! Network errors, one enum per operation.
 //!
-//! Messages name the operation and its object; the kernel's own words stay in the source.
+//! Messages name the operation and its object; the kernel's error is the source.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,51 +10,51 @@ use std::time::Duration;
 use crate::attachment::{Protocol, RequestError};
 use crate::config::{ConfigError, Subnet};
 
-/// A call to the kernel that did not do what it should.
+/// A failed kernel operation.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
-    /// The kernel refused.
+    /// The kernel returned an error.
     #[error("cannot {operation}")]
     Refused {
-        /// What was tried, with its object.
+        /// The operation and its object.
         operation: String,
-        /// The kernel's reason.
+        /// The kernel's error.
         #[source]
         source: io::Error,
     },
-    /// The kernel was built without something, or a module is not there.
+    /// A kernel feature is not built in, or its module is not loaded.
     #[error("cannot {operation}: the kernel lacks {feature}; load the module or use a kernel that has it")]
     MissingFeature {
-        /// What was tried, with its object.
+        /// The operation and its object.
         operation: String,
         /// The configuration symbol and the module's name.
         feature: &'static str,
-        /// The kernel's reason.
+        /// The kernel's error.
         #[source]
         source: io::Error,
     },
-    /// The kernel did not answer.
+    /// The kernel did not respond in time.
     #[error("cannot {operation}: no response from the kernel within {deadline:?}")]
     Deadline {
-        /// What was tried, with its object.
+        /// The operation and its object.
         operation: String,
-        /// How long the answer was waited for.
+        /// The timeout.
         deadline: Duration,
     },
-    /// The kernel's answer makes no sense to us.
+    /// The kernel's response could not be parsed.
     #[error("cannot {operation}: the kernel's response is malformed")]
     Malformed {
-        /// What was tried, with its object.
+        /// The operation and its object.
         operation: String,
     },
-    /// More than one transaction may hold.
+    /// The transaction exceeds the size limit.
     #[error("cannot {operation}: the transaction has {bytes} bytes, at most {limit} are allowed")]
     TooLarge {
-        /// What was tried, with its object.
+        /// The operation and its object.
         operation: String,
         /// Size of the transaction.
         bytes: usize,
-        /// The bound.
+        /// The size limit.
         limit: usize,
     },
 }
@@ -64,7 +64,7 @@ impl KernelError {
         Self::Refused { operation: operation.into(), source: source.into() }
     }
 
-    /// The kernel's error number, where it gave one.
+    /// The kernel's errno, if it returned one.
     #[must_use]
     pub fn errno(&self) -> Option<i32> {
         match self {
@@ -78,134 +78,134 @@ impl KernelError {
     }
 }
 
-/// The service behind a [`Network`](crate::Network) handle does not answer.
+/// The thread behind a [`Network`](crate::Network) handle is not responding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    /// It was closed, or it ended.
+    /// The network was closed, or its thread exited.
     #[error("the network is closed")]
     Closed,
-    /// It is stuck behind something else; what was asked for is undone should it still happen.
+    /// The request timed out. An attach that still completes later is rolled back.
     #[error("the network did not respond within {0:?}")]
     Deadline(Duration),
 }
 
-/// Why the network could not be opened.
+/// Failure to open the network.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The configuration makes no sense.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The process may not do it.
+    /// The process lacks the required capabilities.
     #[error("allocation networks need root ({missing}): run the agent as root, or leave the bridge network mode out")]
     Permission {
         /// The missing capabilities.
         missing: String,
     },
-    /// The subnet belongs to something else.
+    /// The subnet overlaps with another network on the host.
     #[error("subnet {subnet} overlaps with {other}: choose another subnet for the allocations")]
     Overlap {
         /// As configured.
         subnet: Subnet<IpAddr>,
-        /// The route or address, and where it is.
+        /// The conflicting route or address, and its interface.
         other: String,
     },
-    /// The bridge's name belongs to something else.
+    /// Another kind of interface has the bridge's name.
     #[error("interface {name} exists and is not a bridge but {kind}: rename it or choose another bridge name")]
     NotABridge {
         /// The name.
         name: String,
-        /// What it is.
+        /// The kind of interface.
         kind: String,
     },
-    /// The namespace that should play the host cannot be entered.
+    /// The configured host namespace cannot be entered.
     #[error("cannot enter the network namespace {}", path.display())]
     HostNamespace {
         /// As configured.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The kernel did not do what it should.
+    /// A kernel operation failed.
     #[error(transparent)]
     Kernel(#[from] KernelError),
-    /// The thread of the network ended.
+    /// The network thread exited.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
 
-/// Who holds a port of the host.
+/// The holder of a host port.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortHolder {
     /// Another attachment, or the same one twice.
     #[error("allocation {0}")]
     Allocation(String),
-    /// A process that could be named.
+    /// An identified process.
     #[error("the process {name} (pid {pid}) of this host")]
     Process {
-        /// Its process id.
+        /// The process ID.
         pid: u32,
-        /// Its name.
+        /// The process name.
         name: String,
     },
-    /// A process that could not be named, for instance because it lives in another process namespace.
+    /// A process that could not be identified, for example because it is in another PID namespace.
     #[error("a process of this host")]
     UnknownProcess,
 }
 
-/// How many ports the kernel gives one bridge (`BR_MAX_PORTS` less the number 0), and so how many
-/// allocations with a link fit on a node, however large the subnet.
+/// Maximum number of ports on a Linux bridge (`BR_MAX_PORTS` minus the reserved port 0). It limits the bridged allocations on a node,
+/// however large the subnet.
 pub const MAX_BRIDGE_PORTS: usize = 1_023;
 
-/// Why an allocation could not be attached. Nothing of it remains.
+/// Failure to attach an allocation. The attachment is fully rolled back.
 #[derive(Debug, thiserror::Error)]
 pub enum AttachError {
-    /// The request makes no sense.
+    /// The request is invalid.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The id has an attachment.
+    /// The ID is already attached.
     #[error("allocation {0} is attached already: detach it first")]
     Attached(String),
-    /// Somebody has the port.
+    /// The host port is already in use.
     #[error("port {port}/{protocol}{on} is already in use by {holder}", on = on(*host_ip))]
     PortInUse {
         /// Port on the host.
         port: u16,
-        /// Its protocol.
+        /// Protocol of the port.
         protocol: Protocol,
-        /// The address of the host, none for all.
+        /// The host address; `None` for all.
         host_ip: Option<IpAddr>,
-        /// Who has it.
+        /// The current holder.
         holder: PortHolder,
     },
-    /// The address is not one of this host's.
+    /// The address does not belong to this host.
     #[error("port {port}/{protocol} cannot be published on {host_ip}: this host has no such address")]
     NotALocalAddress {
         /// Port on the host.
         port: u16,
-        /// Its protocol.
+        /// Protocol of the port.
         protocol: Protocol,
-        /// The address asked for.
+        /// The requested address.
         host_ip: IpAddr,
     },
-    /// No address is left.
+    /// The subnet has no free address.
     #[error("no address is left in subnet {subnet}: all {capacity} are taken; stop allocations or configure a larger subnet")]
     Exhausted {
         /// The subnet.
         subnet: Subnet,
-        /// How many addresses it has for allocations.
+        /// The number of addresses available to allocations.
         capacity: usize,
     },
-    /// The kernel's bound.
+    /// The bridge has reached [`MAX_BRIDGE_PORTS`].
     #[error("bridge {bridge} is full: the kernel allows {MAX_BRIDGE_PORTS} ports; place the allocation on another node")]
     BridgeFull {
         /// The bridge.
         bridge: String,
     },
-    /// The kernel did not do what it should.
+    /// A kernel operation failed.
     #[error(transparent)]
     Kernel(#[from] KernelError),
-    /// The network does not answer.
+    /// The network thread is not responding.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
@@ -214,16 +214,16 @@ fn on(host_ip: Option<IpAddr>) -> String {
     host_ip.map(|ip| format!(" on {ip}")).unwrap_or_default()
 }
 
-/// Why one of the other operations failed. They are all safe to repeat.
+/// Failure of any other operation. All of them are safe to retry.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// The id cannot be one of an attachment.
+    /// The ID is not a valid attachment ID.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The kernel did not do what it should.
+    /// A kernel operation failed.
     #[error(transparent)]
     Kernel(#[from] KernelError),
-    /// The network does not answer.
+    /// The network thread is not responding.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }

@@ -1,4 +1,4 @@
-//! The handle that the rest of the agent holds: asks the owner and waits for its answer.
+//! The handle that the rest of the agent holds. Sends commands to the network actor and awaits its replies.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -15,27 +15,26 @@ use crate::open::{OpenReport, open};
 use crate::owner::Command;
 use crate::services::{Backend, ServiceError};
 
-/// How many requests may wait for the owner; at the bound, callers wait for their turn.
+/// Maximum number of queued commands. When the queue is full, callers wait.
 const WAITING_REQUESTS: usize = 64;
-/// How long a request may take, the wait for its turn included.
+/// Timeout of a request, including its time in the queue.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The node's allocation network. Clones share it; when the last one is dropped its threads end and
-/// everything stays in the kernel, because workloads outlive the agent.
+/// The node's allocation network. Clones share state. Dropping the last clone stops the threads but leaves the kernel state in place,
+/// because workloads outlive the agent.
 #[derive(Debug, Clone)]
 pub struct Network {
     commands: mpsc::Sender<Command>,
 }
 
 impl Network {
-    /// Makes the kernel hold what it should: the bridge, the sysctls, the table with the port maps of the
-    /// `known` attachments, each of them repaired where that is possible, and nothing else of ours.
-    /// Traffic of attachments that are in order is not interrupted. Attachments reported as broken are
-    /// not part of the network any longer; detaching them is harmless.
+    /// Reconciles the kernel state: sets up the bridge, the sysctls and the table with the port maps of the `known` attachments, repairs
+    /// those attachments where possible, and removes any other floe objects. Traffic of intact attachments is not interrupted. Attachments
+    /// reported as broken are no longer part of the network; detaching them is harmless.
     ///
     /// # Errors
-    /// When the configuration makes no sense, a capability or a kernel feature is missing, the subnet
-    /// overlaps with another network of the host, or the kernel refuses something.
+    /// If the configuration is invalid, a capability or kernel feature is missing, the subnet overlaps with another network on the host, or
+    /// a kernel operation fails.
     pub async fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Self, OpenReport), OpenError> {
         let (commands, inbox) = mpsc::channel(WAITING_REQUESTS);
         let (reply, answer) = oneshot::channel();
@@ -48,7 +47,7 @@ impl Network {
                         owner.run(inbox);
                     }
                 }
-                // Nobody may be waiting any more.
+                // The caller may have stopped waiting.
                 Err(error) => drop(reply.send(Err(error))),
             })
             .map_err(|e| KernelError::refused("start the network's thread", e))?;
@@ -56,30 +55,29 @@ impl Network {
         Ok((Self { commands }, report))
     }
 
-    /// Makes a namespace on the bridge and publishes its ports. When this fails, or when the returned
-    /// future is dropped before it is done, nothing of the attachment remains.
+    /// Creates a namespace on the bridge and publishes its ports. If this fails, or the future is dropped before it completes, the
+    /// attachment is fully rolled back.
     ///
     /// # Errors
-    /// When the request makes no sense, a port is taken, no address is left, or the kernel refuses.
+    /// If the request is invalid, a port is in use, no address is free, or a kernel operation fails.
     pub async fn attach(&self, request: AttachRequest) -> Result<Attachment, AttachError> {
         self.ask(|reply| Command::Attach(request, reply)).await?
     }
 
-    /// Makes a namespace that has nothing but its loopback.
+    /// Creates a namespace with only a loopback interface.
     ///
     /// # Errors
-    /// When the id is not usable or taken, or the kernel refuses.
+    /// If the ID is invalid or already attached, or a kernel operation fails.
     pub async fn attach_none(&self, id: &str) -> Result<Attachment, AttachError> {
         self.ask(|reply| Command::AttachNone(id.to_owned(), reply)).await?
     }
 
-    /// Unpublishes an attachment's ports and gives up its namespace; both are done when this returns.
-    /// The link follows when the kernel has collected the namespace, or after a grace period when
-    /// something still holds it; until then its address is not used again. Connections of the
-    /// allocation are forgotten in the background. Detaching what is not attached is no error.
+    /// Unpublishes an attachment's ports and releases its namespace; both are done when this returns. The link disappears when the kernel
+    /// destroys the namespace, or after a grace period if something still holds it; its address is not reused until then. The allocation's
+    /// conntrack entries are flushed in the background. Detaching an unknown ID is not an error.
     ///
     /// # Errors
-    /// When the kernel refuses; then it can be repeated.
+    /// If a kernel operation fails. The call can be retried.
     pub async fn detach(&self, id: &str) -> Result<(), NetworkError> {
         self.ask(|reply| Command::Detach(id.to_owned(), reply)).await?
     }
@@ -143,36 +141,36 @@ impl Network {
         Ok(self.ask(|reply| Command::SetDns(rules, reply)).await??)
     }
 
-    /// The attachments, by id.
+    /// Lists the attachments, sorted by ID.
     ///
     /// # Errors
-    /// When the network does not answer.
+    /// If the network thread does not respond.
     pub async fn attachments(&self) -> Result<Vec<Attachment>, NetworkError> {
         Ok(self.ask(Command::Attachments).await?)
     }
 
-    /// Compares what is in the kernel with what should be.
+    /// Compares the kernel state with the expected state.
     ///
     /// # Errors
-    /// When the kernel or the network does not answer.
+    /// If the kernel or the network thread does not respond.
     pub async fn audit(&self) -> Result<Audit, NetworkError> {
         self.ask(Command::Audit).await?
     }
 
-    /// Waits until the links of everything detached so far are gone.
+    /// Waits until the links of all attachments detached so far are gone.
     ///
     /// # Errors
-    /// When the network does not answer in time.
+    /// If the network thread does not respond in time.
     pub async fn settle(&self) -> Result<(), NetworkError> {
         Ok(self.ask(Command::Settle).await?)
     }
 
-    /// Removes the bridge, the table, all namespaces and all links, and sets `ip_forward` back when this
-    /// network changed it (a network opened by an earlier process did not). For the development mode;
-    /// an agent that only restarts drops its handle instead. Later requests fail as closed.
+    /// Removes the bridge, the table, all namespaces and all links, and restores `ip_forward` if this instance changed it (a change by an
+    /// earlier process is not undone). Meant for dev mode; an agent that only restarts drops its handle instead. Later requests fail as
+    /// closed.
     ///
     /// # Errors
-    /// The first thing that could not be removed; the rest was tried all the same.
+    /// The first removal that failed. The others are still attempted.
     pub async fn close(&self) -> Result<(), NetworkError> {
         self.ask(Command::Close).await?
     }

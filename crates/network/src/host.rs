@@ -1,7 +1,7 @@
-//! What the host is like: who we are, which ports its processes hold, what its sysctls say.
+//! Host inspection: capabilities, ports bound by processes, and sysctls.
 //!
-//! Everything reads `/proc/thread-self` or `/proc/sys` and so answers for the network namespace of the
-//! calling thread, which must be the one that plays the host.
+//! Everything goes through `/proc/thread-self` or `/proc/sys` and so applies to the calling thread's network namespace, which must be the
+//! host namespace.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -14,7 +14,7 @@ use crate::error::{AttachError, KernelError, PortHolder};
 const CAP_NET_ADMIN: u32 = 12;
 const CAP_SYS_ADMIN: u32 = 21;
 
-/// The names of the capabilities that this thread lacks, for a message; none when it has all.
+/// The required capabilities that this thread lacks, formatted for a message; `None` if it has them all.
 pub(crate) fn missing_capabilities() -> Option<String> {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     missing_in(&status)
@@ -34,7 +34,7 @@ fn missing_in(status: &str) -> Option<String> {
     (!missing.is_empty()).then(|| missing.join(" and "))
 }
 
-/// Sets a sysctl of this network namespace and returns what it was, when it was something else.
+/// Sets an IPv4 sysctl in this network namespace. Returns the previous value if it differed.
 pub(crate) fn set_sysctl(name: &str, value: &str) -> Result<Option<String>, KernelError> {
     set_net_sysctl(&format!("ipv4/{name}"), value)
 }
@@ -51,23 +51,23 @@ pub(crate) fn set_net_sysctl(name: &str, value: &str) -> Result<Option<String>, 
     Ok(Some(before))
 }
 
-/// Turns IPv6 off on a port of the bridge, which needs none: the bridge and the allocation's end have
-/// their own. With it, every port adds a route to the host, and the kernel walks all of them whenever a
-/// link comes or goes, so an allocation would cost the more the more there are.
+/// Disables IPv6 on a bridge port, which does not need it: the bridge and the allocation's end have their own addresses. With IPv6, each
+/// port adds a host route, and the kernel scans them all whenever a link is added or removed, so the cost per allocation would grow with
+/// their number.
 pub(crate) fn disable_ipv6(link: &str) -> Result<(), KernelError> {
     match std::fs::write(format!("/proc/sys/net/ipv6/conf/{link}/disable_ipv6"), "1") {
-        // A kernel without IPv6 has nothing to turn off.
+        // A kernel without IPv6 has nothing to disable.
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(KernelError::refused(format!("turn IPv6 off on the link {link}"), e)),
         _ => Ok(()),
     }
 }
 
-/// The tables of the old iptables in this network namespace, one a line.
+/// The iptables-legacy tables in this network namespace, one per line.
 pub(crate) fn legacy_tables() -> String {
     std::fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default()
 }
 
-/// Finds out whether a process of the host has the port, by binding it and letting go at once.
+/// Checks whether a host process holds the port, by briefly binding it.
 pub(crate) fn probe(port: &Port) -> Result<(), AttachError> {
     match try_bind(port) {
         Ok(()) => Ok(()),
@@ -94,14 +94,14 @@ fn try_bind(port: &Port) -> Result<(), Errno> {
     let family = if port.host_ip.is_some_and(|ip| ip.is_ipv6()) { AddressFamily::Inet6 } else { AddressFamily::Inet };
     let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, None)?;
     if port.protocol == Protocol::Tcp {
-        // A server that has just ended leaves connections behind which are no obstacle.
+        // Ignore the lingering connections of a server that has just exited.
         setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     }
     let address = SocketAddr::new(port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.host_port);
     bind(std::os::fd::AsRawFd::as_raw_fd(&socket), &SockaddrStorage::from(address))
 }
 
-/// Names the process that has the port. Only done for a message, so it may look at every process.
+/// Identifies the process that holds the port. Only used for error messages, so scanning all processes is acceptable.
 fn holder(port: &Port) -> PortHolder {
     let tables: String =
         ["", "6"].iter().filter_map(|v| std::fs::read_to_string(format!("/proc/thread-self/net/{}{v}", port.protocol)).ok()).collect();
@@ -113,7 +113,7 @@ fn holder(port: &Port) -> PortHolder {
     })
 }
 
-/// The inodes of the sockets bound to a port, in the format of `/proc/net/tcp` and its kin.
+/// The inodes of the sockets bound to `port`, from a table in the format of `/proc/net/tcp`.
 fn socket_inodes(table: &str, port: u16) -> Vec<u64> {
     let bound = |line: &str| {
         let mut fields = line.split_ascii_whitespace();

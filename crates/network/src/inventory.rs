@@ -1,4 +1,4 @@
-//! What of ours exists in the kernel, and how that compares with what should.
+//! Lists floe's network objects in the kernel and compares them with the expected state.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,16 +11,16 @@ use crate::kernel::Kernel;
 use crate::netns;
 use crate::plan;
 
-/// Everything that a network with this configuration has in the kernel.
+/// All kernel objects of the network with a given configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Inventory {
     /// Whether the bridge exists.
     pub bridge: bool,
     /// Whether the nftables table exists.
     pub table: bool,
-    /// Links on the host that lead to allocations, sorted.
+    /// Host ends of allocations' veth pairs, sorted.
     pub links: Vec<String>,
-    /// Names in the directory of the namespaces, sorted.
+    /// Entries of the namespace directory, sorted.
     pub namespaces: Vec<String>,
     /// The published ports, sorted.
     pub port_maps: Vec<PublishedPort>,
@@ -31,17 +31,17 @@ pub struct Inventory {
 pub struct PublishedPort {
     /// The attachment's id, from the element's comment.
     pub owner: String,
-    /// Where packets are sent.
+    /// The address that packets are forwarded to.
     pub address: IpAddr,
     /// The ports.
     pub map: PortMap,
 }
 
 impl Inventory {
-    /// Looks at the kernel without a [`Network`](crate::Network), on a thread of its own.
+    /// Reads the kernel state without a [`Network`](crate::Network), on a separate thread.
     ///
     /// # Errors
-    /// When the configuration makes no sense or the kernel does not answer.
+    /// If the configuration is invalid or the kernel does not respond.
     pub async fn observe(config: &NetworkConfig) -> Result<Self, OpenError> {
         config.validate()?;
         let config = config.clone();
@@ -49,14 +49,14 @@ impl Inventory {
         std::thread::Builder::new()
             .name("floe-net-audit".into())
             .spawn(move || {
-                // Nobody may be waiting any more.
+                // The caller may have stopped waiting.
                 drop(reply.send(observe_here(&config)));
             })
             .map_err(|e| KernelError::refused("start a thread for the inventory", e))?;
         answer.await.map_err(|_| OpenError::Unavailable(crate::error::Unavailable::Closed))?
     }
 
-    /// Whether nothing of ours exists.
+    /// Whether none of floe's objects exist.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -90,7 +90,7 @@ fn port_map(port: Port) -> PortMap {
     PortMap { host_ip: port.host_ip, host_port: port.host_port, container_port: port.container_port, protocol: port.protocol }
 }
 
-/// One thing in the kernel.
+/// A kernel object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Object {
     /// The bridge.
@@ -119,28 +119,28 @@ impl fmt::Display for Object {
     }
 }
 
-/// The kernel compared with the attachments.
+/// Differences between the kernel state and the attachments.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Audit {
-    /// What exists and belongs to nobody.
+    /// Objects that exist but belong to no attachment.
     pub leaked: Vec<Object>,
-    /// What should exist and does not; opening the network again repairs it.
+    /// Objects that should exist but do not. Reopening the network repairs them.
     pub missing: Vec<Object>,
-    /// Links of detached allocations that the kernel has not collected yet.
+    /// Links of detached allocations that the kernel has not removed yet.
     pub retiring: Vec<String>,
-    /// What was compared.
+    /// The kernel state that was compared.
     pub inventory: Inventory,
 }
 
 impl Audit {
-    /// Whether the kernel holds exactly what it should.
+    /// Whether the kernel state is exactly as expected.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.leaked.is_empty() && self.missing.is_empty()
     }
 }
 
-/// Compares what exists with what should: pure.
+/// Compares the inventory with the expected state. Does no I/O.
 pub(crate) fn compare<'a>(
     config: &NetworkConfig,
     inventory: Inventory,
@@ -159,7 +159,7 @@ pub(crate) fn compare<'a>(
             map: port_map(e.port),
         }));
     }
-    // One that the kernel has collected, but that nobody was told about yet, is gone all the same.
+    // A link that the kernel has removed counts as gone, even if the janitor has not reported it yet.
     let on_their_way = inventory.links.iter().filter(|link| retiring.contains(*link));
     let mut audit = Audit { retiring: on_their_way.cloned().collect(), ..Audit::default() };
     if !inventory.bridge {

@@ -1,4 +1,4 @@
-//! IPv6 addresses, routes and sysctls of a dual-stack bridge. They follow from the IPv4 addresses, so none of them is stored.
+//! IPv6 addresses, routes and sysctls of a dual-stack bridge. They are derived from the IPv4 addresses, so none of them is stored.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -79,7 +79,7 @@ pub(crate) fn addresses(channel: &mut Channel) -> Result<Vec<IpAddr>, KernelErro
     })
 }
 
-/// Turns forwarding on. Interfaces that accept router advertisements go on doing so, or the host would lose its default route.
+/// Enables forwarding. Interfaces that accept router advertisements keep doing so, or the host would lose its default route.
 pub(crate) fn enable_forwarding() -> Result<(), KernelError> {
     let is_one = |name: &str| std::fs::read_to_string(format!("/proc/sys/net/{name}")).is_ok_and(|value| value.trim() == "1");
     if is_one("ipv6/conf/all/forwarding") {

@@ -1,9 +1,8 @@
-//! The thread that waits for the kernel, so that the owner need not.
+//! The background thread for slow kernel cleanup, so that the network actor does not block.
 //!
-//! In: links whose namespace was just given up, and connections to forget. Out: the addresses of links
-//! that are really gone. The kernel collects namespaces in its own time and many at once, which is far
-//! cheaper than deleting their links one by one; a link that is still there after a grace period, because
-//! a process holds on to the namespace, is deleted.
+//! It receives the links of released namespaces and the conntrack entries to flush, and reports each link once it is gone, which frees its
+//! address. The kernel destroys namespaces asynchronously and in batches, which is far cheaper than deleting their links one by one. A link
+//! that still exists after a grace period, because a process holds the namespace, is deleted explicitly.
 
 use std::net::Ipv4Addr;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
@@ -15,18 +14,18 @@ use crate::conntrack::Stale;
 use crate::error::KernelError;
 use crate::kernel::Kernel;
 
-/// How many jobs may wait; at the bound the owner waits too.
+/// Maximum number of queued jobs. When the queue is full, the actor blocks.
 const JOBS: usize = 1_024;
-/// How long the kernel may take to collect a namespace before its link is deleted.
+/// How long the kernel may take to destroy a namespace before its link is deleted explicitly.
 const GRACE: Duration = Duration::from_secs(2);
-/// How often the links that should go are looked for.
+/// How often retired links are checked.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A link that is going away.
+/// A link that is being removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Retired {
     pub(crate) host_interface: String,
-    /// The address that is free when the link is gone; none for a leaked link.
+    /// The address to free once the link is gone; `None` for a leaked link.
     pub(crate) address: Option<Ipv4Addr>,
 }
 
@@ -36,14 +35,14 @@ enum Job {
     Settle(oneshot::Sender<()>),
 }
 
-/// The owner's side of the thread.
+/// The actor's handle to the janitor thread.
 pub(crate) struct Janitor {
     jobs: SyncSender<Job>,
     gone: Receiver<Retired>,
 }
 
 impl Janitor {
-    /// Starts the thread in the network namespace of the calling thread. It ends with the handle.
+    /// Starts the thread in the calling thread's network namespace. It exits when the handle is dropped.
     pub(crate) fn start() -> Result<Self, KernelError> {
         let kernel = Kernel::open()?;
         let (jobs, inbox) = sync_channel(JOBS);
@@ -61,19 +60,19 @@ impl Janitor {
         self.send(Job::Retire(retired));
     }
 
-    /// Makes the kernel forget connections.
+    /// Flushes the matching conntrack entries.
     pub(crate) fn forget(&self, stale: Vec<Stale>) {
         if !stale.is_empty() {
             self.send(Job::Forget(stale));
         }
     }
 
-    /// Answers when everything handed over before is done.
+    /// Replies on `done` once all earlier jobs have finished.
     pub(crate) fn settle(&self, done: oneshot::Sender<()>) {
         self.send(Job::Settle(done));
     }
 
-    /// What has gone since the last call.
+    /// The links that have disappeared since the last call.
     pub(crate) fn gone(&self) -> impl Iterator<Item = Retired> {
         self.gone.try_iter()
     }
@@ -95,7 +94,7 @@ struct Worker {
 impl Worker {
     fn run(mut self, inbox: &Receiver<Job>) {
         while let Some(first) = self.wait(inbox) {
-            // Everything that waits is taken at once: forgetting costs a walk over all connections.
+            // Take all queued jobs at once, because each flush scans the whole conntrack table.
             let mut stale = Vec::new();
             for job in first.into_iter().chain(inbox.try_iter().take(JOBS)) {
                 match job {
@@ -110,14 +109,14 @@ impl Worker {
             self.look();
             if self.retired.is_empty() {
                 for done in self.settling.drain(..) {
-                    // Whoever asked may have stopped waiting.
+                    // The caller may have stopped waiting.
                     let _ = done.send(());
                 }
             }
         }
     }
 
-    /// The next job; an inner none when it is time to look; an outer none when the owner has gone.
+    /// Waits for the next job. Returns `Some(None)` when it is time to poll, and `None` when the actor has exited.
     fn wait(&self, inbox: &Receiver<Job>) -> Option<Option<Job>> {
         if self.retired.is_empty() {
             return inbox.recv().ok().map(Some);
@@ -145,7 +144,7 @@ impl Worker {
         for (retired, since) in std::mem::take(&mut self.retired) {
             let overdue = now.duration_since(since) >= GRACE;
             match self.is_gone(&retired.host_interface, overdue) {
-                // The owner may have ended; then nobody needs the address.
+                // If the actor has exited, the address is no longer needed.
                 Ok(true) => drop(self.outbox.send(retired)),
                 Ok(false) => waiting.push((retired, since)),
                 Err(error) => {

@@ -1,6 +1,6 @@
-//! Carries out: the sockets of the host's namespace and the operations on them.
+//! Netlink sockets in the host namespace, and the operations on them.
 //!
-//! Blocking, for the network's own threads. Nothing here decides what should exist.
+//! All calls block and are meant for the network's own threads. Nothing here decides what should exist.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,11 +27,11 @@ use crate::subnet::IpFamily;
 /// How many connections are deleted in one call, so that the acknowledgements fit the receive buffer.
 const DELETIONS_PER_CALL: usize = 64;
 
-/// How often the port maps are read while the kernel moves them, and how long it is left to do so in between.
+/// Maximum attempts to list the port maps while the kernel rehashes them, and the delay between attempts.
 const LISTINGS: usize = 100;
 const LIST_AGAIN: Duration = Duration::from_millis(10);
 
-/// The kernel as seen from the namespace that plays the host.
+/// Netlink access to the host namespace.
 pub(crate) struct Kernel {
     pub(crate) route: Channel,
     pub(crate) netfilter: Channel,
@@ -53,7 +53,7 @@ impl Kernel {
         find_link(&mut self.route, name)
     }
 
-    /// Does one thing about the bridge.
+    /// Applies one step of the bridge plan.
     pub(crate) fn set_bridge(&mut self, config: &NetworkConfig, step: &BridgeStep) -> Result<(), KernelError> {
         let gateway = config.subnet.gateway();
         let mac = names::hardware_address(gateway);
@@ -69,7 +69,7 @@ impl Kernel {
         self.route.call(&[request])
     }
 
-    /// Makes the pair that leads from the bridge into the namespace, and everything in the namespace.
+    /// Creates the veth pair between the bridge and the namespace, and configures the namespace.
     pub(crate) fn connect(
         &mut self,
         config: &NetworkConfig,
@@ -85,12 +85,12 @@ impl Kernel {
             mac: names::hardware_address(link.address),
             mtu: config.mtu,
         };
-        // Two calls: should the name belong to somebody else, nothing of theirs may be configured.
+        // A separate call: if another interface already has this name, it must not be reconfigured.
         self.route.call(&[rtnl::create_pair(&pair)])?;
         self.reconnect(config, attachment, link, bridge, netns)
     }
 
-    /// Sets again everything about a pair that exists; what is right stays as it is.
+    /// Reapplies the configuration of an existing veth pair. Correct settings are unaffected.
     pub(crate) fn reconnect(
         &mut self,
         config: &NetworkConfig,
@@ -104,8 +104,7 @@ impl Kernel {
         let name = &link.host_interface;
         self.route.call(&[rtnl::enslave(name, bridge), rtnl::configure_port(name, &alias, config.hairpin)])?;
         furnish(&mut netns.channel, Some(link))?;
-        // Last: a port whose other end is up already forwards at once, and not only when the kernel has
-        // noticed the change.
+        // Last: if its peer is already up, the port forwards immediately instead of after the kernel notices the change.
         self.route.call(&[rtnl::raise(name)])?;
         ipv6::configure_link(&mut netns.channel, config, link)
     }
@@ -118,8 +117,8 @@ impl Kernel {
         }
     }
 
-    /// Makes our table hold our rules and these port maps, in one transaction. What is right of it stays, so that no packet misses it; a table
-    /// that is made in another way is replaced.
+    /// Updates floe's table to hold its rules and these port maps, in one transaction. Correct elements stay, so that no packet misses
+    /// them. A table with a different structure is replaced.
     pub(crate) fn renew_table(&mut self, config: &NetworkConfig, elements: &[Element<'_>]) -> Result<(), KernelError> {
         let renewed = self.port_maps(&config.table).and_then(|present| {
             let present = present.iter().map(|(owner, address, port)| Element { owner, address: *address, port: *port });
@@ -133,7 +132,7 @@ impl Kernel {
         renewed.or_else(|_| self.rebuild_table(config, elements))
     }
 
-    /// Replaces our table, whatever is in it, in one transaction.
+    /// Replaces floe's table and all its contents, in one transaction.
     pub(crate) fn rebuild_table(&mut self, config: &NetworkConfig, elements: &[Element<'_>]) -> Result<(), KernelError> {
         let mut requests: Vec<_> = rulesets(config).flat_map(|(family, ruleset)| ruleset.rebuild(&of_family(family, elements))).collect();
         if config.subnet_ipv6.is_none() && self.families_of(&config.table)?.contains(&IpFamily::V6) {
@@ -142,7 +141,7 @@ impl Kernel {
         self.netfilter.transaction(&requests)
     }
 
-    /// Adds port maps, all or none.
+    /// Adds port maps atomically.
     pub(crate) fn add_port_maps(&mut self, table: &str, elements: &[Element<'_>]) -> Result<(), KernelError> {
         self.netfilter.transaction(&nft::add_elements(table, elements))
     }
@@ -156,7 +155,7 @@ impl Kernel {
         if gone(self.netfilter.transaction(&nft::delete_elements(table, elements)))? {
             return Ok(());
         }
-        // One was missing, so none was deleted: one at a time, then.
+        // One element was missing, which aborted the transaction, so delete them one at a time.
         for element in elements {
             let requests = nft::delete_elements(table, std::slice::from_ref(element));
             gone(self.netfilter.transaction(&requests))?;
@@ -164,7 +163,7 @@ impl Kernel {
         Ok(())
     }
 
-    /// Deletes our table, if it exists.
+    /// Deletes the table, if it exists.
     pub(crate) fn delete_table(&mut self, table: &str) -> Result<(), KernelError> {
         let requests: Vec<_> = self.families_of(table)?.into_iter().map(|family| nft::delete_table(family, table)).collect();
         match self.netfilter.transaction(&requests) {
@@ -173,7 +172,7 @@ impl Kernel {
         }
     }
 
-    /// Whether our table exists.
+    /// Whether the table exists.
     pub(crate) fn has_table(&mut self, table: &str) -> Result<bool, KernelError> {
         Ok(!self.families_of(table)?.is_empty())
     }
@@ -187,10 +186,10 @@ impl Kernel {
         Ok(found)
     }
 
-    /// The port maps of our table; none when there is no table.
+    /// Lists the table's port maps; empty if there is no table.
     ///
-    /// After many were added the kernel moves them to a larger hash table, and what is read meanwhile has some of them twice and others not
-    /// at all. That is over in moments.
+    /// After many insertions the kernel briefly rehashes the map, and a concurrent dump duplicates some elements and skips others. Such a
+    /// dump is retried.
     pub(crate) fn port_maps(&mut self, table: &str) -> Result<Vec<(String, IpAddr, Port)>, KernelError> {
         for _ in 0..LISTINGS {
             let found = self.list_port_maps(table)?;
@@ -215,7 +214,7 @@ impl Kernel {
         Ok(found)
     }
 
-    /// Makes the kernel forget connections; returns how many.
+    /// Deletes the matching conntrack entries and returns their number.
     pub(crate) fn forget(&mut self, stale: &[Stale]) -> Result<usize, KernelError> {
         let addresses = self.route.query(&rtnl::dump_addresses(), rtnl::parse_address)?;
         let local: Vec<IpAddr> = addresses.into_iter().map(|a| IpAddr::V4(a.address)).chain(ipv6::addresses(&mut self.route)?).collect();
@@ -227,7 +226,7 @@ impl Kernel {
         let requests = self.netfilter.query(&conntrack::dump_connections(), |_, p| covered(p))?;
         for chunk in requests.chunks(DELETIONS_PER_CALL) {
             match self.netfilter.call(chunk) {
-                // It ended by itself in the meantime.
+                // The entry expired in the meantime.
                 Err(e) if e.is(Errno::ENOENT) => {}
                 other => other?,
             }
@@ -247,7 +246,7 @@ impl Kernel {
         found.ok_or_else(|| KernelError::Malformed { operation: "read the nftables generation".to_owned() })
     }
 
-    /// The chains and rules of our table as the kernel lists them; empty if it is missing or dormant.
+    /// The table's chains and rules as the kernel lists them; empty if it is missing or dormant.
     pub(crate) fn table_structure(&mut self, table: &str) -> Result<Vec<Vec<u8>>, KernelError> {
         Ok([self.structure_in(TableFamily::Ip, table)?, self.structure_in(TableFamily::Ip6, table)?].concat())
     }
@@ -272,8 +271,8 @@ pub(crate) fn observe(channel: &mut Channel) -> Result<Observed, KernelError> {
     })
 }
 
-/// Brings up what is in an allocation's namespace: the loopback and, with a link, `eth0`, its address
-/// and the default route. Repeating it changes nothing.
+/// Configures the inside of an allocation's namespace: loopback and, if there is a link, `eth0`, its address and the default route.
+/// Idempotent.
 pub(crate) fn furnish(channel: &mut Channel, link: Option<&Link>) -> Result<(), KernelError> {
     let mut requests: Vec<Request> = vec![rtnl::bring_up(LOOPBACK_INDEX)];
     if let Some(link) = link {
@@ -289,7 +288,7 @@ pub(crate) fn furnish(channel: &mut Channel, link: Option<&Link>) -> Result<(), 
     channel.call(&requests)
 }
 
-/// Keeps a link from announcing IPv6 addresses; a kernel without IPv6 has nothing to announce.
+/// Stops a link from generating and announcing IPv6 addresses. Succeeds on kernels without IPv6.
 fn silence(channel: &mut Channel, name: &str) -> Result<(), KernelError> {
     match channel.call(&[rtnl::silence(name)]) {
         Err(e) if e.is(Errno::EAFNOSUPPORT) || e.is(Errno::EOPNOTSUPP) => Ok(()),

@@ -1,34 +1,32 @@
-//! Networks of allocations, programmed by netlink only: no `ip`, `nft` or CNI binaries.
+//! Allocation networking, programmed through netlink only: no `ip`, `nft` or CNI binaries.
 //!
-//! Each allocation has a named network namespace whose `eth0` is a port of one bridge on the host. One
-//! nftables table translates published ports to allocations and allocations' addresses to the host's.
-//! [`Network::open`] makes the kernel hold exactly that, at any time and from any state; [`Network::attach`]
-//! and [`Network::detach`] change one allocation at a cost that does not depend on how many there are.
-//! [`Network::maintain`] repairs what other programs damage in the meantime.
+//! Each allocation has a named network namespace whose `eth0` is attached to a single bridge on the host. One nftables table forwards
+//! published ports to allocations and masquerades their outgoing traffic. [`Network::open`] reconciles the kernel to exactly that, from any
+//! state; [`Network::attach`] and [`Network::detach`] change one allocation at a cost independent of the number of allocations.
+//! [`Network::maintain`] repairs damage done by other programs in the meantime.
 //!
 //! # Threads
 //!
-//! | thread | in | out |
+//! | thread | input | output |
 //! |---|---|---|
-//! | `floe-network`, the owner of all state | commands by a bounded channel | answers; jobs for the janitor |
-//! | `floe-net-janitor` | retired links, connections to forget | links that are really gone |
-//! | `floe-netns`, one per job and gone with it | a namespace to create or enter | its file and a socket inside it |
+//! | `floe-network`, which owns all state | commands on a bounded channel | replies; jobs for the janitor |
+//! | `floe-net-janitor` | retired links, conntrack entries to flush | confirmation that links are deleted |
+//! | `floe-netns`, short-lived, one per operation | a namespace to create or enter | its file and a socket inside it |
 //!
-//! None of them is an async worker. The threads live in the network namespace that plays the host: that
-//! of the process, or the one configured, which keeps everything testable without touching the machine.
+//! None of them is an async worker. The threads run in the host network namespace: that of the process, or a configured one, which lets
+//! tests run without touching the machine's network.
 //!
-//! # What decides and what does
+//! # Logic and I/O
 //!
-//! Pure: [`config`], [`attachment`], `balance`, `pool`, `ports`, `names`, `plan`, `nft`, `rtnl`, `conntrack` and
-//! `attributes`. They send nothing. `kernel`, `netns`, `netlink` and `host` do, and decide nothing.
+//! [`config`], [`attachment`], `balance`, `pool`, `ports`, `names`, `plan`, `nft`, `rtnl`, `conntrack` and `attributes` are pure and send
+//! nothing. `kernel`, `netns`, `netlink` and `host` do the I/O and make no decisions.
 //!
-//! # What it does not do
+//! # Limitations
 //!
-//! It knows no jobs and runs no CNI plugins; the client does. It
-//! turns `ip_forward` on, which makes the host a router, and touches no table but its own: firewalls
-//! that drop forwarded packets are reported, not changed. A published port does not keep a process of
-//! the host from binding the same number later; packets then go to the allocation. A namespace that a
-//! process or another mount namespace holds lives on, without a link, until they let go.
+//! The crate knows nothing about jobs and runs no CNI plugins; the client does. It enables `ip_forward`, which makes the host a router, and
+//! modifies only its own table: firewalls that drop forwarded packets are reported, not changed. A published port does not prevent a host
+//! process from binding the same port later; packets then go to the allocation. A namespace that a process or another mount namespace still
+//! holds survives, without a link, until it is released.
 #![deny(unsafe_code)]
 
 pub mod attachment;

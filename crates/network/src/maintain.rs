@@ -17,12 +17,12 @@ use crate::owner::{Held, Owner};
 /// iptables-legacy has no change counter. Its table is read at this average rate at most, in bytes per check.
 const LEGACY_BYTES_PER_CHECK: usize = 64 << 10;
 
-/// What earlier checks found.
+/// Results of earlier checks.
 #[derive(Default)]
 pub(crate) struct Checked {
     /// The nftables generation at the start of the last complete check.
     generation: Option<u32>,
-    /// Our chains and rules as the kernel listed them after they were written; `None` if another transaction interfered.
+    /// floe's chains and rules as the kernel listed them after they were written; `None` if another transaction interfered.
     structure: Option<Vec<Vec<u8>>>,
     nftables: Vec<Firewall>,
     legacy: Option<Firewall>,
@@ -37,11 +37,11 @@ fn elements<'a>(config: &crate::NetworkConfig, held: &'a BTreeMap<String, Held>)
 }
 
 impl Owner {
-    /// Repairs what is damaged, and returns the problems that other firewalls cause.
+    /// Repairs any damage and returns the problems that other firewalls cause.
     pub(crate) fn maintain(&mut self, uplinks: &[String]) -> Result<Vec<String>, OpenError> {
         let generation = Some(self.kernel.generation()?);
         let has_changed = generation != self.checked.generation;
-        // First, so that a restored port map does not take the queries of the DNS server.
+        // First, so that a restored port map does not capture the DNS server's queries.
         let dns = self.repair_dns(has_changed);
         if has_changed {
             self.repair_isolation()?;
@@ -113,7 +113,7 @@ impl Owner {
         let (mut before, elements) = (self.kernel.generation()?, elements(&self.config, &self.held));
         self.kernel.renew_table(&self.config, &elements)?;
         let mut structure = self.kernel.table_structure(&self.config.table)?;
-        // Renewing in place loses no packet, but keeps foreign chains and the dormant flag.
+        // Updating in place loses no packets, but keeps foreign chains and the dormant flag.
         if structure.len() != nft::CHAINS_AND_RULES * self.config.subnets().len() {
             before = self.kernel.generation()?;
             self.kernel.rebuild_table(&self.config, &elements)?;

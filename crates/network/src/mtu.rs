@@ -1,6 +1,6 @@
-//! Keeps the MTU of the bridge and of its allocations at that of the node's links.
+//! Keeps the MTU of the bridge and its allocations equal to that of the node's uplinks.
 //!
-//! With a larger one, tasks invite packets that the link cannot carry, and depend on ICMP errors that many networks do not send.
+//! With a larger MTU, tasks advertise packet sizes that the uplink cannot carry, and depend on ICMP errors that many networks do not send.
 
 use crate::attachment::Attachment;
 use crate::config::{MIN_IPV6_MTU, MTU};
@@ -12,7 +12,8 @@ use crate::{netns, rtnl};
 const MAX_AUTOMATIC_MTU: u32 = 1_500;
 
 impl Owner {
-    /// Running allocations follow a change. Without a configured MTU and without any of the uplinks, nothing changes.
+    /// Applies the desired MTU to the bridge and to running allocations. Does nothing if no MTU is configured and none of the uplinks
+    /// exists.
     pub(crate) fn follow_mtu(&mut self, uplinks: &[String]) -> Result<(), KernelError> {
         let Some(mtu) = self.wanted_mtu(uplinks)? else { return Ok(()) };
         self.config.mtu = Some(mtu);
@@ -22,7 +23,7 @@ impl Owner {
             }
             self.checked.mtu = Some(mtu);
         }
-        // The kernel may change the bridge's own when ports come and go.
+        // The kernel may change the bridge's MTU when ports are added or removed.
         if self.kernel.find_link(&self.config.bridge)?.is_some_and(|bridge| bridge.mtu != mtu) {
             self.kernel.route.call(&[rtnl::set_mtu(&self.config.bridge, mtu)])?;
         }
@@ -41,7 +42,7 @@ impl Owner {
         Ok(found.into_iter().min().map(|mtu| mtu.clamp(least, MAX_AUTOMATIC_MTU)))
     }
 
-    /// The host's end is compared and set last. So a task that chose its own MTU keeps it when the agent restarts.
+    /// Only the host end is compared, and it is set last, so a task that chose its own MTU keeps it when the agent restarts.
     fn set_mtu_of(&mut self, attachment: &Attachment, mtu: u32) -> Result<(), KernelError> {
         let Some(link) = &attachment.link else { return Ok(()) };
         if self.kernel.find_link(&link.host_interface)?.is_none_or(|outer| outer.mtu == mtu) {

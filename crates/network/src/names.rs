@@ -1,34 +1,33 @@
-//! Names and hardware addresses that follow from an attachment's id and address.
+//! Interface names and MAC addresses, derived from an attachment's ID and IP address.
 //!
-//! Pure. The names let a restarted agent tell its own links from everybody else's; the hardware
-//! addresses follow the IP addresses, so a neighbour's ARP entry stays right when an address passes on
-//! to another allocation, and the bridge keeps its own when ports come and go.
+//! No I/O. The names let a restarted agent recognise its own links. Because MAC addresses are derived from IP addresses, a neighbour's ARP
+//! entry stays valid when another allocation reuses an address, and the bridge keeps its MAC when ports are added or removed.
 
 use std::net::Ipv4Addr;
 
-/// First bytes of the name of every link on the host that leads to an allocation.
+/// Name prefix of the host end of every allocation's veth pair.
 const LINK_PREFIX: &str = "fl";
-/// Hexadecimal digits behind [`LINK_PREFIX`].
+/// Number of hex digits after [`LINK_PREFIX`].
 const LINK_DIGITS: usize = 12;
 
-/// Name of the host's end for an attachment. `attempt` tells apart names that collide.
+/// The name of an attachment's host end. `attempt` resolves collisions.
 pub(crate) fn host_interface(id: &str, attempt: u32) -> String {
     let hash = fnv1a(id.bytes().chain(attempt.to_be_bytes()));
     format!("{LINK_PREFIX}{:0LINK_DIGITS$x}", hash >> 16)
 }
 
-/// Whether a link's name is one that [`host_interface`] makes.
+/// Whether `name` has the format that [`host_interface`] generates.
 pub(crate) fn is_host_interface(name: &str) -> bool {
     name.strip_prefix(LINK_PREFIX)
         .is_some_and(|digits| digits.len() == LINK_DIGITS && digits.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b)))
 }
 
-/// The alias that a link on the host carries, so that people and a restarted agent see whose it is.
+/// The alias of a host link, which identifies its allocation to operators and to a restarted agent.
 pub(crate) fn alias(bridge: &str, id: &str) -> String {
     format!("{}{id}", alias_prefix(bridge))
 }
 
-/// What the alias of every link of one bridge begins with.
+/// The alias prefix shared by all links of a bridge.
 pub(crate) fn alias_prefix(bridge: &str) -> String {
     format!("floe/{bridge}/")
 }
@@ -39,7 +38,7 @@ pub(crate) fn hardware_address(address: Ipv4Addr) -> [u8; 6] {
     [0x02, 0xf1, a, b, c, d]
 }
 
-/// The 64-bit FNV-1a hash: short, stable across releases, and nothing here is secret.
+/// The 64-bit FNV-1a hash: simple and stable across releases. Nothing here needs a cryptographic hash.
 fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3))
 }

@@ -1,8 +1,7 @@
-//! A blocking netlink socket: requests in, acknowledgements and dumps out, each with a deadline.
+//! A blocking netlink socket that sends requests and reads ACKs and dumps, with a timeout.
 //!
-//! It blocks, so it lives on the network's own threads and never on an async worker. A socket stays in
-//! the network namespace in which it was opened, whatever its thread does later. Answers to a call that
-//! was given up are recognised by their sequence number and dropped.
+//! It must only be used on the network's own threads, never on an async worker. A socket stays in the network namespace where it was
+//! opened, even if its thread later moves. Late responses to an abandoned call are recognised by their sequence number and dropped.
 
 use std::time::Duration;
 
@@ -19,40 +18,40 @@ use nix::sys::time::TimeVal;
 use crate::attributes::{Frame, frames};
 use crate::error::KernelError;
 
-/// How long the kernel may take for one answer.
+/// Timeout for one response from the kernel.
 pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(10);
 /// Size of the receive buffer; the kernel never sends a larger datagram of messages.
 const REPLY_BYTES: usize = 64 * 1024;
 /// Largest nftables transaction, in bytes: more than 100,000 port maps.
 pub(crate) const MAX_TRANSACTION_BYTES: usize = 32 * 1024 * 1024;
-/// The kernel's number for nftables (`NFNL_SUBSYS_NFTABLES`), which names a batch's subject.
+/// The nftables subsystem ID (`NFNL_SUBSYS_NFTABLES`), used in batch headers.
 const SUBSYSTEM_NFTABLES: u16 = 10;
-/// How often a dump is repeated when the table changes while it is read.
+/// Maximum attempts at a dump that concurrent changes interrupt.
 const DUMP_ATTEMPTS: u32 = 5;
 
-/// Which part of the kernel a socket talks to.
+/// The netlink protocol family of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
     /// Links, addresses and routes.
     Route,
     /// nftables and connection tracking.
     Netfilter,
-    /// Other programs' sockets.
+    /// Socket diagnostics (`sock_diag`).
     Sockets,
 }
 
-/// One encoded message and what it is for.
+/// An encoded message, with context for errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Request {
-    /// What it does, with its object, to follow "cannot".
+    /// The operation and its object, phrased to follow "cannot".
     pub(crate) operation: String,
-    /// What the kernel lacks when it does not know this kind of message.
+    /// The kernel feature that is missing if this message type is unsupported.
     pub(crate) feature: Option<&'static str>,
     bytes: Vec<u8>,
 }
 
 impl Request {
-    /// Encodes a message; `flags` are those besides "request".
+    /// Encodes a message. `flags` are added to `NLM_F_REQUEST`.
     pub(crate) fn new<M>(operation: impl Into<String>, message: M, flags: u16) -> Self
     where
         M: NetlinkSerializable,
@@ -67,7 +66,7 @@ impl Request {
         Self { operation: operation.into(), feature: None, bytes }
     }
 
-    /// Names what the kernel lacks when it does not know this message.
+    /// Names the kernel feature that this message requires.
     pub(crate) fn needs(self, feature: &'static str) -> Self {
         Self { feature: Some(feature), ..self }
     }
@@ -91,7 +90,7 @@ impl Request {
     }
 }
 
-/// Turns an error number into an error that says what is missing, where that is the case.
+/// Converts an errno to an error, naming `feature` if the errno indicates missing kernel support.
 pub(crate) fn refusal(operation: &str, feature: Option<&'static str>, errno: i32) -> KernelError {
     let source = std::io::Error::from_raw_os_error(errno);
     let operation = operation.to_owned();
@@ -125,8 +124,7 @@ impl Channel {
         Ok(Self { socket, sequence: 0, reply: vec![0; REPLY_BYTES], send_buffer: 0 })
     }
 
-    /// Sends the requests in one datagram and waits until each is acknowledged. The kernel works
-    /// through all of them; the first refusal is returned.
+    /// Sends the requests in one datagram and waits for all ACKs. The kernel processes every request; the first error is returned.
     pub(crate) fn call(&mut self, requests: &[Request]) -> Result<(), KernelError> {
         let Some(last) = requests.last() else { return Ok(()) };
         let first = self.sequence.wrapping_add(1);
@@ -152,8 +150,8 @@ impl Channel {
         outcome
     }
 
-    /// Asks for one object or for all (with the dump flag) and collects what `parse` makes of them.
-    /// A dump that the kernel marks as inconsistent is repeated.
+    /// Requests one object, or all with the dump flag, and collects the results of `parse`. A dump that the kernel marks as inconsistent is
+    /// retried.
     pub(crate) fn query<T>(&mut self, request: &Request, mut parse: impl FnMut(u16, &[u8]) -> Option<T>) -> Result<Vec<T>, KernelError> {
         for _ in 0..DUMP_ATTEMPTS {
             let (found, interrupted) = self.query_once(request, &mut parse)?;
@@ -189,7 +187,7 @@ impl Channel {
         }
     }
 
-    /// Hands nftables requests over as one transaction: all of them happen, or none.
+    /// Submits nftables requests as one atomic transaction.
     pub(crate) fn transaction(&mut self, requests: &[Request]) -> Result<(), KernelError> {
         let Some((last, others)) = requests.split_last() else { return Ok(()) };
         let size: usize = requests.iter().map(|r| r.bytes.len() + 4).sum();
@@ -205,8 +203,7 @@ impl Channel {
         others.iter().for_each(|request| {
             push(request, 0);
         });
-        // One acknowledgement suffices: refusals are reported for every message anyway, and thousands
-        // of acknowledgements would overflow the receive buffer.
+        // One ACK is enough: errors are reported for every message anyway, and thousands of ACKs would overflow the receive buffer.
         let awaited = push(last, NLM_F_ACK);
         push(&control(ControlMessage::BatchEnd), 0);
         self.send(&datagram, &last.operation)?;
@@ -223,7 +220,7 @@ impl Channel {
                     return;
                 }
                 let errno = frame.status().unwrap_or(-libc::EIO);
-                // A refusal of the frame around the batch ends it: no acknowledgement follows for sure.
+                // An error for the batch header aborts the batch, and the awaited ACK may never arrive.
                 done |= frame.sequence == last || (index == 0 && errno != 0);
                 if errno == 0 || outcome.is_err() {
                     return;
@@ -237,7 +234,7 @@ impl Channel {
         outcome
     }
 
-    /// Lets the socket take a datagram of this size.
+    /// Grows the send buffer to fit a datagram of `size` bytes.
     fn make_room(&mut self, size: usize, operation: &str) -> Result<(), KernelError> {
         if size > MAX_TRANSACTION_BYTES {
             let (bytes, limit) = (size, MAX_TRANSACTION_BYTES);
@@ -285,14 +282,14 @@ fn open_socket(protocol: isize) -> std::io::Result<Socket> {
     let mut socket = Socket::new(protocol)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
-    // Acknowledgements need not repeat the request.
+    // Do not echo the request in ACKs.
     socket.set_cap_ack(true)?;
     let deadline = i64::try_from(CALL_DEADLINE.as_secs()).unwrap_or(i64::MAX);
     setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(deadline, 0))?;
     Ok(socket)
 }
 
-/// The message around a batch of nftables requests.
+/// Builds the begin or end marker of an nftables batch.
 fn control(message: ControlMessage) -> Request {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, SUBSYSTEM_NFTABLES);
     Request::new("frame a transaction", NetfilterMessage::new(header, message), 0)

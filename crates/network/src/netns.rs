@@ -1,7 +1,6 @@
-//! Named network namespaces without forking, and doing things inside them.
+//! Creates and enters named network namespaces without forking.
 //!
-//! A thread that enters a namespace must never come back to other work, so each such job has a thread of
-//! its own that ends with it. No process is created.
+//! A thread that enters a namespace must never return to other work, so each such operation runs on its own short-lived thread.
 
 use std::fs::File;
 use std::io;
@@ -14,9 +13,9 @@ use nix::sys::statfs::{NSFS_MAGIC, fstatfs};
 use crate::error::KernelError;
 use crate::netlink::{Channel, Family, refusal};
 
-/// The namespace of the calling thread. `/proc/self` would be that of the process's first thread.
+/// The namespace of the calling thread. `/proc/self` would refer to the main thread's.
 const OWN: &str = "/proc/thread-self/ns/net";
-/// How many mounts on one file are taken off; more than one is another program's doing.
+/// Maximum number of mounts removed from one file. Only other programs stack more than one.
 const MAX_STACKED_MOUNTS: usize = 16;
 
 /// A network namespace and a routing socket inside it.
@@ -25,7 +24,7 @@ pub(crate) struct Namespace {
     pub(crate) channel: Channel,
 }
 
-/// Creates a namespace and gives it a name. Nothing remains of it when that fails.
+/// Creates a namespace and bind-mounts it at `path`. Leaves nothing behind on failure.
 pub(crate) fn create(path: &Path) -> Result<Namespace, KernelError> {
     let operation = || format!("create the network namespace {}", path.display());
     File::create_new(path).map_err(|e| KernelError::refused(operation(), e))?;
@@ -43,8 +42,8 @@ pub(crate) fn create(path: &Path) -> Result<Namespace, KernelError> {
     created
 }
 
-/// Opens a named namespace; none when the name is missing or is not one of a namespace, as after a
-/// reboot or when the agent was killed between two steps.
+/// Opens a named namespace. Returns `None` if the file is missing or is not a namespace, as after a reboot or if the agent was killed
+/// halfway through creating it.
 pub(crate) fn open(path: &Path) -> Result<Option<Namespace>, KernelError> {
     let operation = || format!("open the network namespace {}", path.display());
     let file = match File::open(path) {
@@ -63,14 +62,14 @@ pub(crate) fn open(path: &Path) -> Result<Option<Namespace>, KernelError> {
     Ok(Some(Namespace { file, channel }))
 }
 
-/// Takes a namespace's name away; the kernel collects it, with the links in it, as soon as no process
-/// and no socket is left inside. A name that does not exist is no error.
+/// Unmounts and removes a namespace's file. The kernel destroys the namespace and its links once no process or socket is left inside. A
+/// missing file is not an error.
 pub(crate) fn remove(path: &Path) -> Result<(), KernelError> {
     let operation = || format!("remove the network namespace {}", path.display());
     for _ in 0..MAX_STACKED_MOUNTS {
         match umount2(path, MntFlags::MNT_DETACH) {
             Ok(()) => {}
-            // Not a mount (any more), or not there at all.
+            // Not mounted, or missing.
             Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => break,
             Err(e) => return Err(KernelError::refused(operation(), e)),
         }
@@ -81,7 +80,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), KernelError> {
     }
 }
 
-/// The names in the directory of the namespaces; none when it does not exist.
+/// Lists the namespace directory; empty if it does not exist.
 pub(crate) fn list(directory: &Path) -> Result<Vec<String>, KernelError> {
     let refused = |e| KernelError::refused(format!("list the namespaces in {}", directory.display()), e);
     let entries = match std::fs::read_dir(directory) {
@@ -95,12 +94,12 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<String>, KernelError> {
     Ok(names)
 }
 
-/// Makes the directory of the namespaces.
+/// Creates the namespace directory.
 pub(crate) fn prepare(directory: &Path) -> Result<(), KernelError> {
     std::fs::create_dir_all(directory).map_err(|e| KernelError::refused(format!("create the directory {}", directory.display()), e))
 }
 
-/// Moves the calling thread into the namespace that plays the host.
+/// Moves the calling thread into the configured host namespace.
 pub(crate) fn enter_host(path: &PathBuf) -> io::Result<()> {
     setns(File::open(path)?, CloneFlags::CLONE_NEWNET).map_err(io::Error::from)
 }
@@ -109,7 +108,7 @@ fn missing_feature(errno: nix::errno::Errno) -> Option<&'static str> {
     (errno == nix::errno::Errno::EINVAL).then_some("CONFIG_NET_NS")
 }
 
-/// Runs a job on a thread that ends with it.
+/// Runs `job` on a new thread and waits for it.
 pub(crate) fn on_thread<T: Send>(job: impl FnOnce() -> Result<T, KernelError> + Send) -> Result<T, KernelError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("floe-netns".into()).spawn_scoped(scope, job);

@@ -1,7 +1,6 @@
-//! Brings the kernel to what it should hold: at the agent's start, after a reboot, after a crash.
+//! Reconciles the kernel state when the agent starts, including after a reboot or a crash.
 //!
-//! Everything here may be repeated at any time. What is right stays untouched, so traffic of known
-//! attachments goes on.
+//! Every step is idempotent. Correct state is left untouched, so the traffic of known attachments continues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,14 +16,14 @@ use crate::owner::{Held, Owner};
 use crate::plan::{self, Broken, BrokenReason, Observed, Wiring};
 use crate::rtnl;
 
-/// What opening the network found and did.
+/// The problems found and the repairs made while opening the network.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OpenReport {
-    /// Known attachments that cannot be used any longer: their tasks must be started again.
+    /// Known attachments that are no longer usable. Their tasks must be restarted.
     pub broken: Vec<Broken>,
-    /// Known attachments that were repaired, and what was wrong.
+    /// Known attachments that were repaired.
     pub repaired: Vec<Repaired>,
-    /// Links and namespaces that belonged to nobody and were removed.
+    /// Leaked links and namespaces that were removed.
     pub removed: Vec<String>,
 }
 
@@ -33,11 +32,11 @@ pub struct OpenReport {
 pub struct Repaired {
     /// The attachment's id.
     pub id: String,
-    /// What was wrong.
+    /// The problem that was repaired.
     pub what: &'static str,
 }
 
-/// Opens the network on the calling thread, which belongs to it from then on.
+/// Opens the network on the calling thread, which becomes the network thread.
 pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner, OpenReport), OpenError> {
     config.validate()?;
     if let Some(missing) = host::missing_capabilities() {
@@ -76,9 +75,9 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
     Ok((owner, report))
 }
 
-/// Returns what `ip_forward` was, if it had to be changed.
+/// Sets the required sysctls. Returns the previous value of `ip_forward` if it was changed.
 pub(crate) fn set_sysctls(config: &NetworkConfig) -> Result<Option<String>, KernelError> {
-    // Lets the host reach published ports by 127.0.0.1; the guard chain keeps allocations from it.
+    // Lets the host reach published ports through 127.0.0.1. The guard chain blocks allocations from doing the same.
     host::set_sysctl(&format!("conf/{}/route_localnet", config.bridge), "1")?;
     if config.subnet_ipv6.is_some() {
         crate::ipv6::enable_forwarding()?;
@@ -86,7 +85,7 @@ pub(crate) fn set_sysctls(config: &NetworkConfig) -> Result<Option<String>, Kern
     host::set_sysctl("ip_forward", "1")
 }
 
-/// Checks the subnet, sets the bridge right, and returns what the host looks like after that.
+/// Checks the subnet for overlaps, reconciles the bridge, and returns the resulting host state.
 pub(crate) fn set_bridge_right(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Observed, OpenError> {
     let host = kernel.observe()?;
     if let Some(other) = plan::overlap(config, &host) {
@@ -102,8 +101,7 @@ pub(crate) fn set_bridge_right(kernel: &mut Kernel, config: &NetworkConfig) -> R
 }
 
 impl Owner {
-    /// Takes over a known attachment, repaired where it must be, or reports it as broken and gives up
-    /// what it holds.
+    /// Adopts a known attachment, repairing it if necessary, or reports it as broken and releases its resources.
     fn restore(&mut self, held: Held, host: &Observed, report: &mut OpenReport) {
         let id = held.attachment.id.clone();
         let reason = match self.check(&held.attachment, host) {
@@ -119,7 +117,7 @@ impl Owner {
             return;
         };
         self.ports.release(&id, &held.ports);
-        // Its link may still exist; then the address is free when the link has gone.
+        // If its link still exists, the address is only freed once the link is gone.
         match &held.attachment.link {
             Some(link) if host.link(&link.host_interface).is_some() => self.retire(link),
             Some(link) => self.pool.release(link.address),
@@ -128,7 +126,7 @@ impl Owner {
         report.broken.push(Broken { id, reason });
     }
 
-    /// Looks into an attachment's namespace and repairs what is wrong; says what that was.
+    /// Inspects an attachment's namespace and repairs it. Returns the problem that was repaired, if any.
     pub(crate) fn check(&mut self, attachment: &Attachment, host: &Observed) -> Result<Option<&'static str>, BrokenReason> {
         let broken = |error: KernelError| {
             let cause = std::error::Error::source(&error).map(|source| format!(": {source}"));
@@ -172,10 +170,9 @@ impl Owner {
         }
     }
 
-    /// Removes namespaces and links that no attachment uses. The links go with the namespaces, in the
-    /// kernel's own time.
+    /// Removes namespaces and links that no attachment uses. The kernel removes the links asynchronously, along with their namespaces.
     fn remove_leaks(&mut self, report: &mut OpenReport) -> Result<(), KernelError> {
-        // Before the namespaces go, since links go with them.
+        // List the links first, because they disappear with their namespaces.
         let host = self.kernel.observe()?;
         for name in netns::list(&self.config.netns_dir)? {
             if !self.held.contains_key(&name) {

@@ -1,8 +1,8 @@
-//! The owner: the one thread that changes the network, and the state that it keeps.
+//! The network actor: the single thread that changes the network, and its state.
 //!
-//! In: commands by a bounded channel. Out: an answer to each. Attaching works through the kernel step by
-//! step; whatever step fails, everything before it is undone before the error is answered. When nobody
-//! waits for the answer any more, an attachment just made is undone too, since nobody would detach it.
+//! It receives commands on a bounded channel and replies to each. Attaching takes several kernel operations; if one fails, the earlier ones
+//! are rolled back before the error is returned. A completed attachment is also rolled back if the caller has stopped waiting, because it
+//! would never be detached.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,10 +25,10 @@ use crate::pool::AddressPool;
 use crate::ports::{Conflict, PortTable};
 use crate::services::{Routes, ServiceError, Services};
 
-/// How many names are tried for a link before giving up; a second one is already next to never needed.
+/// Maximum number of names to try for a link. Even a second attempt is very rare.
 const NAME_ATTEMPTS: u32 = 8;
 
-/// What the owner can be asked for.
+/// A request to the actor.
 pub(crate) enum Command {
     Attach(AttachRequest, oneshot::Sender<Result<Attachment, AttachError>>),
     AttachNone(String, oneshot::Sender<Result<Attachment, AttachError>>),
@@ -46,7 +46,7 @@ pub(crate) enum Command {
     Close(oneshot::Sender<Result<(), NetworkError>>),
 }
 
-/// An attachment and its ports in the form in which they are used.
+/// An attachment and its validated ports.
 pub(crate) struct Held {
     pub(crate) attachment: Attachment,
     pub(crate) ports: Vec<Port>,
@@ -60,15 +60,15 @@ pub(crate) struct Owner {
     pub(crate) pool: AddressPool,
     pub(crate) ports: PortTable,
     pub(crate) held: BTreeMap<String, Held>,
-    /// Links that are on their way out; their names cannot be used yet.
+    /// Links that are being removed. Their names cannot be reused yet.
     pub(crate) retiring: BTreeSet<String>,
-    /// What `ip_forward` was before we changed it.
+    /// The value of `ip_forward` before floe changed it.
     pub(crate) ip_forward_before: Option<String>,
     pub(crate) checked: Checked,
     pub(crate) isolation: crate::isolation::Isolation,
     pub(crate) services: Services,
     pub(crate) dns: Dns,
-    /// What the operator set. `config.mtu` is the one in use.
+    /// The operator's MTU setting. `config.mtu` holds the MTU in use.
     pub(crate) configured_mtu: Option<u32>,
 }
 
@@ -80,8 +80,8 @@ impl From<Conflict> for AttachError {
 }
 
 impl Owner {
-    /// Works until the network is closed or nobody holds a handle any more. In the latter case
-    /// everything stays in the kernel: workloads outlive the agent.
+    /// Handles commands until the network is closed or all handles are dropped. In the latter case the kernel state stays in place, because
+    /// workloads outlive the agent.
     pub(crate) fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         while let Some(command) = commands.blocking_recv() {
             match command {
@@ -169,7 +169,7 @@ impl Owner {
                 if attachment.link.is_none() {
                     self.pool.release(address);
                 }
-                // The kernel says so with "exchange full".
+                // The kernel reports a full bridge as `EXFULL`.
                 if error.is(Errno::EXFULL) {
                     return Err(AttachError::BridgeFull { bridge: self.config.bridge.clone() });
                 }
@@ -178,8 +178,7 @@ impl Owner {
         }
     }
 
-    /// Makes everything of an attachment in the kernel. `attachment.link` is set as soon as there is a
-    /// link to be undone.
+    /// Creates an attachment's kernel objects. Sets `attachment.link` as soon as there is a link to roll back.
     fn build(&mut self, attachment: &mut Attachment, link: Link, ports: &[Port]) -> Result<(), KernelError> {
         let mut netns = netns::create(&attachment.netns)?;
         let link = self.connect(attachment, link, &mut netns)?;
@@ -197,7 +196,7 @@ impl Owner {
         }
     }
 
-    /// Makes the link under the first name that is free.
+    /// Creates the link under the first free name.
     fn connect(&mut self, attachment: &mut Attachment, mut link: Link, netns: &mut Namespace) -> Result<Link, KernelError> {
         let missing = || KernelError::refused(format!("find the bridge {}", self.config.bridge), Errno::ENODEV);
         let bridge = self.kernel.find_link(&self.config.bridge)?.ok_or_else(missing)?.index;
@@ -210,7 +209,7 @@ impl Owner {
             match self.kernel.connect(&self.config, attachment, &link, bridge, netns) {
                 Err(e) if e.is(Errno::EEXIST) => taken = e,
                 outcome => {
-                    // Whether or not it worked out, something under this name may be there.
+                    // Even after a failure, a link with this name may exist.
                     attachment.link = Some(link.clone());
                     return outcome.map(|()| link);
                 }
@@ -243,7 +242,7 @@ impl Owner {
         if self.held.contains_key(id) { Err(AttachError::Attached(id.into())) } else { Ok(()) }
     }
 
-    /// Removes what is left of an attachment that failed half-way; its port maps were not added.
+    /// Removes the remains of a failed attachment, whose port maps were never added.
     fn undo(&mut self, attachment: &Attachment) {
         if let Err(error) = netns::remove(&attachment.netns) {
             tracing::warn!(%error, id = attachment.id, "failed to remove a partial attachment");
@@ -256,7 +255,7 @@ impl Owner {
     fn detach(&mut self, id: &str) -> Result<(), NetworkError> {
         check_id(id)?;
         let Some(Held { attachment, ports }) = self.held.get(id) else {
-            // Not ours to know; a name may be left over all the same.
+            // Unknown ID, but a leftover namespace file may still exist.
             return Ok(netns::remove(&self.config.netns_dir.join(id))?);
         };
         if let Some(link) = attachment.link.as_ref().filter(|_| !ports.is_empty()) {
@@ -282,7 +281,7 @@ impl Owner {
         self.janitor.retire(Retired { host_interface, address: Some(link.address) });
     }
 
-    /// Takes back the addresses and names of links that are gone by now.
+    /// Frees the addresses and names of links that have been removed.
     fn reclaim(&mut self) {
         for retired in self.janitor.gone() {
             self.retiring.remove(&retired.host_interface);
@@ -298,7 +297,7 @@ impl Owner {
         Ok(compare(&self.config, inventory, held, &self.retiring))
     }
 
-    /// Removes everything of ours. All of it is tried; the first error is returned.
+    /// Removes all of floe's objects. Every removal is attempted; the first error is returned.
     fn close(&mut self) -> Result<(), NetworkError> {
         let mut outcomes = [self.config.table.clone(), self.isolation_table(), self.services_table(), self.dns_table()]
             .map(|table| self.kernel.delete_table(&table))
@@ -314,7 +313,7 @@ impl Owner {
         }
         let (done, settled) = oneshot::channel();
         self.janitor.settle(done);
-        // An error means that the janitor is gone; then the bridge's deletion has to do.
+        // An error means that the janitor has exited; deleting the bridge then has to suffice.
         drop(settled.blocking_recv());
         outcomes.push(self.kernel.delete_link(&self.config.bridge));
         if let Some(before) = self.ip_forward_before.take() {
@@ -327,7 +326,7 @@ impl Owner {
     }
 }
 
-/// Answers; whoever asked may have stopped waiting, and then nobody needs it.
+/// Sends a reply, ignoring a caller that has stopped waiting.
 fn answer<T>(reply: oneshot::Sender<T>, value: T) {
     drop(reply.send(value));
 }

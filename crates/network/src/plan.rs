@@ -1,7 +1,7 @@
-//! Decides what must be done so that the kernel holds what it should.
+//! Plans the steps that bring the kernel to the desired state.
 //!
-//! Pure: desired (configuration and known attachments) against observed, out come steps. Carrying them
-//! out is the business of [`open`](crate::open).
+//! No I/O: compares the desired state (configuration and known attachments) with the observed state. [`open`](crate::open) executes the
+//! steps.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,7 +15,7 @@ use crate::pool::{AddressPool, ClaimError};
 use crate::ports::PortTable;
 use crate::rtnl::{AddressState, LOOPBACK_INDEX, LinkState, RouteState};
 
-/// What one network namespace holds.
+/// The links, addresses and routes of one network namespace.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Observed {
     pub(crate) links: Vec<LinkState>,
@@ -37,67 +37,65 @@ impl Observed {
     }
 }
 
-/// One thing to do about the bridge.
+/// One step in reconciling the bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BridgeStep {
-    /// It does not exist.
+    /// The bridge does not exist.
     Create,
-    /// It is down, or its hardware address, MTU or multicast snooping is wrong.
+    /// The bridge is down, or its MAC address, MTU or multicast snooping setting is wrong.
     Configure,
-    /// It has not got its address.
+    /// The bridge lacks the gateway address.
     AddAddress,
-    /// It has an address that is not ours to keep, as after the subnet was changed.
+    /// The bridge has an unexpected address, for example after the subnet changed.
     DeleteAddress(AddressState),
 }
 
-/// Why a known attachment cannot be used any longer. What is left of it is removed, and detaching it is
-/// harmless.
+/// The reason that a known attachment is no longer usable. Its remains are removed, and detaching it is harmless.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BrokenReason {
-    /// The namespace is gone, and every process with it; so it is after a reboot.
+    /// The namespace and all its processes are gone, as after a reboot.
     #[error("its network namespace is gone")]
     NamespaceGone,
-    /// The configuration has changed under it.
+    /// The configured subnet has changed.
     #[error("its address {address} does not lie in the subnet {subnet}")]
     OutsideSubnet {
-        /// The attachment's.
+        /// The attachment's address.
         address: Ipv4Addr,
         /// As configured.
         subnet: Subnet,
     },
-    /// Two attachments cannot share an address, a port or an id.
+    /// Another attachment has the same address, port, link or ID.
     #[error("it shares its {0} with another attachment")]
     Duplicate(&'static str),
-    /// The record itself makes no sense.
+    /// The stored record is invalid.
     #[error("its record is not usable: {0}")]
     Record(String),
-    /// The kernel would not have it repaired.
+    /// A kernel operation failed during the repair.
     #[error("it could not be repaired: {0}")]
     Repair(String),
 }
 
-/// A known attachment that cannot be used any longer.
+/// A known attachment that is no longer usable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broken {
     /// The attachment's id.
     pub id: String,
-    /// What is wrong with it.
+    /// The cause.
     pub reason: BrokenReason,
 }
 
-/// How a known attachment's connection to the bridge looks.
+/// The state of a known attachment's connection to the bridge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wiring {
-    /// As it should be.
+    /// Nothing needs repair.
     Intact,
-    /// The pair is there, something about it is not right: setting everything again repairs it, and
-    /// connections live on.
+    /// The veth pair exists but is misconfigured. Reapplying its settings repairs it without dropping connections.
     Reconfigure(&'static str),
-    /// There is no pair, or it leads elsewhere.
+    /// The veth pair is missing or has the wrong peer.
     Rebuild(&'static str),
 }
 
-/// The attachments that may stay as far as their records go, and what they hold.
+/// The result of validating the attachment records, with the addresses and ports that the valid ones hold.
 #[derive(Debug)]
 pub(crate) struct Admission {
     pub(crate) admitted: Vec<(Attachment, Vec<Port>)>,
@@ -106,7 +104,7 @@ pub(crate) struct Admission {
     pub(crate) ports: PortTable,
 }
 
-/// The first route or address of the host that shares an address with the subnet, for a message.
+/// Describes the first host address or route that overlaps with the subnet.
 pub(crate) fn overlap(config: &NetworkConfig, host: &Observed) -> Option<String> {
     overlap_of(config.subnet, &config.bridge, host)
 }
@@ -128,7 +126,7 @@ pub(crate) fn overlap_of(subnet: Subnet, bridge: &str, host: &Observed) -> Optio
     Some(format!("the route to {}{}", route.destination, way.unwrap_or_default()))
 }
 
-/// What to do about the bridge.
+/// Plans the steps that reconcile the bridge.
 pub(crate) fn bridge_steps(config: &NetworkConfig, host: &Observed) -> Result<Vec<BridgeStep>, OpenError> {
     let Some(bridge) = host.link(&config.bridge) else {
         return Ok(vec![BridgeStep::Create, BridgeStep::AddAddress]);
@@ -151,12 +149,12 @@ pub(crate) fn bridge_steps(config: &NetworkConfig, host: &Observed) -> Result<Ve
     Ok(steps)
 }
 
-/// The links on the host that we made and that no attachment in `keep` uses.
+/// The host links that floe created and that are not in `keep`.
 pub(crate) fn leaked_links(config: &NetworkConfig, host: &Observed, keep: &BTreeSet<&str>) -> Vec<String> {
     our_links(config, host).filter(|name| !keep.contains(name.as_str())).collect()
 }
 
-/// The links on the host that we made: our name, and either in our bridge or marked as ours.
+/// The host links that floe created: veths with floe's name format that are in the bridge or carry its alias.
 pub(crate) fn our_links(config: &NetworkConfig, host: &Observed) -> impl Iterator<Item = String> {
     let bridge = host.link(&config.bridge).map(|link| link.index);
     let prefix = names::alias_prefix(&config.bridge);
@@ -221,8 +219,8 @@ fn admit_one(config: &NetworkConfig, attachment: &Attachment, first: bool, admis
     Ok(ports)
 }
 
-/// Compares both ends of a pair with what they should be. `host` is the host's namespace after the
-/// bridge was set right, `inside` the attachment's.
+/// Compares both ends of a veth pair with the desired state. `host` is the host namespace after the bridge was reconciled, and `inside` is
+/// the attachment's namespace.
 pub(crate) fn wiring(config: &NetworkConfig, link: &Link, host: &Observed, inside: &Observed) -> Wiring {
     let Some(outer) = host.link(&link.host_interface) else {
         return Wiring::Rebuild("its link to the bridge was missing");

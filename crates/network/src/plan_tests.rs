@@ -1,4 +1,4 @@
-//! Tests of the decisions: each starts from a world in which nothing is to do and breaks one thing.
+//! Planner tests. Each starts from a state that needs no changes and breaks one thing.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use super::*;
@@ -139,20 +139,20 @@ fn a_bridge_is_repaired_thing_by_thing() {
 fn only_our_own_links_are_leaks() {
     let nobody = BTreeSet::new();
     assert_eq!(leaked_links(&config(), &host(), &nobody), [HOST_INTERFACE]);
-    // Somebody else's container on our bridge.
+    // Another program's container on floe's bridge.
     let mut world = host();
     world.links[3].name = "veth1234".into();
     assert!(leaked_links(&config(), &world, &nobody).is_empty());
-    // Our name, another agent's bridge and alias.
+    // floe's name format, but another agent's bridge and alias.
     let mut world = host();
     world.links[3].bridge = Some(77);
     world.links[3].alias = "floe/other/a".into();
     assert!(leaked_links(&config(), &world, &nobody).is_empty());
-    // Taken out of the bridge, yet marked.
+    // Removed from the bridge, but still has the alias.
     let mut world = host();
     world.links[3].bridge = None;
     assert_eq!(leaked_links(&config(), &world, &nobody), [HOST_INTERFACE]);
-    // The bridge is gone and the link is unmarked: nothing says that it is ours.
+    // The bridge is gone and the link has no alias, so nothing identifies it as floe's.
     world.links[3].alias.clear();
     world.links.remove(2);
     assert!(leaked_links(&config(), &world, &nobody).is_empty());

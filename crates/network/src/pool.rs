@@ -1,7 +1,7 @@
-//! Which addresses of the subnet are taken, and which one comes next.
+//! IP address allocation within the subnet.
 //!
-//! Pure. The search goes on from the address given last and wraps around (next fit), so an address that
-//! was just freed is the last to be used again: peers that still remember it do not meet a stranger.
+//! No I/O. The search continues from the last allocated address and wraps around (next fit), so a freed address is reused as late as
+//! possible and peers that still cache it do not reach a different allocation.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -19,25 +19,25 @@ pub(crate) struct AddressPool {
 /// Why an address cannot be claimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClaimError {
-    /// Not an allocation's address in this subnet.
+    /// Outside the subnet's allocatable range.
     Outside,
-    /// Somebody has it.
+    /// Already allocated.
     Taken,
 }
 
 impl AddressPool {
-    /// An empty pool; network address, gateway and broadcast are never given out.
+    /// A pool with all addresses free. The network, gateway and broadcast addresses are never allocated.
     pub(crate) fn new(subnet: Subnet) -> Self {
         let next = subnet.gateway().to_bits().saturating_add(1);
         Self { subnet, taken: BTreeSet::new(), next }
     }
 
-    /// How many addresses the pool can hold.
+    /// The number of allocatable addresses.
     pub(crate) fn capacity(&self) -> usize {
         (self.last() - self.first() + 1) as usize
     }
 
-    /// Takes the next free address, or none when all are taken.
+    /// Allocates the next free address; `None` if the pool is exhausted.
     pub(crate) fn take(&mut self) -> Option<Ipv4Addr> {
         let found = self.first_free(self.next, self.last()).or_else(|| self.first_free(self.first(), self.next.saturating_sub(1)))?;
         self.taken.insert(found);
@@ -45,8 +45,7 @@ impl AddressPool {
         Some(Ipv4Addr::from_bits(found))
     }
 
-    /// Takes this very address, as when an attachment is known from before a restart. The search then
-    /// goes on behind it.
+    /// Reserves a specific address, such as that of an attachment known from before a restart. The search continues after it.
     pub(crate) fn claim(&mut self, address: Ipv4Addr) -> Result<(), ClaimError> {
         let bits = address.to_bits();
         if !(self.first()..=self.last()).contains(&bits) {
@@ -59,7 +58,7 @@ impl AddressPool {
         Ok(())
     }
 
-    /// Gives an address back; one that was not taken is ignored.
+    /// Frees an address. One that is not allocated is ignored.
     pub(crate) fn release(&mut self, address: Ipv4Addr) {
         self.taken.remove(&address.to_bits());
     }
@@ -72,7 +71,7 @@ impl AddressPool {
         self.subnet.broadcast().to_bits() - 1
     }
 
-    /// Walks the taken addresses from `from` on and stops at the first gap.
+    /// The first free address in `from..=to`.
     fn first_free(&self, from: u32, to: u32) -> Option<u32> {
         let mut candidate = from;
         for taken in self.taken.range(from..) {
@@ -134,7 +133,7 @@ mod tests {
         }
         pool.claim(ip("10.0.0.6")).unwrap();
         assert_eq!(pool.claim(ip("10.0.0.6")), Err(ClaimError::Taken));
-        // The search starts behind the claimed one, which was the last: it wraps.
+        // The search starts after the claimed address, which is the last one, so it wraps.
         assert_eq!(pool.take(), Some(ip("10.0.0.2")));
     }
 

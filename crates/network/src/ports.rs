@@ -1,6 +1,6 @@
-//! Which ports of the host are mapped, and whether one more may be.
+//! Tracks mapped host ports and detects conflicts.
 //!
-//! Pure. The rule is that of `bind`: a port on all addresses excludes the same port on any address.
+//! No I/O. Conflicts follow the rule of `bind`: a port on all addresses excludes the same port on any single address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ pub(crate) struct PortTable {
     held: BTreeMap<(Protocol, u16), BTreeMap<Option<IpAddr>, String>>,
 }
 
-/// A port that somebody else holds.
+/// A port that another attachment holds.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Conflict {
     pub(crate) port: Port,
@@ -21,7 +21,7 @@ pub(crate) struct Conflict {
 }
 
 impl PortTable {
-    /// Takes all of `ports` for `id`, or none of them.
+    /// Reserves all of `ports` for `id`, or none of them.
     pub(crate) fn take(&mut self, id: &str, ports: &[Port]) -> Result<(), Conflict> {
         for (index, port) in ports.iter().enumerate() {
             if let Some(holder) = self.holder(port).map(str::to_owned) {
@@ -35,7 +35,7 @@ impl PortTable {
         Ok(())
     }
 
-    /// Gives `ports` back where `id` holds them.
+    /// Releases those of `ports` that `id` holds.
     pub(crate) fn release(&mut self, id: &str, ports: &[Port]) {
         for port in ports {
             let key = (port.protocol, port.host_port);

@@ -1,4 +1,4 @@
-//! Probes to which another machine's kernel responds, however busy its programs are. No call blocks.
+//! Non-blocking liveness probes that the remote kernel answers, however busy its processes are.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +10,7 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, Sockaddr
 
 /// Requests to a dead neighbour count against the send buffer until address resolution fails, and must leave space for the others.
 const BUFFER_BYTES: usize = 2 << 20;
-/// The most packets that one call reads from a socket, which receives all ICMP of the node.
+/// Maximum packets read from a socket per call. A raw socket receives all of the node's ICMP traffic.
 const MAX_PACKETS: usize = 4_096;
 /// Echo requests without data. The kernel fills in the checksum for IPv6.
 const REQUEST_V4: [u8; 8] = [8, 0, 0x06, 0xf1, 0xf1, 0x0e, 0, 0];
@@ -19,7 +19,7 @@ const REPLY_V4: u8 = 0;
 const REPLY_V6: u8 = 129;
 const FLAGS: SockFlag = SockFlag::SOCK_CLOEXEC.union(SockFlag::SOCK_NONBLOCK);
 
-/// Sends ICMP echo requests. The standard library has no type for raw sockets, but that for UDP makes the same calls.
+/// Sends ICMP echo requests. The standard library has no raw socket type, but `UdpSocket` makes the same system calls.
 #[derive(Debug)]
 pub struct Pinger {
     v4: UdpSocket,
@@ -41,7 +41,7 @@ impl Pinger {
         Ok(Self { v4: open(AddressFamily::Inet, SockProtocol::Icmp)?, v6: open(AddressFamily::Inet6, SockProtocol::IcmpV6).ok() })
     }
 
-    /// Sends one request. One that cannot be sent is like one that is lost.
+    /// Sends one echo request. A send failure is treated as packet loss.
     pub fn ping(&self, to: IpAddr) {
         let (socket, request) = if to.is_ipv4() { (Some(&self.v4), REQUEST_V4) } else { (self.v6.as_ref(), REQUEST_V6) };
         drop(socket.map(|socket| socket.send_to(&request, (to, 0))));
@@ -69,10 +69,10 @@ impl Pinger {
 pub struct Dial(Result<TcpStream, io::ErrorKind>);
 
 impl Dial {
-    /// Sends the first packet.
+    /// Starts a non-blocking connect.
     ///
     /// # Errors
-    /// When this node cannot make a socket, which proves nothing about the other.
+    /// If this node cannot create a socket, which says nothing about the remote host.
     pub fn start(to: SocketAddr) -> io::Result<Self> {
         let socket = socket(if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 }, SockType::Stream, FLAGS, None)?;
         match connect(socket.as_raw_fd(), &SockaddrStorage::from(to)) {

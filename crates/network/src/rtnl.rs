@@ -1,6 +1,6 @@
-//! Routing netlink: the messages that make links, addresses and routes, and what dumps of them say.
+//! rtnetlink messages for links, addresses and routes.
 //!
-//! Pure: builds and reads messages, sends none.
+//! No I/O: builds requests and parses responses.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -20,29 +20,29 @@ use crate::netlink::Request;
 
 /// Index of the loopback in every network namespace.
 pub(crate) const LOOPBACK_INDEX: u32 = 1;
-/// The table of local addresses, which repeats what the addresses say.
+/// The local routing table, which only mirrors the host's addresses.
 const TABLE_LOCAL: u32 = 255;
 
 const FEATURE_BRIDGE: &str = "CONFIG_BRIDGE (module bridge)";
 const FEATURE_VETH: &str = "CONFIG_VETH (module veth)";
 
-/// A link as the kernel shows it.
+/// A link as the kernel reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct LinkState {
     pub(crate) index: u32,
     pub(crate) name: String,
-    /// What created it, such as `bridge` or `veth`; empty for hardware and loopback.
+    /// The link type, such as `bridge` or `veth`; empty for hardware and loopback.
     pub(crate) kind: String,
     pub(crate) alias: String,
     pub(crate) up: bool,
-    /// Index of the bridge that it is a port of.
+    /// Index of the bridge that the link is a port of.
     pub(crate) bridge: Option<u32>,
-    /// Index of the other end of a pair, in the other end's namespace.
+    /// Index of the veth peer, in the peer's namespace.
     pub(crate) peer: Option<u32>,
     pub(crate) mac: Vec<u8>,
     pub(crate) mtu: u32,
     pub(crate) hairpin: bool,
-    /// Whether a bridge listens in on who wants which multicast.
+    /// Whether a bridge snoops on multicast group membership.
     pub(crate) multicast_snooping: bool,
 }
 
@@ -62,36 +62,36 @@ pub(crate) struct RouteState {
     pub(crate) link: Option<u32>,
 }
 
-/// The two ends of a pair that leads into an allocation's namespace.
+/// Parameters of the veth pair that connects an allocation's namespace.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pair<'a> {
     /// Name of the host's end.
     pub(crate) host_interface: &'a str,
     /// Index of the bridge.
     pub(crate) bridge: u32,
-    /// The namespace in which the other end is created.
+    /// The namespace in which the peer is created.
     pub(crate) netns: BorrowedFd<'a>,
-    /// Hardware address of the other end.
+    /// MAC address of the peer.
     pub(crate) mac: [u8; 6],
     pub(crate) mtu: Option<u32>,
 }
 
-/// Creates the bridge, up, with a hardware address that does not change as ports come and go.
+/// Creates the bridge and brings it up, with a fixed MAC address that does not change as ports are added or removed.
 pub(crate) fn create_bridge(name: &str, mac: [u8; 6], mtu: Option<u32>) -> Request {
     let mut message = named(name);
     furnish_bridge(&mut message, mac, mtu);
     new_link(format!("create the bridge {name}"), message, NLM_F_CREATE | NLM_F_EXCL).needs(FEATURE_BRIDGE)
 }
 
-/// Brings a bridge that exists into the same state.
+/// Applies the settings of [`create_bridge`] to an existing bridge.
 pub(crate) fn configure_bridge(name: &str, mac: [u8; 6], mtu: Option<u32>) -> Request {
     let mut message = named(name);
     furnish_bridge(&mut message, mac, mtu);
     new_link(format!("configure the bridge {name}"), message, 0)
 }
 
-/// Multicast snooping is off: without a querier, which we are not, it only floods all the same, and with
-/// it the kernel visits every port whenever one comes up.
+/// Multicast snooping is disabled: floe runs no querier, so the bridge would flood anyway, and snooping makes the kernel visit every port
+/// whenever one comes up.
 fn furnish_bridge(message: &mut LinkMessage, mac: [u8; 6], mtu: Option<u32>) {
     set_up(message);
     message.attributes.push(LinkAttribute::Address(mac.to_vec()));
@@ -102,8 +102,8 @@ fn furnish_bridge(message: &mut LinkMessage, mac: [u8; 6], mtu: Option<u32>) {
     ]));
 }
 
-/// Creates a pair: this end in the bridge, the other end as `eth0` in the namespace, both down. Creating
-/// the other end there is four times as fast as moving it.
+/// Creates a veth pair, with the host end in the bridge and the peer as `eth0` in the namespace, both down. Creating the peer there is four
+/// times as fast as moving it.
 pub(crate) fn create_pair(pair: &Pair<'_>) -> Request {
     let mut peer = named(INTERFACE);
     peer.attributes.push(LinkAttribute::NetNsFd(pair.netns.as_raw_fd()));
@@ -119,7 +119,7 @@ pub(crate) fn create_pair(pair: &Pair<'_>) -> Request {
     new_link(operation, message, NLM_F_CREATE | NLM_F_EXCL).needs(FEATURE_VETH)
 }
 
-/// Puts a link into the bridge, whether or not it is there.
+/// Attaches a link to the bridge. Idempotent.
 pub(crate) fn enslave(name: &str, bridge: u32) -> Request {
     let mut message = named(name);
     message.attributes.push(LinkAttribute::Controller(bridge));
@@ -148,7 +148,7 @@ pub(crate) fn raise(name: &str) -> Request {
     new_link(format!("bring up the link {name}"), message, 0)
 }
 
-/// Marks a port of the bridge as ours and lets packets leave by it that came by it, or not.
+/// Sets a bridge port's alias, which marks it as floe's, and its hairpin mode.
 pub(crate) fn configure_port(name: &str, alias: &str, hairpin: bool) -> Request {
     let mut message = named(name);
     message.attributes.push(LinkAttribute::IfAlias(alias.into()));
@@ -159,8 +159,8 @@ pub(crate) fn configure_port(name: &str, alias: &str, hairpin: bool) -> Request 
     new_link(format!("configure the bridge port {name}"), message, 0)
 }
 
-/// Keeps a link from making up IPv6 addresses when it comes up. Each such address is announced to every
-/// port of the bridge, so a new allocation would cost the more the more there are.
+/// Stops a link from generating IPv6 addresses when it comes up. Each such address is announced on every bridge port, so the cost per
+/// allocation would grow with their number.
 pub(crate) fn silence(name: &str) -> Request {
     let mut message = named(name);
     let mode = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
@@ -176,24 +176,24 @@ pub(crate) fn bring_up(index: u32) -> Request {
     new_link(format!("bring up the link with index {index}"), message, 0)
 }
 
-/// Deletes a link; a pair goes together.
+/// Deletes a link. Deleting one end of a veth pair deletes both.
 pub(crate) fn delete_link(name: &str) -> Request {
     Request::new(format!("delete the link {name}"), RouteNetlinkMessage::DelLink(named(name)), 0)
 }
 
-/// Gives a link an address, whether or not it has it.
+/// Adds an address to a link. Idempotent.
 pub(crate) fn add_address(index: u32, address: Ipv4Addr, prefix_len: u8) -> Request {
     let message = address_message(index, address, prefix_len);
     Request::new(format!("add the address {address}/{prefix_len}"), RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
-/// Takes an address from a link.
+/// Removes an address from a link.
 pub(crate) fn delete_address(state: &AddressState) -> Request {
     let message = address_message(state.link, state.address, state.prefix_len);
     Request::new(format!("delete the address {}/{}", state.address, state.prefix_len), RouteNetlinkMessage::DelAddress(message), 0)
 }
 
-/// Sets the default route, whether or not there is one.
+/// Adds or replaces the default route.
 pub(crate) fn add_default_route(gateway: impl Into<IpAddr>) -> Request {
     let gateway: IpAddr = gateway.into();
     let (family, via) = match gateway {
@@ -210,7 +210,7 @@ pub(crate) fn add_default_route(gateway: impl Into<IpAddr>) -> Request {
     Request::new(format!("add the default route by {gateway}"), RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
-/// Routes a subnet to a link, whether or not it already is.
+/// Adds or replaces the route of a subnet to a link.
 pub(crate) fn add_link_route(subnet: Subnet, link: u32, source: Ipv4Addr) -> Request {
     let mut message = RouteMessage::default();
     message.header.address_family = AddressFamily::Inet;
@@ -227,32 +227,32 @@ pub(crate) fn add_link_route(subnet: Subnet, link: u32, source: Ipv4Addr) -> Req
     Request::new(format!("add the route to {subnet}"), RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
-/// Asks for one link.
+/// Requests one link.
 pub(crate) fn get_link(name: &str) -> Request {
     Request::new(format!("find the link {name}"), RouteNetlinkMessage::GetLink(named(name)), 0)
 }
 
-/// Asks for all links.
+/// Dumps all links.
 pub(crate) fn dump_links() -> Request {
     let message = RouteNetlinkMessage::GetLink(LinkMessage::default());
     Request::new("list the links", message, NLM_F_DUMP)
 }
 
-/// Asks for all IPv4 addresses.
+/// Dumps all IPv4 addresses.
 pub(crate) fn dump_addresses() -> Request {
     let mut message = AddressMessage::default();
     message.header.family = AddressFamily::Inet;
     Request::new("list the addresses", RouteNetlinkMessage::GetAddress(message), NLM_F_DUMP)
 }
 
-/// Asks for all IPv4 routes.
+/// Dumps all IPv4 routes.
 pub(crate) fn dump_routes() -> Request {
     let mut message = RouteMessage::default();
     message.header.address_family = AddressFamily::Inet;
     Request::new("list the routes", RouteNetlinkMessage::GetRoute(message), NLM_F_DUMP)
 }
 
-/// A link in an answer; none for anything else.
+/// Parses a link message; `None` for any other message.
 pub(crate) fn parse_link(kind: u16, payload: &[u8]) -> Option<LinkState> {
     let RouteNetlinkMessage::NewLink(message) = parse(kind, payload)? else { return None };
     let mut link = LinkState { index: message.header.index, up: message.header.flags.contains(LinkFlags::Up), ..LinkState::default() };
@@ -284,7 +284,7 @@ fn read_info(link: &mut LinkState, info: LinkInfo) {
     }
 }
 
-/// An IPv4 address in an answer; none for anything else.
+/// Parses an IPv4 address message; `None` for any other message.
 pub(crate) fn parse_address(kind: u16, payload: &[u8]) -> Option<AddressState> {
     let RouteNetlinkMessage::NewAddress(message) = parse(kind, payload)? else { return None };
     let (link, prefix_len) = (message.header.index, message.header.prefix_len);
@@ -299,7 +299,7 @@ pub(crate) fn parse_address(kind: u16, payload: &[u8]) -> Option<AddressState> {
     Some(AddressState { link, address, prefix_len })
 }
 
-/// An IPv4 route in an answer; none for anything else, and for those of the local table.
+/// Parses an IPv4 route message; `None` for any other message, and for routes in the local table.
 pub(crate) fn parse_route(kind: u16, payload: &[u8]) -> Option<RouteState> {
     let RouteNetlinkMessage::NewRoute(message) = parse(kind, payload)? else { return None };
     if message.header.address_family != AddressFamily::Inet {

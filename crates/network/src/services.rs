@@ -16,21 +16,21 @@ use crate::{balance, plan, rtnl};
 pub struct Backend {
     /// The port on the service address.
     pub service_port: u16,
-    /// Where connections go. For an attachment on the bridge, its present address counts instead.
+    /// The backend's address. For an attachment on the bridge, the attachment's current IP address is used instead.
     pub to: SocketAddrV4,
     /// Its share of new connections.
     pub weight: u16,
-    /// The attachment of this node that has the port. The backend counts only while that exists, because its address is used again.
+    /// The local attachment that serves the port. The backend is only used while it exists, because its address is reused.
     pub attachment: Option<String>,
 }
 
-/// Why service addresses do not work.
+/// Failure to set up service addresses.
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
-    /// The host uses some of the addresses.
+    /// The service subnet overlaps with a network on the host.
     #[error("the service subnet {0} overlaps with {1}; set client.service_subnet")]
     Overlap(Subnet, String),
-    /// The kernel refused.
+    /// A kernel operation failed.
     #[error(transparent)]
     Kernel(#[from] KernelError),
     /// The network does not respond.
@@ -41,7 +41,7 @@ pub enum ServiceError {
 /// Each address with its backends. One without any is removed.
 pub(crate) type Routes = Vec<(Ipv4Addr, Vec<Backend>)>;
 
-/// What is wanted, and what the kernel has.
+/// The desired backends, and what was last written to the kernel.
 #[derive(Default)]
 pub(crate) struct Services {
     is_enabled: bool,
@@ -96,7 +96,7 @@ impl Owner {
         self.update_buckets(&addresses)
     }
 
-    /// An attachment was made or removed.
+    /// Updates the service addresses with a backend in attachment `id`, after it was created or removed.
     pub(crate) fn refresh_local_backends(&mut self, id: &str) {
         let uses_it =
             |address: &&Ipv4Addr| self.services.backends.get(*address).into_iter().flatten().any(|b| b.attachment.as_deref() == Some(id));

@@ -20,9 +20,9 @@ const ID_BYTES: usize = 48;
 /// Which connections to reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reset {
-    /// Those that wait for the other side to acknowledge data.
+    /// Connections with unacknowledged data.
     Stalled,
-    /// Also idle ones.
+    /// All connections, including idle ones.
     All,
 }
 

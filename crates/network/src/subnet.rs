@@ -108,7 +108,7 @@ impl<A: Address> Subnet<A> {
         IpFamily::of(self.network)
     }
 
-    /// The same network, as one of either family.
+    /// Converts to a family-independent subnet.
     #[must_use]
     pub fn any(self) -> Subnet<IpAddr> {
         Subnet { network: self.network.into(), prefix_len: self.prefix_len }

@@ -1,4 +1,4 @@
-//! Registries, honest and otherwise, and the store that is filled from them. Needs root, as everything that unpacks layers.
+//! Pulls from well-behaved and faulty registries into the store. Needs root, like everything that unpacks layers.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 mod hosted;
@@ -88,7 +88,7 @@ async fn an_image_is_pulled_once_and_found_again() {
     registry.forget();
     let again = node.pull(&registry.name("team/web:v1"), "two").await.unwrap();
     assert_eq!((again.layers, registry.asked("").len()), (pulled.layers.clone(), 0));
-    // By digest it is another name with the same layers.
+    // A digest reference is a separate cache entry that shares the layers.
     let pinned = node.pull(&format!("{}@{digest}", registry.name("team/web")), "three").await.unwrap();
     assert_eq!((pinned.layers, registry.asked("/blobs/").len()), (pulled.layers, 1));
 }
@@ -176,7 +176,7 @@ async fn what_breaks_is_tried_again_and_gone_on_with() {
     let registry = Registry::start();
     registry.push("web", "v1", &image());
     let serving = registry.clone();
-    // The first answer to everything is that it is busy; layers break in their middle twice.
+    // The first request for each path gets a 503, and each blob download then breaks off halfway twice.
     registry.rule(move |request, before| match before {
         0 => Some(Answer::status(503)),
         1 | 2 if request.path.contains("/blobs/") => {
@@ -212,7 +212,7 @@ async fn what_is_wrong_is_refused() {
     let pinned = format!("{}@{}", registry.name("web"), Digest::of(b"other"));
     registry.put(&format!("/v2/web/manifests/{}", Digest::of(b"other")), honest.manifest());
     assert!(matches!(node.refusal(&pinned).await.own(), ImageError::Digest { .. }));
-    // Its layers are not those that its configuration promises.
+    // The layers do not match the configuration's diff IDs.
     let mut liar = honest.clone();
     liar.layers[1].packed = layer(&[("c", "other")]).packed;
     registry.push("liar", "v1", &liar);
@@ -290,7 +290,7 @@ async fn one_pull_serves_all_who_wait_and_ends_with_the_last_of_them() {
     gate.open();
     assert_eq!(one.await.unwrap().unwrap().layers, two.await.unwrap().unwrap().layers);
     assert_eq!((registry.asked("/manifests/").len(), registry.asked("/blobs/").len()), (1, 3));
-    // Now the only one goes: the pull ends, and the next begins anew.
+    // The only waiter times out: the pull is cancelled, and the next call starts a new one.
     registry.push("other", "v1", &Image::new(vec![layer(&[("x", "y")])]));
     let gate = Arc::new(Gate::default());
     let (held, serving) = (gate.clone(), registry.clone());
@@ -321,7 +321,7 @@ async fn what_nobody_uses_goes_and_what_is_used_stays_over_a_restart() {
     node.images.release("alpha.t");
     assert_eq!(node.images.collect_garbage().unwrap(), [registry.name("one:v1")]);
     assert_eq!((node.count("layers"), node.count("images"), node.count("users")), (2, 1, 1));
-    // An agent that starts again knows who uses what, and finds what was left half made.
+    // A restarted agent still knows the users, and removes unfinished layers.
     fs::create_dir_all(node.folder.path().join("layers/x.new/fs")).unwrap();
     let again = Images::open(node.folder.path(), settings.clone()).unwrap();
     assert!(again.collect_garbage().unwrap().is_empty() && node.count("layers") == 2);

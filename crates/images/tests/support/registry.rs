@@ -1,4 +1,4 @@
-//! A registry in the test's process: it serves what it is given, and misbehaves as it is told.
+//! An in-process fake registry that serves stored content and can be scripted to misbehave.
 #![allow(dead_code, missing_docs, unreachable_pub, clippy::unwrap_used, clippy::indexing_slicing)]
 
 use floe_images::Digest;
@@ -10,26 +10,26 @@ use std::{
     sync::{Arc, Condvar, Mutex},
 };
 
-/// A request, as far as tests care.
+/// The parts of a request that tests inspect.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub path: String,
     pub is_head: bool,
     pub user_agent: Option<String>,
     pub authorization: Option<String>,
-    /// The first byte that is wanted.
+    /// Start of the `Range` header.
     pub from: usize,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Default)]
 pub struct Answer {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
-    /// The connection breaks after so many bytes of the body.
+    /// Drops the connection after this many body bytes.
     pub cut: Option<usize>,
-    /// The rest of the body after the first half waits for this.
+    /// Holds back the second half of the body until this gate opens.
     pub gate: Option<Arc<Gate>>,
 }
 
@@ -43,7 +43,7 @@ impl Answer {
     }
 }
 
-/// Something that is waited for.
+/// A latch that blocks responses until it is opened.
 #[derive(Default)]
 pub struct Gate {
     state: Mutex<(bool, usize)>,
@@ -55,7 +55,7 @@ impl Gate {
         self.state.lock().unwrap().0 = true;
         self.changed.notify_all();
     }
-    /// Waits until somebody waits.
+    /// Blocks until a response is waiting at the gate.
     pub fn wait_for_guest(&self) {
         drop(self.changed.wait_while(self.state.lock().unwrap(), |s| s.1 == 0).unwrap());
     }
@@ -75,7 +75,7 @@ struct State {
     rule: Mutex<Arc<Rule>>,
 }
 
-/// See the module. It is there until the test's process ends.
+/// The fake registry. It runs until the test process exits.
 #[derive(Clone)]
 pub struct Registry {
     pub address: SocketAddr,
@@ -83,7 +83,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// On a port of loopback, in the network of the present thread.
+    /// Listens on a loopback port in the current thread's network namespace.
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let state = State { content: Mutex::default(), log: Mutex::default(), rule: Mutex::new(Arc::new(|_, _| None)) };
@@ -98,12 +98,12 @@ impl Registry {
         registry
     }
 
-    /// The name of an image in it.
+    /// The full reference of an image in this registry.
     pub fn name(&self, name: &str) -> String {
         format!("{}/{name}", self.address)
     }
 
-    /// What a request is answered with instead of the content; it hears how many of the same path there were before.
+    /// Overrides responses. The rule also receives the number of earlier requests for the same path.
     pub fn rule(&self, rule: impl Fn(&Request, usize) -> Option<Answer> + Send + Sync + 'static) {
         *self.state.rule.lock().unwrap() = Arc::new(rule);
     }
@@ -112,7 +112,7 @@ impl Registry {
         self.state.content.lock().unwrap().insert(path.to_owned(), content.into());
     }
 
-    /// All requests for paths with these words.
+    /// The logged requests whose path contains `pattern`.
     pub fn asked(&self, words: &str) -> Vec<Request> {
         self.state.log.lock().unwrap().iter().filter(|r| r.path.contains(words)).cloned().collect()
     }
@@ -121,7 +121,7 @@ impl Registry {
         self.state.log.lock().unwrap().clear();
     }
 
-    /// Puts an image under a tag and returns the digest of its manifest.
+    /// Stores an image under a tag and returns its manifest digest.
     pub fn push(&self, repository: &str, tag: &str, image: &Image) -> Digest {
         let manifest = image.manifest();
         for blob in image.layers.iter().map(|l| &l.packed).chain([&image.config()]) {
@@ -148,7 +148,7 @@ impl Registry {
         }
     }
 
-    /// What an honest registry says.
+    /// The response of a well-behaved registry.
     pub fn content(&self, request: &Request) -> Answer {
         match self.state.content.lock().unwrap().get(request.path.split('?').next().unwrap()) {
             None => Answer::status(404),
@@ -182,7 +182,7 @@ fn read(reader: &mut BufReader<TcpStream>) -> Option<Request> {
     }
 }
 
-/// Whether the connection goes on.
+/// Writes a response and returns whether the connection stays open.
 fn send(stream: &mut TcpStream, answer: &Answer) -> bool {
     let mut head = format!("HTTP/1.1 {} X\r\ncontent-length: {}\r\n", answer.status, answer.body.len());
     for (name, value) in &answer.headers {
@@ -199,7 +199,7 @@ fn send(stream: &mut TcpStream, answer: &Answer) -> bool {
     sent.and_then(|()| stream.write_all(&answer.body[half..end])).is_ok() && answer.cut.is_none()
 }
 
-/// A layer: its archive, and what is transferred.
+/// A layer: the tar `archive`, and the `packed` blob as it is transferred.
 #[derive(Clone)]
 pub struct Layer {
     pub archive: Vec<u8>,
@@ -213,7 +213,7 @@ impl Layer {
     }
 }
 
-/// An image.
+/// An image to serve.
 #[derive(Clone)]
 pub struct Image {
     pub layers: Vec<Layer>,
@@ -240,7 +240,7 @@ impl Image {
         json!({ "schemaVersion": 2, "config": config, "layers": layers }).to_string().into_bytes()
     }
 
-    /// Writes the image as a layout, under a tag.
+    /// Writes the image as an OCI layout, under a tag.
     pub fn write_layout(&self, folder: &std::path::Path, tag: &str) {
         let blobs = folder.join("blobs/sha256");
         std::fs::create_dir_all(&blobs).unwrap();

@@ -175,7 +175,7 @@ impl Verdict {
     }
 }
 
-/// The best that can happen to a packet in a chain.
+/// The most permissive possible result for a packet in a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
     Dropped,

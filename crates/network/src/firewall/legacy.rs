@@ -44,7 +44,7 @@ const VERDICT_RETURN: i32 = -5;
 
 /// The FORWARD chain, if the filter table is in use, and the table's size in bytes.
 pub(crate) fn read() -> Result<(Option<Firewall>, usize), KernelError> {
-    // Asking for the table would create it.
+    // Requesting the table would create it.
     if !host::legacy_tables().lines().any(|table| table == "filter") {
         return Ok((None, 0));
     }

@@ -14,12 +14,12 @@ use crate::subnet::{IpFamily::V4, Subnet};
 /// After the host's firewall, which therefore sees only port 53.
 const PRIORITY_AFTER_FILTERS: i32 = 10_000;
 
-/// The transaction that replaces the table. `table.subnet` is that of the namespace resolvers, which lead to `gateway`.
+/// The transaction that replaces the table. `table.subnet` holds the namespace resolver addresses, which are forwarded to `gateway`.
 pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> Vec<Request> {
     let mut requests = vec![table.create_table(), delete_table(V4, table.table), table.create_table()];
     let is_query = || step::port_is(End::Destination, DNS_PORT);
     let to = |address: Ipv4Addr| step::destination_is_in(Subnet::new(address, 32).any());
-    // The first translation of a connection counts. One that changes nothing keeps it from a port map on all addresses.
+    // Only a connection's first translation applies, so an identity NAT shields it from port maps on all addresses.
     let keep = || vec![step::load_destination_address(V4), step::translate_address(End::Destination)];
     for (chain, hook) in [("arriving", InetHookNumber::PreRouting), ("local", InetHookNumber::LocalOut)] {
         requests.push(table.chain(chain, "nat", hook, PRIORITY_DESTINATION_NAT - 1));
@@ -28,7 +28,7 @@ pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> 
     let to_gateway = vec![step::load_value(&gateway.octets()), step::translate_address(End::Destination)];
     requests.push(table.rule("local", vec![step::destination_is_in(table.subnet), is_query(), to_gateway]));
     requests.push(table.rule("local", vec![is_loopback_alias(), is_query(), keep()]));
-    // The server tells the namespace from the source, so that becomes the address that the task asked.
+    // The server identifies the namespace by the source address, so the source is set to the address that the task queried.
     requests.push(table.chain("leaving", "nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT - 1));
     let from_resolver = vec![step::load_original_destination(), step::translate_address(End::Source)];
     let asked_resolver = step::address_is_in(step::load_original_destination(), table.subnet);

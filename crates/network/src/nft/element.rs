@@ -1,4 +1,4 @@
-//! The elements of the maps: one for each published port.
+//! Port map elements, one per published port.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ use crate::attributes::{attributes, find, netfilter_attributes};
 use crate::netlink::Request;
 use crate::subnet::{IpFamily, from_octets, octets};
 
-/// How many elements go into one message, whose attribute has a length of 16 bits.
+/// Maximum elements per message, whose list attribute has a 16-bit length.
 pub(super) const ELEMENTS_PER_MESSAGE: usize = 256;
 /// The entry of an element's user data that `nft list` shows as its comment.
 const USER_DATA_COMMENT: u8 = 0;
@@ -51,7 +51,7 @@ impl Element<'_> {
     }
 }
 
-/// Adds elements; the kernel refuses one whose key exists.
+/// Adds elements. The kernel rejects a key that already exists.
 pub(crate) fn add_elements(table: &str, elements: &[Element<'_>]) -> Vec<Request> {
     messages(table, elements, |element| {
         vec![
@@ -67,14 +67,14 @@ pub(crate) fn add_elements(table: &str, elements: &[Element<'_>]) -> Vec<Request
     .collect()
 }
 
-/// Deletes elements; the kernel refuses one that does not exist.
+/// Deletes elements. The kernel rejects a key that does not exist.
 pub(crate) fn delete_elements(table: &str, elements: &[Element<'_>]) -> Vec<Request> {
     messages(table, elements, |element| vec![SetElementAttribute::Key(DataAttribute::Value(element.key()))])
         .map(|(family, operation, message)| request(family, format!("delete {operation}"), NfTablesMessage::DeleteSetElement(message), 0))
         .collect()
 }
 
-/// Groups the elements by map and cuts each group into messages.
+/// Groups the elements by map and splits each group into messages.
 fn messages(
     table: &str,
     elements: &[Element<'_>],
@@ -98,7 +98,7 @@ fn messages(
     })
 }
 
-/// Asks for the elements of both maps.
+/// Builds the requests that dump both maps.
 pub(crate) fn dump_elements(family: IpFamily, table: &str) -> [Request; 2] {
     [MAP_ONE_ADDRESS, MAP_ALL_ADDRESSES].map(|map| {
         let attributes = vec![SetElementList::Table(table.into()), SetElementList::Set(map.into())];
@@ -107,7 +107,7 @@ pub(crate) fn dump_elements(family: IpFamily, table: &str) -> [Request; 2] {
     })
 }
 
-/// The elements in one message of an answer to [`dump_elements`]: owner, address and port.
+/// Parses one response message of [`dump_elements`] into owner, address and port.
 pub(crate) fn parse_elements(payload: &[u8]) -> Vec<(String, IpAddr, Port)> {
     const ELEMENTS: u16 = 3;
     let list = netfilter_attributes(payload).find(|(kind, _)| *kind == ELEMENTS);

@@ -1,7 +1,6 @@
-//! The expressions that our rules are made of, each a step of nftables' register machine.
+//! The expressions that floe's rules are built from, each an instruction of the nftables register machine.
 //!
-//! Expressions that the packet crate does not know by type are written attribute by attribute; the
-//! numbers are those of the kernel's `nf_tables.h`.
+//! Expressions that the packet crate has no type for are encoded attribute by attribute, with the numbers from the kernel's `nf_tables.h`.
 
 use std::net::IpAddr;
 
@@ -25,7 +24,7 @@ const CT_STATUS_DNAT: u32 = 1 << 5;
 const NF_ACCEPT: u32 = 1;
 const NF_DROP: u32 = 0;
 
-/// Goes on only when the destination is an address of this host.
+/// Continues only if the destination is an address of this host.
 pub(super) fn destination_is_local() -> Vec<Expression> {
     const DREG: u16 = 1;
     const RESULT: u16 = 2;
@@ -61,13 +60,13 @@ pub(super) fn load_destination_port(register: Register) -> Expression {
     payload(TRANSPORT_HEADER, DESTINATION_PORT, 2, register)
 }
 
-/// Replaces the key in the first register by what the map says; ends the rule when it says nothing.
+/// Replaces the key in the first register with its value in the map. Ends the rule if there is none.
 pub(super) fn look_up(map: &str) -> Expression {
     Expressions::Lookup(vec![Lookup::Set(map.into()), Lookup::SourceRegister(Register::Reg1), Lookup::DestinationRegister(Register::Reg1)])
         .into()
 }
 
-/// Sends the packet to the address in the first register and the port in the next word.
+/// DNATs the packet to the address in the first register and the port in the next word.
 pub(super) fn translate_destination(family: IpFamily) -> Expression {
     const TYPE: u16 = 1;
     const FAMILY: u16 = 2;
@@ -85,7 +84,7 @@ pub(super) fn translate_destination(family: IpFamily) -> Expression {
     )
 }
 
-/// Gives the packet the address of the interface by which it leaves.
+/// Rewrites the source to the address of the outgoing interface.
 pub(super) fn masquerade() -> Expression {
     untyped("masq", vec![])
 }
@@ -95,7 +94,7 @@ pub(super) fn drop_packet() -> Expression {
     verdict(NF_DROP)
 }
 
-/// Ends the chain for the packet.
+/// Accepts the packet, which ends the chain.
 pub(super) fn accept() -> Expression {
     verdict(NF_ACCEPT)
 }
@@ -109,12 +108,12 @@ fn verdict(code: u32) -> Expression {
     .into()
 }
 
-/// Goes on only when the source lies in the network.
+/// Continues only if the source is in the network.
 pub(super) fn source_is_in(subnet: Subnet<IpAddr>) -> Vec<Expression> {
     address_is_in(load_source_address(subnet.family()), subnet)
 }
 
-/// Goes on only when the destination lies in the network.
+/// Continues only if the destination is in the network.
 pub(super) fn destination_is_in(subnet: Subnet<IpAddr>) -> Vec<Expression> {
     address_is_in(load_destination_address(subnet.family()), subnet)
 }
@@ -129,7 +128,7 @@ pub(super) fn is_tcp() -> Vec<Expression> {
     vec![load_protocol(Register::Reg1), compare(Operator::Equal, &[crate::Protocol::Tcp.number()])]
 }
 
-/// Loads one of `count` numbers from `first` on.
+/// Loads a random number in `first..first + count`.
 pub(super) fn load_random(register: Register, first: u32, count: u32) -> Expression {
     const DREG: u16 = 1;
     const MODULUS: u16 = 2;
@@ -149,7 +148,7 @@ pub(super) fn reject(is_tcp: bool) -> Expression {
     Expressions::Other { expression_type: "reject".into(), attributes }.into()
 }
 
-/// Goes on only when the connection's destination was translated.
+/// Continues only if the connection's destination was translated.
 pub(super) fn connection_was_translated() -> Vec<Expression> {
     const DREG: u16 = 1;
     const KEY: u16 = 2;
@@ -161,7 +160,7 @@ pub(super) fn connection_was_translated() -> Vec<Expression> {
     ]
 }
 
-/// Goes on only when the packet leaves (`Oifname`) or came (`Iifname`) by this interface, or by another.
+/// Continues only if the output (`Oifname`) or input (`Iifname`) interface compares to `name` as `operator` requires.
 pub(super) fn interface_is(key: MetaKey, operator: Operator, name: &str) -> Vec<Expression> {
     let mut padded = [0; MAX_INTERFACE_NAME + 1];
     padded.iter_mut().zip(name.bytes().take(MAX_INTERFACE_NAME)).for_each(|(to, from)| *to = from);

@@ -14,7 +14,7 @@ pub(crate) enum TableFamily {
     Ip6 = 10,
 }
 
-/// What to read.
+/// The kind of object to list.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Listing<'a> {
     /// The counter that every transaction increments.

@@ -1,8 +1,7 @@
-//! nftables: one table per address family that holds the port maps and the address translation.
+//! nftables: one table per address family that holds the port maps and the NAT rules.
 //!
-//! Pure: builds and reads messages, sends none. The table has two maps, one for ports published on one
-//! address of the host and one for ports on all of them; an allocation only adds and removes elements,
-//! which costs the same however many there are.
+//! No I/O: builds and parses messages. The table has two maps, one for ports published on a single host address and one for ports published
+//! on all of them. An allocation only adds and removes elements, at a cost independent of their number.
 
 pub(crate) mod dns;
 mod element;
@@ -23,7 +22,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProto
 use crate::netlink::Request;
 use crate::subnet::IpFamily;
 
-/// Wraps a message for our table's family.
+/// Wraps an nftables message in a request for `family`.
 fn request(family: IpFamily, operation: impl Into<String>, message: NfTablesMessage, flags: u16) -> Request {
     let header = NetfilterHeader::new(NetfilterProtoFamily::from(family as u8), 0, 0);
     Request::new(operation, NetfilterMessage::new(header, message), flags)

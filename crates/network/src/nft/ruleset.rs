@@ -1,4 +1,4 @@
-//! The table as a whole: maps, chains and rules, built anew in one transaction.
+//! The whole port map table: its maps, chains and rules, written in one transaction.
 
 use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP};
 use netlink_packet_netfilter::nftables::{
@@ -28,7 +28,7 @@ const CHAINS: [&str; 4] = [GUARD, ARRIVING, LOCAL, LEAVING];
 /// How many chains and rules an intact table has.
 pub(crate) const CHAINS_AND_RULES: usize = CHAINS.len() + 8;
 
-/// Numbers of nft's data types, six bits each in a concatenation; only `nft list` reads them.
+/// nft data type numbers, six bits each in a concatenation. Only `nft list` reads them.
 pub(super) const TYPE_IPV4: u32 = 7;
 pub(super) const TYPE_IPV6: u32 = 8;
 const TYPE_PROTOCOL: u32 = 12;
@@ -46,7 +46,7 @@ const FEATURE_DNAT: &str = "CONFIG_NFT_FIB_IPV4 (module nft_fib_ipv4), for IPv6 
 const FEATURE_MASQUERADE: &str = "CONFIG_NFT_MASQ (module nft_masq)";
 const FEATURE_CONNTRACK: &str = "CONFIG_NFT_CT (module nft_ct) or CONFIG_NFT_MASQ (module nft_masq)";
 
-/// What the rules depend on.
+/// The parameters of a table's rules.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ruleset<'a> {
     pub(crate) table: &'a str,
@@ -63,11 +63,11 @@ impl Ruleset<'_> {
         self.family().pick(Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).any(), Subnet::new(Ipv6Addr::LOCALHOST, 128).any())
     }
 
-    /// The transaction that makes the table, or sets its rules anew where it is, deletes the elements that are `wrong` and adds those that are
-    /// `missing`. The kernel refuses it when there is a chain or a map of that name that is another one.
+    /// The transaction that creates the table or rewrites its rules in place, deletes the `stale` elements and adds the `missing` ones. The
+    /// kernel rejects it if a chain or map of the same name has a different definition.
     ///
-    /// Chains and maps stay the ones that they are. A packet meets each chain, and each map that a rule asks, as of the moment when it comes
-    /// there: one that was on its way while they were replaced, in one transaction, found neither the old ones nor the new.
+    /// Existing chains and maps are kept, not replaced. A packet sees each chain and map as of the time it reaches it, so a packet in
+    /// flight while they are replaced, even in one transaction, can miss both the old and the new ones.
     pub(crate) fn renew(&self, wrong: &[Element<'_>], missing: &[Element<'_>]) -> Vec<Request> {
         let mut requests = vec![
             self.create_table(),
@@ -82,10 +82,10 @@ impl Ruleset<'_> {
         requests
     }
 
-    /// The transaction that replaces the table, whatever is in it, with these elements. Connections that exist go on: their
-    /// translation lives in connection tracking, not in the rules.
+    /// The transaction that replaces the table and all its contents, with these elements. Established connections continue, because their
+    /// translation is stored in conntrack, not in the rules.
     pub(crate) fn rebuild(&self, elements: &[Element<'_>]) -> Vec<Request> {
-        // Deleting needs something to delete, so the table is made to exist first.
+        // Deleting a missing table fails, so create it first.
         let mut requests = vec![self.create_table(), delete_table(self.family(), self.table)];
         requests.extend(self.renew(&[], elements));
         requests
@@ -154,12 +154,12 @@ impl Ruleset<'_> {
             rules.push(self.rule(chain, vec![published_on_one_address(self.family())]).needs(FEATURE_DNAT));
             rules.push(self.rule(chain, vec![published_on_all_addresses(self.family())]).needs(FEATURE_DNAT));
         }
-        // The host's own 127.0.0.1 cannot be answered from another namespace.
+        // Another namespace cannot reply to the host's 127.0.0.1.
         let from_loopback = step::source_is_in(self.loopback());
         let parts = vec![from_loopback, leaves(Operator::Equal), masquerade()];
         rules.push(self.rule(LEAVING, parts).needs(FEATURE_MASQUERADE));
-        // From one allocation to a published port of another, or its own: the answer must come back
-        // through the host, or it would carry the wrong source.
+        // From an allocation to its own or another's published port: the reply must return through the host, or it would have the wrong
+        // source.
         let parts = vec![step::connection_was_translated(), leaves(Operator::Equal), subnet(), masquerade()];
         rules.push(self.rule(LEAVING, parts).needs(FEATURE_CONNTRACK));
         let parts = vec![subnet(), leaves(Operator::NotEqual), masquerade()];
@@ -167,8 +167,8 @@ impl Ruleset<'_> {
         rules
     }
 
-    /// `route_localnet`, which lets the host reach published ports through 127.0.0.1, would also let an
-    /// allocation send packets to the host's loopback; this keeps it from doing so.
+    /// Drops packets from allocations to the host's loopback addresses. `route_localnet`, which lets the host reach published ports through
+    /// 127.0.0.1, would otherwise allow them.
     fn guard(&self) -> Request {
         let arrives = step::interface_is(MetaKey::Iifname, Operator::Equal, self.bridge);
         let to_loopback = step::destination_is_in(self.loopback());
@@ -214,20 +214,20 @@ fn published_on_all_addresses(family: IpFamily) -> Vec<Expression> {
     steps
 }
 
-/// Deletes the table and all in it.
+/// Deletes the table and its contents.
 pub(crate) fn delete_table(family: IpFamily, table: &str) -> Request {
     let attributes = vec![TableAttribute::Name(table.into())];
     let message = NfTablesMessage::DeleteTable(TableMessage { attributes });
     request(family, format!("delete the nftables table {table}"), message, 0)
 }
 
-/// Asks for the tables of our family.
+/// Builds a request that dumps the tables of `family`.
 pub(crate) fn dump_tables(family: IpFamily) -> Request {
     let message = NfTablesMessage::GetTable(TableMessage { attributes: vec![] });
     request(family, "list the nftables tables", message, NLM_F_DUMP)
 }
 
-/// The name of a table in an answer to [`dump_tables`].
+/// Parses a table's name from the response to [`dump_tables`].
 pub(crate) fn parse_table(payload: &[u8]) -> Option<String> {
     const NAME: u16 = 1;
     netfilter_attributes(payload).find(|(kind, _)| *kind == NAME).map(|(_, value)| text(value))
@@ -261,7 +261,7 @@ mod tests {
     #[test]
     fn the_table_is_replaced_before_anything_is_put_in() {
         let kinds: Vec<u16> = requests().iter().map(|r| frames(r.bytes()).next().unwrap().kind & 0xff).collect();
-        // table, delete, table, 2 maps, 4 chains, their rules deleted, 8 rules.
+        // Create, delete and create the table, 2 maps, 4 chains, 4 chain flushes, 8 rules.
         assert_eq!(kinds, [0, 2, 0, 9, 9, 3, 3, 3, 3, 8, 8, 8, 8, 6, 6, 6, 6, 6, 6, 6, 6]);
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Bucket {
     pub(crate) backend: SocketAddrV4,
 }
 
-/// The requests that set the rules and empty the map. `table.subnet` is that of the service addresses.
+/// The requests that set the rules and empty the map. `table.subnet` is the service address range.
 pub(crate) fn reset(table: Ruleset<'_>) -> Vec<Request> {
     let mut requests = vec![table.create_table(), table.map(1, MAP, &[TYPE_IPV4, TYPE_SERVICE, TYPE_MARK])];
     requests.push(request(V4, "empty the map of service addresses", NfTablesMessage::DeleteSetElement(message(table.table, None)), 0));
@@ -41,7 +41,7 @@ pub(crate) fn reset(table: Ruleset<'_>) -> Vec<Request> {
         requests.extend([table.chain(chain, "nat", hook, PRIORITY_DESTINATION_NAT), table.flush(chain)]);
         requests.push(skip(chain, step::destination_is_not_in(table.subnet)));
         if chain == "arriving" {
-            // Other machines must not use this node as a way to private ports.
+            // Other machines must not reach private ports through this node.
             requests.push(skip(chain, step::interface_is(MetaKey::Iifname, Operator::NotEqual, table.bridge)));
         }
         let pick = |size: u32| {

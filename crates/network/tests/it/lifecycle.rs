@@ -1,4 +1,4 @@
-//! Attaching, detaching, restarting, repairing, and everything that goes wrong on the way.
+//! Attaching, detaching, restarting and repairing, including their failure modes.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ async fn detach_may_be_repeated_and_may_find_half() {
     let (network, _) = world.open(&[]).await;
     network.detach("never-attached").await.unwrap();
     let a = network.attach(request("a", &[tcp(8080), tcp(8081)])).await.unwrap();
-    // Somebody removes a port map, the link and the namespace behind our back.
+    // Another program removes a port map, the link and the namespace.
     world.nft("delete element ip floe ports { tcp . 8080 }");
     world.ip(&format!("link del {}", a.link.as_ref().unwrap().host_interface));
     nix::mount::umount2(&a.netns, nix::mount::MntFlags::MNT_DETACH).unwrap();
@@ -103,8 +103,8 @@ async fn ports_that_are_taken_are_refused_with_their_holder() {
     let elsewhere = port(Some("203.0.113.1".parse().unwrap()), 9000, 80, Protocol::Tcp);
     let error = network.attach(request("b", &[elsewhere])).await.unwrap_err();
     assert!(matches!(error, AttachError::NotALocalAddress { .. }));
-    // Nothing of the refused ones remains, and what they wanted is free. A process that another test forked meanwhile keeps the listener
-    // open until it has become the program it was forked for.
+    // The refused requests left nothing behind, so their ports are free. Retry, because a process that another test has just forked holds
+    // the listener until it calls exec.
     let mut again = network.attach(request("b", &[tcp(9000), udp(8080)])).await;
     for _ in 0..200 {
         let Err(AttachError::PortInUse { holder: PortHolder::Process { .. }, .. }) = &again else { break };
@@ -162,14 +162,14 @@ async fn a_failure_in_the_middle_undoes_everything() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let before = world.inventory().await;
-    // The last step fails: somebody has the key of the port map.
+    // The last step fails: the port map key already exists.
     world.nft("add element ip floe ports { tcp . 8080 : 10.0.0.1 . 80 }");
     let error = network.attach(request("a", &[tcp(8081), tcp(8080)])).await.unwrap_err();
     assert!(matches!(error, AttachError::Kernel(_)), "{error:?}");
     world.nft("delete element ip floe ports { tcp . 8080 }");
     network.settle().await.unwrap();
     assert_eq!(world.inventory().await, before);
-    // The first step fails: the name of the namespace is taken.
+    // The first step fails: the namespace file already exists.
     let path = world.config.netns_dir.join("b");
     std::fs::write(&path, "").unwrap();
     assert!(network.attach(request("b", &[tcp(8080)])).await.is_err());
@@ -191,15 +191,15 @@ async fn an_attachment_nobody_waits_for_is_undone() {
     let (network, _) = world.open(&[]).await;
     loop {
         let mut asking = Box::pin(network.attach(request("a", &[tcp(8080)])));
-        // One poll hands the request over; then the caller gives up.
+        // One poll sends the request; then the caller drops the future.
         let polled = std::future::poll_fn(|context| std::task::Poll::Ready(asking.as_mut().poll(context).is_pending()));
         if polled.await {
             break;
         }
-        // On one processor the network may be done before that poll is.
+        // On a single CPU, the network thread may finish before that poll returns.
         network.detach("a").await.unwrap();
     }
-    // Answered after the first, in order.
+    // Commands are handled in order, so this one runs after the attach.
     assert!(network.attachments().await.unwrap().is_empty());
     network.settle().await.unwrap();
     let inventory = network.audit().await.unwrap().inventory;
@@ -230,8 +230,8 @@ async fn connections_live_on_while_the_network_is_opened_again() {
     close(&world, &network).await;
 }
 
-/// A packet that is on its way while a chain or a map is replaced misses both, the old one and the new: 38 of 607,000 connections were refused
-/// while that was done 1,958 times.
+/// A packet in flight while a chain or map is replaced misses both the old and the new one: 1,958 replacements caused 38 of 607,000
+/// connections to be refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_packets_ask_is_not_replaced_when_the_network_is_opened_again() {
     let world = World::new();
@@ -285,13 +285,13 @@ async fn what_a_killed_agent_leaves_is_removed() {
     network.attach(request("forgotten", &[tcp(8080), udp(8080)])).await.unwrap();
     let kept = network.attach(request("kept", &[tcp(8081)])).await.unwrap();
     drop(network);
-    // Killed between any two steps: a file without a namespace, a namespace without a link, a link
-    // without a namespace, a port map without either.
+    // Simulates a kill between any two steps: a file without a namespace, a namespace without a link, a link without a namespace, and a
+    // port map without either.
     std::fs::write(world.config.netns_dir.join("file"), "").unwrap();
     world.plant_netns("namespace");
     world.ip("link add fl0123456789ab master floe type veth peer name planted");
     world.nft("add element ip floe ports { tcp . 9000 : 172.26.64.9 . 80 }");
-    // Other people's things on our bridge and elsewhere.
+    // Other programs' objects, on floe's bridge and elsewhere.
     world.ip("link add veth77 master floe type veth peer name veth78");
     world.nft("add table ip theirs");
     let (network, report) = world.open(std::slice::from_ref(&kept)).await;
@@ -461,7 +461,7 @@ async fn a_thousand_port_maps_are_rebuilt_in_one_transaction() {
     close(&world, &network).await;
 }
 
-/// An agent that lives in a namespace of its own needs no configuration for that.
+/// An agent that runs in its own network namespace needs no extra configuration.
 #[test]
 fn the_host_is_the_namespace_in_which_the_network_was_opened() {
     let world = World::new();
@@ -477,7 +477,7 @@ fn the_host_is_the_namespace_in_which_the_network_was_opened() {
     });
     let (network, inventory) = answer;
     assert!(inventory.bridge && inventory.links.len() == 1);
-    // From a thread in the machine's own namespace, which has no bridge.
+    // Continue from a thread in the machine's own namespace, which has no bridge.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     assert!(tcp_from(&world.outside(), (HOST, 8080)).is_ok());
     runtime.block_on(async {

@@ -1,4 +1,4 @@
-//! Who reaches whom: every way that must work, by TCP and UDP, and the ways that must not.
+//! Reachability: every path that must work, over TCP and UDP, and the paths that must not.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
@@ -49,7 +49,7 @@ async fn a_port_on_one_address_answers_on_no_other() {
         on(HOST, 8081, Protocol::Udp),
     ];
     let a = network.attach(request("a", &ports)).await.unwrap();
-    // The same number on another address belongs to somebody else.
+    // The same port on another address belongs to another allocation.
     let b = network.attach(request("b", &[on(LOOPBACK, 8081, Protocol::Tcp)])).await.unwrap();
     serve(&a.netns, "a", 80);
     serve(&b.netns, "b", 80);
@@ -74,7 +74,7 @@ async fn an_allocation_does_not_reach_the_loopback_of_the_host() {
     let a = network.attach(request("a", &[])).await.unwrap();
     let listener = inside(&world.host(), || UdpSocket::bind("127.0.0.1:7000").unwrap());
     listener.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-    // A hostile allocation with its own idea of where 127.0.0.1 is.
+    // A malicious allocation routes 127.0.0.1 through the bridge.
     run_in(&a.netns, "ip route del local 127.0.0.0/8 dev lo table local");
     run_in(&a.netns, "ip route del local 127.0.0.1 dev lo table local");
     run_in(&a.netns, "ip route add 127.0.0.1 via 172.26.64.1 dev eth0 src 172.26.64.2");
@@ -87,7 +87,7 @@ async fn an_allocation_does_not_reach_the_loopback_of_the_host() {
         listener.recv_from(&mut [0; 8])
     };
     assert!(send().is_err(), "the packet arrived");
-    // Without the guard it would: the test can fail.
+    // Control: without the guard chain, the packet arrives.
     world.nft("flush chain ip floe guard");
     assert_eq!(send().unwrap().1.ip(), address(&a));
     close(&world, &network).await;
@@ -119,8 +119,7 @@ async fn a_namespace_without_network_has_only_its_loopback() {
     close(&world, &network).await;
 }
 
-/// A client that never stops sending follows the port from one allocation to the next, even when it
-/// meets a closed port in between.
+/// A client that keeps sending follows the port from one allocation to the next, even if it hits the closed port in between.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_udp_client_follows_the_port_to_another_allocation() {
     let world = World::new();

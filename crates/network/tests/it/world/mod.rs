@@ -1,6 +1,5 @@
-//! A private host for one test: its own network namespace with an uplink to a namespace that plays the
-//! outside. The machine's own network is never touched, and dropping the world checks that nothing of it
-//! is left.
+//! A private host for one test: a network namespace with an uplink to a second namespace that simulates the outside network. The machine's
+//! own network is never touched, and dropping the `World` checks that nothing leaked.
 #![allow(dead_code, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use std::collections::BTreeSet;
@@ -18,11 +17,11 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 /// The host's address on its uplink.
 pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-/// The outside's address.
+/// The address of the outside machine.
 pub(crate) const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);
-/// How long a packet that should arrive may take.
+/// Timeout for a packet that should arrive.
 const ARRIVES: Duration = Duration::from_secs(5);
-/// How long to wait for a packet that should not.
+/// How long to wait for a packet that should not arrive.
 const STAYS_AWAY: Duration = Duration::from_millis(300);
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
@@ -34,7 +33,7 @@ pub(crate) struct World {
     before: Machine,
 }
 
-/// What the machine itself holds, to be compared before and after.
+/// A snapshot of the real machine's network state, compared before and after a test.
 #[derive(Debug, PartialEq, Eq)]
 struct Machine {
     links: BTreeSet<String>,
@@ -104,7 +103,7 @@ impl World {
         run_in(&self.host(), &format!("nft '{command}'"))
     }
 
-    /// Plants a namespace in the directory of the namespaces, as a killed agent leaves it.
+    /// Creates a leftover namespace, as a killed agent would.
     pub(crate) fn plant_netns(&self, name: &str) -> PathBuf {
         std::fs::create_dir_all(&self.config.netns_dir).unwrap();
         let path = self.config.netns_dir.join(name);
@@ -120,7 +119,7 @@ impl World {
         Inventory::observe(&self.config).await.unwrap()
     }
 
-    /// The mounts below this world's directory of namespaces.
+    /// The mounts under this world's namespace directory.
     pub(crate) fn mounts(&self) -> Vec<String> {
         let place = self.config.netns_dir.to_str().unwrap().to_owned();
         let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap();
@@ -129,14 +128,13 @@ impl World {
 }
 
 impl Drop for World {
-    /// Takes down what this world made, and nothing else, also after a failed test; then checks that a
-    /// test that passed had left nothing for it to do.
+    /// Removes this world's namespaces and nothing else, even after a failed test. If the test passed, also checks that it leaked nothing.
     fn drop(&mut self) {
         let left_mounts = self.mounts();
         let left_names: Vec<PathBuf> =
             std::fs::read_dir(&self.config.netns_dir).map(|names| names.map(|n| n.unwrap().path()).collect()).unwrap_or_default();
         for path in left_names.iter().chain([&self.host(), &self.outside()]) {
-            // A name may be left without its namespace.
+            // The file may not be a mount.
             let _ = umount2(path, MntFlags::MNT_DETACH);
             let _ = std::fs::remove_file(path);
         }
@@ -151,13 +149,13 @@ impl Drop for World {
     }
 }
 
-/// The kernel holds exactly what the network says.
+/// Asserts that the kernel state matches the network's attachments.
 pub(crate) async fn check_clean(network: &Network) {
     let audit = network.audit().await.unwrap();
     assert!(audit.is_clean(), "{audit:?}");
 }
 
-/// Removes what a test has opened and checks that nothing of it is left in the host.
+/// Closes the network and asserts that nothing is left on the host.
 pub(crate) async fn close(world: &World, network: &Network) {
     network.close().await.unwrap();
     let inventory = world.inventory().await;
@@ -188,7 +186,7 @@ fn create_netns(path: &Path) {
     .unwrap();
 }
 
-/// Does something in a namespace, on a thread of its own.
+/// Runs `job` in a namespace, on a separate thread.
 pub(crate) fn inside<T: Send + 'static>(netns: &Path, job: impl FnOnce() -> T + Send + 'static) -> T {
     let file = File::open(netns).unwrap();
     std::thread::spawn(move || {
@@ -219,8 +217,8 @@ pub(crate) fn address(attachment: &Attachment) -> Ipv4Addr {
     attachment.link.as_ref().unwrap().address
 }
 
-/// Serves TCP and UDP in a namespace until the test ends: every line is answered with the server's
-/// name and the client's address as the server sees it.
+/// Serves TCP and UDP in a namespace until the test ends. Each line gets a response with the server's name and the client address that the
+/// server sees.
 pub(crate) fn serve(netns: &Path, name: &str, at: u16) {
     let name = name.to_owned();
     inside(netns, move || {
@@ -251,7 +249,7 @@ fn answer_lines(mut stream: TcpStream, name: &str) {
     }
 }
 
-/// Sends one line on a connection and returns the answer's.
+/// Sends one line and returns the response line.
 pub(crate) fn ask(stream: &mut TcpStream) -> std::io::Result<String> {
     stream.set_read_timeout(Some(ARRIVES))?;
     stream.write_all(b"\n")?;
@@ -263,18 +261,18 @@ pub(crate) fn ask(stream: &mut TcpStream) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&line).trim().to_owned())
 }
 
-/// What a server answers by TCP to a client in this namespace, or why it does not.
+/// The response to a TCP request from this namespace, or the error.
 pub(crate) fn tcp_from(netns: &Path, to: (Ipv4Addr, u16)) -> Result<String, String> {
     connect(netns, to, ARRIVES).and_then(|mut s| ask(&mut s).map_err(|e| e.to_string()))
 }
 
-/// A connection from this namespace.
+/// Opens a TCP connection from this namespace.
 pub(crate) fn connect(netns: &Path, to: (Ipv4Addr, u16), patience: Duration) -> Result<TcpStream, String> {
     let to = SocketAddr::from(to);
     inside(netns, move || TcpStream::connect_timeout(&to, patience)).map_err(|e| e.to_string())
 }
 
-/// What a server answers by UDP to a client in this namespace.
+/// The response to a UDP request from this namespace.
 pub(crate) fn udp_from(netns: &Path, to: (Ipv4Addr, u16)) -> Result<String, String> {
     inside(netns, move || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
@@ -282,7 +280,7 @@ pub(crate) fn udp_from(netns: &Path, to: (Ipv4Addr, u16)) -> Result<String, Stri
     })
 }
 
-/// One question and its answer by UDP.
+/// Sends one datagram and returns the response.
 pub(crate) fn udp_ask(socket: &UdpSocket, to: (Ipv4Addr, u16), patience: Duration) -> Result<String, String> {
     socket.set_read_timeout(Some(patience)).unwrap();
     let mut buffer = [0; 64];
@@ -291,7 +289,7 @@ pub(crate) fn udp_ask(socket: &UdpSocket, to: (Ipv4Addr, u16), patience: Duratio
     Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
-/// Asserts that nobody answers, neither by TCP nor by UDP.
+/// Asserts that `to` responds to neither TCP nor UDP.
 pub(crate) fn assert_unreachable(netns: &Path, to: (Ipv4Addr, u16)) {
     assert!(connect(netns, to, STAYS_AWAY).is_err(), "{to:?} answers by tcp");
     let answer = inside(netns, move || {
