@@ -42,7 +42,7 @@ fn main() {
     worst();
 }
 
-/// The most expensive pattern on a text that it is hardest for, until the steps are used up.
+/// Runs the most expensive pattern on its worst-case input until the step budget is exhausted.
 fn worst() {
     let filter = Filter::parse("T matches `(?:[01]*1){220}x`").unwrap();
     let row = serde_json::json!({"T": "0110100".repeat(100)});

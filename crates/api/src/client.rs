@@ -1,4 +1,4 @@
-//! A typed client of the API.
+//! Typed API client.
 
 mod batch;
 mod call;
@@ -30,14 +30,14 @@ use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
-/// How long a connection may take to open.
+/// Timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an answer may take, beyond what a blocking query waits.
+/// Response timeout, in addition to the wait time of a blocking query.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often a write is sent whose answer got lost.
+/// Maximum number of attempts for a write whose response was lost.
 const WRITE_TRIES: usize = 4;
-/// The pause before it is sent again.
+/// Delay between write attempts.
 const WRITE_PAUSE: Duration = Duration::from_millis(500);
 
 const SEGMENT: &AsciiSet = &CONTROLS
@@ -58,34 +58,34 @@ const SEGMENT: &AsciiSet = &CONTROLS
     .add(b'&')
     .add(b'=');
 
-/// An answer with the index that it is true at.
+/// A response body with its state index.
 #[derive(Clone, Debug)]
 pub struct Answer<T> {
-    /// The answer.
+    /// The decoded body.
     pub value: T,
-    /// The index.
+    /// The state index that the response reflects.
     pub index: u64,
 }
 
-/// Which rows of a list are asked for; all of them by default.
+/// Selects the rows of a list. The default selects all rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rows<'a> {
-    /// The beginning of their ids.
+    /// ID prefix.
     pub prefix: &'a str,
-    /// An expression that is true of them; see [`crate::filter`].
+    /// Filter expression; see [`crate::filter`].
     pub filter: Option<&'a str>,
 }
 
 impl<'a> Rows<'a> {
-    /// Those whose ids begin so.
+    /// Selects rows by ID prefix.
     pub fn with_prefix(prefix: &'a str) -> Self {
         Self { prefix, filter: None }
     }
-    /// Those that the expression is true of; all of them without one.
+    /// Selects the rows that match `filter`, or all rows if it is `None`.
     pub fn filtered(filter: Option<&'a str>) -> Self {
         Self { prefix: "", filter }
     }
-    /// As parameters, with others beside them.
+    /// Returns the selection as query parameters, followed by `extra`.
     fn query<'q>(&self, others: &[(&'q str, &str)]) -> Vec<(&'q str, String)> {
         let own = [("prefix", (!self.prefix.is_empty()).then_some(self.prefix)), ("filter", self.filter)];
         let own = own.into_iter().filter_map(|(k, v)| Some((k, v?.to_owned())));
@@ -93,7 +93,7 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// A client of one agent.
+/// HTTP client for one agent.
 #[derive(Clone, Debug)]
 pub struct ApiClient {
     address: String,
@@ -102,13 +102,13 @@ pub struct ApiClient {
     narrowed: std::sync::OnceLock<String>,
     region: Option<String>,
     token: Option<String>,
-    /// Where root finds the token of an agent on this machine: read for each request, for the agent may come later, or again.
+    /// Operator token file of a local agent. It is read for each request, because the agent may start later or restart.
     operator: Option<PathBuf>,
     is_stale: bool,
     http: reqwest::Client,
 }
 
-/// What a request carries. Clones share it.
+/// A request body. Clones share the buffer.
 #[derive(Clone)]
 struct Body {
     content_type: &'static str,
@@ -126,24 +126,25 @@ fn cas(check_index: Option<u64>) -> Vec<(&'static str, String)> {
     check_index.map(|index| ("cas", index.to_string())).into_iter().collect()
 }
 
-/// Escapes one segment of a path, or a value of a query.
+/// Percent-encodes a path segment or a query value.
 pub fn escape(segment: &str) -> String {
     utf8_percent_encode(segment, SEGMENT).to_string()
 }
 
 impl ApiClient {
-    /// A client of the agent at `address`, for example `http://127.0.0.1:4646`. Without a token, root is known to agents of this machine all the same.
+    /// Creates a client for the agent at `address`, such as `http://127.0.0.1:4646`. Without a token, root authenticates to local agents
+    /// with the operator token.
     ///
     /// # Errors
-    /// When the address is no URL, or is of a server that speaks TLS.
+    /// If the address is not a valid URL, or is an HTTPS URL.
     pub fn new(address: &str, namespace: Option<String>, token: Option<String>) -> Result<Self, String> {
         Self::with_tls(address, (namespace, token), None)
     }
 
-    /// As [`ApiClient::new`], of a server that speaks TLS as well: `tls` says whom to trust.
+    /// As [`ApiClient::new`], but also supports HTTPS. `tls` provides the trust roots.
     ///
     /// # Errors
-    /// When the address is no URL.
+    /// If the address is not a valid URL.
     pub fn with_tls(
         address: &str,
         (namespace, token): (Option<String>, Option<String>),
@@ -174,13 +175,13 @@ impl ApiClient {
         })
     }
 
-    /// Reads from now on what the server that is asked knows, which may be old; that works without a leader, too.
+    /// Enables stale reads, which the contacted server serves from its local state. They also work without a leader.
     #[must_use]
     pub fn stale(self, is_stale: bool) -> Self {
         Self { is_stale, ..self }
     }
 
-    /// Where the agent is.
+    /// The agent's address.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -205,14 +206,14 @@ impl ApiClient {
         };
         let token = self.shown_token();
         let mut response = send().await.map_err(|source| self.unreachable(source))?;
-        // An agent that has started again meanwhile knows root by another one.
+        // An agent that restarted in the meantime has a new operator token.
         if response.status() == StatusCode::FORBIDDEN && self.shown_token() != token {
             response = send().await.map_err(|source| self.unreachable(source))?;
         }
         if response.status().is_success() { Ok(response) } else { Err(refusal(response, path).await) }
     }
 
-    /// A request as all are, before it is sent.
+    /// Builds a request with the shared query parameters and the token.
     fn request(&self, method: Method, path: &str, query: &[(&str, String)]) -> reqwest::RequestBuilder {
         let mut query: Vec<(&str, String)> = query.to_vec();
         if let Some(namespace) = self.namespace()
@@ -231,13 +232,13 @@ impl ApiClient {
         }
     }
 
-    /// The token that requests show: the one that was given, else that by which root is known now.
+    /// The token to send: the configured one, or else the current operator token.
     fn shown_token(&self) -> Option<String> {
         let operator = || std::fs::read_to_string(self.operator.as_ref()?).ok();
         self.token.clone().or_else(operator)
     }
 
-    /// Sends a write under an id of its own, and sends it again when its answer got lost: it is done once.
+    /// Sends a write with a new idempotency token and retries if the response is lost. The write is applied at most once.
     async fn write(&self, method: Method, path: &str, query: &[(&str, String)], body: Option<Body>) -> Result<Response, ApiError> {
         let mut with_id = query.to_vec();
         with_id.push(("idempotency_token", uuid::Uuid::new_v4().to_string()));
@@ -245,7 +246,7 @@ impl ApiClient {
         for turn in 1..=WRITE_TRIES {
             match self.send(method.clone(), path, &with_id, body.clone(), Some(ANSWER_TIMEOUT)).await {
                 Err(error) if error.is_in_doubt() => doubt = Some(error),
-                // It was not taken now. What was sent before may still be done.
+                // This attempt was not accepted, but an earlier one may still be applied.
                 Err(error) if doubt.is_some() && error.is_no_verdict() => {}
                 Err(error) if error.is_ahead_of_cluster() && doubt.is_none() => {
                     return self.send(method, path, query, body, Some(ANSWER_TIMEOUT)).await;
@@ -256,11 +257,11 @@ impl ApiClient {
                 tokio::time::sleep(WRITE_PAUSE).await;
             }
         }
-        // Nothing else leads out of the loop without an answer.
+        // The loop only finishes without returning if an attempt is in doubt.
         Err(doubt.unwrap_or_else(|| ApiError::BadAnswer { path: path.to_owned(), cause: "there was none".to_owned() }))
     }
 
-    /// As [`ApiClient::put`], done once however often it has to be sent. For paths that take an id.
+    /// As [`ApiClient::put`], but safe to retry. For routes that accept an idempotency token.
     async fn put_once<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<Answer<T>, ApiError> {
         let body = Body::json(path, body)?;
         answer(path, self.write(Method::PUT, path, &[], Some(body)).await?).await
@@ -275,16 +276,16 @@ impl ApiClient {
         ApiError::Unreachable { address: self.address.clone(), cause, source }
     }
 
-    /// Reads JSON at `path` (escaped by the caller).
+    /// Gets JSON from `path`, which the caller must escape.
     ///
     /// # Errors
-    /// When the agent is away, refuses, or answers nonsense.
+    /// If the agent is unreachable, rejects the request, or sends an invalid response.
     pub async fn get<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<Answer<T>, ApiError> {
         let response = self.send(Method::GET, path, query, None, Some(ANSWER_TIMEOUT)).await?;
         answer(path, response).await
     }
 
-    /// Reads JSON at `path` once it is newer than `index`, or after `wait`.
+    /// Blocking query: gets JSON from `path` once its index exceeds `index`, or after `wait`.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -316,7 +317,7 @@ impl ApiClient {
         answer(path, self.send(Method::PUT, path, query, Some(body), Some(ANSWER_TIMEOUT)).await?).await
     }
 
-    /// Reads whatever stands at `path` as JSON text, for `-json` and `operator api`.
+    /// Gets the response from `path` as raw JSON text, for `-json` and `operator api`.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -333,7 +334,7 @@ impl ApiClient {
         Ok(self.put_once("/v1/jobs", request).await?.value)
     }
 
-    /// Asks whether a job would be taken.
+    /// Validates a job without registering it.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -341,7 +342,7 @@ impl ApiClient {
         Ok(self.put("/v1/validate/job", &[], &JobValidateRequest { job: Some(job), ..JobValidateRequest::default() }).await?.value)
     }
 
-    /// Asks what registering a job would come to; `diff` asks for what differs, too. Nothing is written.
+    /// Plans a job registration without writing anything. `diff` also requests the job diff.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -351,7 +352,7 @@ impl ApiClient {
         Ok(self.put(&path, &[], &request).await?.value)
     }
 
-    /// Stops a job, with what the query says about how: `purge`, `no_shutdown_delay`.
+    /// Stops a job. `query` may set `purge` and `no_shutdown_delay`.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -361,7 +362,7 @@ impl ApiClient {
         Ok(answer(&path, response).await?.value)
     }
 
-    /// Jobs.
+    /// Lists jobs.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -369,7 +370,7 @@ impl ApiClient {
         Ok(self.get("/v1/jobs", &rows.query(&[])).await?.value)
     }
 
-    /// A job.
+    /// Reads a job.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -377,7 +378,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/job/{}", escape(id)), &[]).await?.value)
     }
 
-    /// Commands that a job offers by name.
+    /// Lists a job's actions.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -385,7 +386,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/job/{}/actions", escape(id)), &[]).await?.value)
     }
 
-    /// The versions of a job that are kept, newest first, and with `diffs` how each differs from the one before it.
+    /// Lists a job's retained versions, newest first. `diffs` adds each version's diff against its predecessor.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -393,7 +394,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/job/{}/versions", escape(id)), &[("diffs", diffs.to_string())]).await?.value)
     }
 
-    /// The counts of a job.
+    /// Reads a job's summary.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -401,7 +402,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/job/{}/summary", escape(id)), &[]).await?.value)
     }
 
-    /// The allocations of a job; see [`ApiClient::get_after`] for `index` and `wait`.
+    /// Lists a job's allocations; see [`ApiClient::get_after`] for `index` and `wait`.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -410,7 +411,7 @@ impl ApiClient {
         if index == 0 { self.get(&path, &[]).await } else { self.get_after(&path, &[], index, wait).await }
     }
 
-    /// The evaluations of a job.
+    /// Lists a job's evaluations.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -418,7 +419,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/job/{}/evaluations", escape(id)), &[]).await?.value)
     }
 
-    /// The newest deployment of a job.
+    /// Reads a job's latest deployment.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -426,7 +427,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/job/{}/deployment", escape(id)), &[]).await?.value)
     }
 
-    /// An evaluation; see [`ApiClient::get_after`] for `index` and `wait`.
+    /// Reads an evaluation; see [`ApiClient::get_after`] for `index` and `wait`.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -435,7 +436,7 @@ impl ApiClient {
         if index == 0 { self.get(&path, &[]).await } else { self.get_after(&path, &[], index, wait).await }
     }
 
-    /// An allocation.
+    /// Reads an allocation.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -443,7 +444,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/allocation/{}", escape(id)), &[]).await?.value)
     }
 
-    /// Allocations of all namespaces.
+    /// Lists allocations in all namespaces.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -451,7 +452,7 @@ impl ApiClient {
         Ok(self.get("/v1/allocations", &rows.query(&[("namespace", "*")])).await?.value)
     }
 
-    /// Stops an allocation, `no_shutdown_delay` without the delays of its tasks; the scheduler replaces it.
+    /// Stops an allocation, which the scheduler then replaces. `no_shutdown_delay` skips its tasks' shutdown delays.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -460,7 +461,7 @@ impl ApiClient {
         Ok(self.put_once(&path, &serde_json::json!({})).await?.value)
     }
 
-    /// Nodes, with their resources.
+    /// Lists nodes with their resources.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -468,7 +469,7 @@ impl ApiClient {
         Ok(self.get("/v1/nodes", &rows.query(&[("resources", "true")])).await?.value)
     }
 
-    /// A node.
+    /// Reads a node.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -476,7 +477,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/node/{}", escape(id)), &[]).await?.value)
     }
 
-    /// The allocations of a node.
+    /// Lists a node's allocations.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -484,7 +485,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/node/{}/allocations", escape(id)), &[]).await?.value)
     }
 
-    /// All services.
+    /// Lists services.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -492,7 +493,7 @@ impl ApiClient {
         Ok(self.get("/v1/services", &[]).await?.value)
     }
 
-    /// Instances of a service.
+    /// Lists a service's instances.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -500,7 +501,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/service/{}", escape(name)), &rows.query(&[])).await?.value)
     }
 
-    /// Removes what stands at `path`.
+    /// Deletes the object at `path`.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -508,7 +509,7 @@ impl ApiClient {
         self.send(Method::DELETE, path, query, None, Some(ANSWER_TIMEOUT)).await.map(drop)
     }
 
-    /// Starts tasks of an allocation anew, in place: this one, or all that run.
+    /// Restarts the requested task of an allocation in place, or all running tasks.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -518,7 +519,7 @@ impl ApiClient {
         self.send(Method::PUT, &path, &[], Some(Body::json(&path, &request)?), Some(timeout)).await.map(drop)
     }
 
-    /// Sends a signal to tasks of an allocation: to this one, or to all that run.
+    /// Sends a signal to one task of an allocation, or to all running tasks.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -527,7 +528,7 @@ impl ApiClient {
         self.put::<serde_json::Value>(&format!("/v1/client/allocation/{}/signal", escape(alloc)), &[], &request).await.map(drop)
     }
 
-    /// A variable with what it holds.
+    /// Reads a variable, including its items.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -535,7 +536,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/var/{}", escape(path)), &[]).await?.value)
     }
 
-    /// Variables, without what they hold.
+    /// Lists variables without their items.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -543,10 +544,10 @@ impl ApiClient {
         Ok(self.get("/v1/vars", &rows.query(&[])).await?.value)
     }
 
-    /// Writes a variable; with an index only if its modify index is that (zero: if it does not exist).
+    /// Writes a variable. With `check_index`, only if its modify index matches (zero: only if it does not exist).
     ///
     /// # Errors
-    /// As [`ApiClient::get`]; with status 409 and the variable as JSON when its index is another one.
+    /// As [`ApiClient::get`]. An index mismatch returns status 409 with the current variable as JSON.
     pub async fn put_variable(&self, variable: &Variable, check_index: Option<u64>) -> Result<Variable, ApiError> {
         let path = format!("/v1/var/{}", escape(&variable.path));
         let body = Body::json(&path, variable)?;
@@ -554,7 +555,7 @@ impl ApiClient {
         Ok(answer(&path, response).await?.value)
     }
 
-    /// Forgets a variable; with an index as [`ApiClient::put_variable`].
+    /// Deletes a variable. `check_index` works as in [`ApiClient::put_variable`].
     ///
     /// # Errors
     /// As [`ApiClient::put_variable`].
@@ -562,7 +563,7 @@ impl ApiClient {
         self.write(Method::DELETE, &format!("/v1/var/{}", escape(path)), &cas(check_index), None).await.map(drop)
     }
 
-    /// What the agent says of itself.
+    /// Reads the agent's information about itself.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -570,15 +571,15 @@ impl ApiClient {
         Ok(self.get("/v1/agent/self", &[]).await?.value)
     }
 
-    /// Has the agent read its configuration again.
+    /// Reloads the agent's configuration.
     ///
     /// # Errors
-    /// When the agent is away, or refuses what stands there now; then it goes on with what it had.
+    /// If the agent is unreachable, or rejects the new configuration and keeps the old one.
     pub async fn reload_agent(&self) -> Result<AgentReloaded, ApiError> {
         Ok(self.put("/v1/agent/reload", &[], &()).await?.value)
     }
 
-    /// Has the servers forget all that is over.
+    /// Runs garbage collection on the servers.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -587,10 +588,10 @@ impl ApiClient {
         Ok(())
     }
 
-    /// Whether the agent is well. An agent that is not answers too.
+    /// Reads the agent's health. An unhealthy agent is not an error.
     ///
     /// # Errors
-    /// When the agent is away.
+    /// If the agent is unreachable.
     pub async fn agent_health(&self) -> Result<AgentHealth, ApiError> {
         match self.get("/v1/agent/health", &[]).await {
             Ok(a) => Ok(a.value),
@@ -600,10 +601,10 @@ impl ApiClient {
         }
     }
 
-    /// A task's output, as it comes.
+    /// Streams a task's log.
     ///
     /// # Errors
-    /// When the agent is away or refuses; later each piece may fail.
+    /// If the agent is unreachable or rejects the request. Each chunk may fail too.
     pub async fn logs(
         &self,
         alloc: &str,
@@ -617,20 +618,20 @@ impl ApiClient {
     }
 }
 
-/// The token's file of an agent on this machine.
+/// The operator token file for `url`, if it is a loopback address.
 fn operator_of(url: &reqwest::Url) -> Option<PathBuf> {
     let host = url.host_str()?.trim_matches(['[', ']']);
     let is_here = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     is_here.then(|| url.port_or_known_default().map(crate::operator_token_file))?
 }
 
-/// What stands where no TLS is spoken: the library wants something.
+/// TLS configuration without trust roots, for plain HTTP. The HTTP library requires one.
 fn trust_nobody() -> Result<ClientConfig, String> {
     let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider())).with_safe_default_protocol_versions();
     Ok(tls.map_err(|e| e.to_string())?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }
 
-/// What an agent says that did not do what was asked.
+/// Converts an error response into an [`ApiError`].
 async fn refusal(response: Response, path: &str) -> ApiError {
     let status = response.status();
     let reason = response.headers().get(REASON_HEADER).and_then(|v| v.to_str().ok()).and_then(Reason::parse);

@@ -1,15 +1,15 @@
-//! The contract over HTTP: every route, what it takes and what it answers, and a client that speaks it.
+//! The HTTP API: its routes, request and response types, and a client.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`route`] | [`route::Route`]: every action, parsed from method and escaped path; an action that is not listed does not exist |
-//! | [`filter`] | the filter of lists: parsed, and put to the objects of an answer |
-//! | [`reason`] | why a request was refused, for programs |
-//! | [`query`] | the parameters that all routes share |
-//! | [`types`] | requests and responses, with the JSON names that clients know |
-//! | [`node`] | what the HTTP layer asks of the node in its own process |
-//! | [`rpc`] | what nodes and servers say to each other |
-//! | [`client`] | a typed client for the command line and for tests |
+//! | [`route`] | [`route::Route`]: every supported action, parsed from the method and the escaped path |
+//! | [`filter`] | parsing and evaluation of list filters |
+//! | [`reason`] | machine-readable reasons for failed requests |
+//! | [`query`] | query parameters shared by all routes |
+//! | [`types`] | requests and responses, with Nomad's JSON names |
+//! | [`node`] | the interface between the HTTP layer and the in-process node |
+//! | [`rpc`] | RPC messages between nodes and servers |
+//! | [`client`] | a typed client for the CLI and tests |
 #![forbid(unsafe_code)]
 
 pub mod client;
@@ -40,14 +40,15 @@ pub const HTTP_PORT: u16 = 4646;
 /// The port of the RPC protocol.
 pub const RPC_PORT: u16 = 4647;
 
-/// The token by which root on the machine of an agent is known to it, by the port of the agent's HTTP API. Only root and the agent can read the file.
+/// Path of the operator token of the local agent whose HTTP API listens on `port`. The token authenticates root; only root and the agent
+/// can read it.
 pub fn operator_token_file(port: u16) -> PathBuf {
     Path::new("/run/floe/tokens").join(port.to_string())
 }
 
-/// The attribute of a node that says where its agent listens for RPC, as `host:port`.
+/// Node attribute with the agent's RPC address, as `host:port`.
 pub const RPC_ADDRESS_ATTRIBUTE: &str = floe_model::node::RPC_ADDRESS_ATTRIBUTE;
-/// The attribute of a client that is configured with another name than the one under which it joined.
+/// Node attribute set when a client's configured name differs from the name it joined with.
 pub const REQUESTED_NAME_ATTRIBUTE: &str = "unique.floe.requested_name";
 /// The member tag with a server's warnings about ingress nodes. Each line is a problem and its fix, separated by `; `.
 pub const INGRESS_WARNINGS_TAG: &str = "ingress_warnings";
@@ -57,24 +58,24 @@ pub const CLOCK_TAG: &str = "clock";
 /// there is none or the server is not the leader, and absent if the server schedules no snapshots.
 pub const SNAPSHOT_TAG: &str = "last_snapshot";
 
-/// Largest body of a request in bytes.
+/// Maximum request body size in bytes.
 pub const MAX_BODY_BYTES: usize = 1 << 20;
-/// Largest body of a request that carries a job, in bytes.
+/// Maximum size in bytes of a request body that contains a job.
 pub const MAX_JOB_BODY_BYTES: usize = 4 << 20;
-/// Largest body of a request that carries a snapshot, in bytes.
+/// Maximum size in bytes of a request body that contains a snapshot.
 pub const MAX_SNAPSHOT_BODY_BYTES: usize = 512 << 20;
-/// Largest frame of the RPC protocol in bytes.
+/// Maximum RPC frame size in bytes.
 pub const MAX_RPC_FRAME_BYTES: usize = 8 << 20;
 
-/// The index that an answer is true at.
+/// The state index that the response reflects.
 pub const INDEX_HEADER: &str = "x-nomad-index";
 /// Whether the cluster has a leader.
 pub const KNOWN_LEADER_HEADER: &str = "x-nomad-knownleader";
-/// Milliseconds since this server last heard of the leader.
+/// Milliseconds since this server's last contact with the leader.
 pub const LAST_CONTACT_HEADER: &str = "x-nomad-lastcontact";
-/// The SHA-256 of a snapshot as it travels: `sha-256=` and the digest in base64.
+/// The SHA-256 of a snapshot as transferred: `sha-256=` followed by the base64 digest.
 pub const DIGEST_HEADER: &str = "digest";
-/// The token of who asks.
+/// The caller's ACL token.
 pub const TOKEN_HEADER: &str = "x-nomad-token";
-/// Where the next page begins.
+/// Pagination token for the next page.
 pub const NEXT_TOKEN_HEADER: &str = "x-nomad-nexttoken";

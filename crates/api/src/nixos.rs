@@ -31,7 +31,7 @@ pub struct Systems {
 }
 
 impl Systems {
-    /// Those of the machine whose file system is at `root`; `None` if it does not run NixOS.
+    /// Reads the systems of the machine whose file system is at `root`. Returns `None` if it does not run NixOS.
     pub fn read(root: &Path) -> Option<Self> {
         let resolve = |path: &str| root.join(path).canonicalize().ok();
         let current = resolve("run/current-system").filter(|system| system.join("nixos-version").exists())?;

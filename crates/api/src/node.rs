@@ -1,4 +1,4 @@
-//! What an agent's HTTP layer asks of the node that runs in the same process. The client part implements it; the server part never knows
+//! The interface between an agent's HTTP layer and the node in the same process. The client implements it, so the server does not depend on
 //! how tasks are run.
 
 mod checks;
@@ -27,7 +27,7 @@ use floe_model::{AllocId, HostVolume, NodeId};
 use futures::{future::BoxFuture, stream::BoxStream};
 use std::collections::BTreeMap;
 
-/// Which of a task's two outputs.
+/// A task's output stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {
     /// Standard output.
@@ -37,7 +37,7 @@ pub enum LogKind {
 }
 
 impl LogKind {
-    /// As it stands in file names and queries.
+    /// The name used in file names and queries.
     pub fn as_str(self) -> &'static str {
         match self {
             LogKind::Stdout => "stdout",
@@ -46,42 +46,42 @@ impl LogKind {
     }
 }
 
-/// Which part of a task's output.
+/// A request to read a task's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRequest {
     /// The allocation.
     pub alloc: AllocId,
     /// The task.
     pub task: String,
-    /// Which output.
+    /// The output stream.
     pub kind: LogKind,
-    /// Go on with what is written later, until the reader leaves or the task's output ends.
+    /// Keep streaming new output until the reader disconnects or the task's output ends.
     pub follow: bool,
-    /// Bytes to skip, counted from the beginning, or from the end when `from_end`.
+    /// Bytes to skip from the start, or from the end if `from_end` is set.
     pub offset: u64,
     /// Count `offset` back from the end.
     pub from_end: bool,
 }
 
-/// A piece of output.
+/// A chunk of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPiece {
-    /// The file that it stands in.
+    /// The log file that contains the chunk.
     pub file: String,
-    /// Where in that file the piece ends, in bytes.
+    /// Byte offset of the chunk's end in that file.
     pub offset: u64,
-    /// The piece.
+    /// The chunk's bytes.
     pub data: Bytes,
 }
 
-/// What somebody wants of tasks that run.
+/// An operation on running tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskAction {
-    /// Start them anew, in place.
+    /// Restart the tasks in place.
     Restart,
-    /// Start all of them anew in their order, also prestart and poststart tasks that have ended.
+    /// Restart all tasks in lifecycle order, including prestart and poststart tasks that have exited.
     RestartAll,
-    /// Send them this signal, such as `SIGHUP`.
+    /// Send a signal, such as `SIGHUP`.
     Signal(String),
 }
 
@@ -93,13 +93,13 @@ pub const RESTART_WAIT: std::time::Duration = std::time::Duration::from_secs(5 *
 pub struct ActRequest {
     /// The allocation.
     pub alloc: AllocId,
-    /// The task; all that run when there is none.
+    /// The task, or `None` for all running tasks.
     pub task: Option<String>,
-    /// What is wanted.
+    /// The operation.
     pub action: TaskAction,
 }
 
-/// What was not done.
+/// Why a restart or signal request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ActError {
     /// The node does not have the allocation.
@@ -110,28 +110,28 @@ pub enum ActError {
     UnknownTask {
         /// The allocation.
         alloc: AllocId,
-        /// The task that was asked for.
+        /// The requested task.
         task: String,
-        /// The tasks that there are.
+        /// The allocation's tasks.
         tasks: String,
     },
-    /// There is nobody to hear it.
+    /// No matching task is running.
     #[error("{0}: nothing was done")]
     NotRunning(String),
-    /// No such signal.
+    /// Unknown signal.
     #[error("invalid signal {0:?}: name one, such as SIGHUP")]
     InvalidSignal(String),
-    /// The process is not to be reached.
+    /// The signal could not be delivered.
     #[error("signal task {task:?}: {why}")]
     Signal {
         /// The task.
         task: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
 }
 
-/// Output that cannot be read.
+/// Why a log cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The node does not have the allocation.
@@ -142,9 +142,9 @@ pub enum LogError {
     UnknownTask {
         /// The allocation.
         alloc: AllocId,
-        /// The task that was asked for.
+        /// The requested task.
         task: String,
-        /// The tasks that there are.
+        /// The allocation's tasks.
         tasks: String,
     },
     /// The task has not started.
@@ -155,48 +155,48 @@ pub enum LogError {
         /// The task.
         task: String,
     },
-    /// The allocation's directory is gone; the text says why.
+    /// The allocation directory was removed; the message gives the reason.
     #[error("no logs: {0}")]
     Collected(String),
-    /// The disk says no.
+    /// An I/O error.
     #[error("read the output of task {task:?}")]
     Io {
         /// The task.
         task: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
 }
 
-/// What an allocation kept cannot be had.
+/// Why an allocation's ephemeral disk cannot be fetched.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// The node does not have the allocation.
     #[error("allocation {0:?} is not on this node")]
     UnknownAlloc(AllocId),
-    /// Somebody may still write it.
+    /// The allocation is still running and may write to the disk.
     #[error("allocation {0:?} has not ended on its node")]
     StillRuns(AllocId),
 }
 
-/// A file of the binary cache that the node's Nix store is. Paths are named by the hash that their names begin with.
+/// A file of the binary cache served from the node's Nix store. Store paths are identified by their hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PackageFile {
-    /// What is known of a path (`HASH.narinfo`).
+    /// The store path's metadata (`HASH.narinfo`).
     About(String),
-    /// The path as an archive (`HASH.nar`).
+    /// The store path's archive (`HASH.nar`).
     Archive(String),
 }
 
-/// A figure for monitoring.
+/// A metric sample.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// Its name, for example `nomad_client_uptime`.
+    /// The metric name, such as `nomad_client_uptime`.
     pub name: &'static str,
-    /// What it says, with its unit.
+    /// The help text, including the unit.
     pub help: &'static str,
-    /// What tells it from others of the name.
+    /// The labels.
     pub labels: Vec<(&'static str, String)>,
     /// The value.
     pub value: f64,
@@ -205,22 +205,22 @@ pub struct Sample {
 /// One direction of a connection.
 pub type ByteStream = BoxStream<'static, std::io::Result<Bytes>>;
 
-/// The node in the same process.
+/// The in-process node.
 pub trait NodeApi: Send + Sync + 'static {
-    /// Its id.
+    /// The node ID.
     fn node_id(&self) -> NodeId;
-    /// Whether it is well.
+    /// The node's health.
     fn health(&self) -> PartHealth;
-    /// Figures for monitoring.
+    /// The node's metrics.
     fn samples(&self) -> Vec<Sample>;
     /// Measures the host, and the tasks of the namespaces that `is_visible` accepts.
     fn usage_samples(&self, _is_visible: &dyn Fn(&floe_model::Namespace) -> bool) -> BoxFuture<'static, Vec<Sample>> {
         Box::pin(std::future::ready(Vec::new()))
     }
-    /// A task's output, as it comes.
+    /// Streams a task's log.
     fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>>;
 
-    /// What an allocation that has ended kept, as an archive.
+    /// Streams a terminal allocation's ephemeral disk as an archive.
     fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, DiskError>>;
 
     /// Connects to a `connect` service of an allocation, and returns what it sends. `caller` is `None` only without TLS, on loopback.
@@ -234,22 +234,22 @@ pub trait NodeApi: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(NodeError::UnknownAlloc(alloc))))
     }
 
-    /// A file of the binary cache that the node's Nix store is.
+    /// Streams a file of the binary cache served from the node's Nix store.
     fn package(&self, wanted: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, NodeError>>;
 
-    /// Does something to tasks that run; returns when it was begun.
+    /// Restarts or signals running tasks. Returns once the operation has started.
     fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>>;
 
-    /// What is in a folder of an allocation, by name.
+    /// Lists a directory of an allocation, sorted by name.
     fn list_files(&self, folder: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>>;
 
-    /// What is known of a file or folder of an allocation.
+    /// Reads the metadata of a file or directory of an allocation.
     fn file_info(&self, file: FilePath) -> BoxFuture<'static, Result<AllocFileInfo, NodeError>>;
 
-    /// A file of an allocation, as it comes.
+    /// Streams a file of an allocation.
     fn read_file(&self, read: FileRead) -> BoxFuture<'static, Result<BoxStream<'static, Result<FilePiece, NodeError>>, NodeError>>;
 
-    /// What the tasks of an allocation use that run.
+    /// The resource usage of an allocation's running tasks.
     fn alloc_usage(&self, alloc: AllocId) -> BoxFuture<'static, Result<AllocResourceUsage, NodeError>>;
 
     /// The latest results of an allocation's checks.
@@ -257,21 +257,21 @@ pub trait NodeApi: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(NodeError::UnknownAlloc(alloc))))
     }
 
-    /// What the machine uses.
+    /// The host's resource usage.
     fn host_usage(&self) -> BoxFuture<'static, Result<HostStats, NodeError>>;
 
-    /// Runs a program beside a task's; gives its output once it runs. `input` is what its user sends, and ends when they leave: then the program is
-    /// ended, as when nobody reads its output.
+    /// Runs a command in a task and returns its output stream once it has started. `input` ends when the caller disconnects. The process is
+    /// then terminated, as it is when the output stream is dropped.
     fn exec(
         &self,
         request: ExecRequest,
         input: BoxStream<'static, ExecInput>,
     ) -> BoxFuture<'static, Result<BoxStream<'static, ExecOutput>, NodeError>>;
 
-    /// Makes a host volume, or takes the folder that it names, and offers it to tasks. Asked again it does the same.
+    /// Creates a host volume, or registers the directory that it names, and makes it available to tasks. Idempotent.
     fn make_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<MadeHostVolume, NodeError>>;
 
-    /// Removes a host volume; of one that was registered the folder stays. It is no fault if there is none.
+    /// Deletes a host volume, keeping the directory of a registered one. A missing volume is not an error.
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>>;
 
     /// Calls a CSI plugin that runs on the node.
@@ -279,9 +279,9 @@ pub trait NodeApi: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(crate::rpc::CsiError::refused("this node runs no CSI plugins"))))
     }
 
-    /// What jobs see of the node as its meta, once `more` is said of it, too; `None` takes a key back.
+    /// Applies `updates` to the node's dynamic metadata and returns the result. A `None` value unsets a key.
     fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>>;
 
-    /// Removes the folders of this allocation, which must have ended, or of all that have; gives how many there were.
+    /// Removes the directory of the given terminal allocation, or of all terminal allocations. Returns the number removed.
     fn collect_folders(&self, only: Option<AllocId>) -> BoxFuture<'static, Result<usize, NodeError>>;
 }

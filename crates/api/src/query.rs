@@ -1,14 +1,14 @@
-//! The parameters that all routes share, read the way real clients write them.
+//! Query parameters shared by all routes, parsed the way Nomad clients write them.
 
 use floe_model::{Namespace, Nanos, ids::DEFAULT_NAMESPACE};
 use std::collections::{BTreeMap, btree_map::Entry};
 
-/// The longest that a blocking query waits, in the words of the protocol 300 s.
+/// Maximum wait time of a blocking query: 300 s, as the protocol specifies.
 pub const MAX_WAIT: Nanos = Nanos::from_mins(5);
-/// The longest query string in bytes.
+/// Maximum query string length in bytes.
 pub const MAX_QUERY_BYTES: usize = 8 * 1024;
 
-/// A query, parsed.
+/// A parsed query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
     params: BTreeMap<String, String>,
@@ -16,7 +16,7 @@ pub struct Query {
     repeated: Vec<(String, String)>,
 }
 
-/// A parameter that cannot be read.
+/// An invalid query parameter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid query parameter {name}: {reason}")]
 pub struct QueryError {
@@ -25,10 +25,10 @@ pub struct QueryError {
 }
 
 impl Query {
-    /// Parses the part after `?`. Of a parameter that is given twice the first counts, as in Go.
+    /// Parses the part after `?`. As in Go, the first value of a repeated parameter wins.
     ///
     /// # Errors
-    /// When it is longer than [`MAX_QUERY_BYTES`].
+    /// If the query is longer than [`MAX_QUERY_BYTES`].
     pub fn parse(text: &str) -> Result<Query, QueryError> {
         if text.len() > MAX_QUERY_BYTES {
             return Err(QueryError { name: "*".to_owned(), reason: format!("the query is longer than {MAX_QUERY_BYTES} bytes") });
@@ -46,12 +46,12 @@ impl Query {
         Ok(Query { params, repeated })
     }
 
-    /// All parameters, in order of name.
+    /// All parameters, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.params.iter().map(|(k, v)| (k.as_str(), v.as_str()))
     }
 
-    /// The query as it stands in a URI, from the question mark on; nothing when there are no parameters.
+    /// Encodes the query for a URI, including the leading `?`. Empty if there are no parameters.
     pub fn to_uri(&self) -> String {
         let encode = |text: &str| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string();
         let pairs: Vec<String> = self.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
@@ -63,15 +63,15 @@ impl Query {
         self.get(name).into_iter().chain(self.repeated.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str()))
     }
 
-    /// A parameter's text.
+    /// A parameter's value.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.params.get(name).map(String::as_str)
     }
 
-    /// A switch, in Go's words for booleans; present without a value means true.
+    /// Parses a boolean parameter in Go's syntax. A parameter without a value is true.
     ///
     /// # Errors
-    /// When the value is none of those words.
+    /// If the value is not a boolean.
     pub fn flag(&self, name: &str) -> Result<bool, QueryError> {
         match self.get(name) {
             None => Ok(false),
@@ -80,32 +80,32 @@ impl Query {
         }
     }
 
-    /// A number.
+    /// Parses a numeric parameter.
     ///
     /// # Errors
-    /// When the value is no number.
+    /// If the value is not a number.
     pub fn number(&self, name: &str) -> Result<Option<u64>, QueryError> {
         self.get(name).filter(|v| !v.is_empty()).map(|v| v.parse().map_err(|_| bad(name, format!("{v:?} is not a number")))).transpose()
     }
 
-    /// How long a blocking query waits: `wait`, at most [`MAX_WAIT`], which is also the default. Go's notation wants a unit, so
-    /// a bare number is refused.
+    /// The `wait` time of a blocking query, capped at [`MAX_WAIT`], which is also the default. Go's duration syntax requires a unit, so a
+    /// bare number is rejected.
     ///
     /// # Errors
-    /// When the value is no duration.
+    /// If the value is not a duration.
     pub fn wait(&self) -> Result<Nanos, QueryError> {
         let Some(text) = self.get("wait").filter(|t| !t.is_empty()) else { return Ok(MAX_WAIT) };
         let wait = Nanos::parse(text).map_err(|e| bad("wait", e.to_string()))?;
         Ok(if wait.0 <= 0 { MAX_WAIT } else { wait.min(MAX_WAIT) })
     }
 
-    /// The namespace that is asked for; `*` for all of them.
+    /// The requested namespace; `*` means all namespaces.
     pub fn namespace(&self) -> Namespace {
         self.get("namespace").filter(|n| !n.is_empty()).unwrap_or(DEFAULT_NAMESPACE).into()
     }
 }
 
-/// A boolean in one of Go's words.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub(crate) fn parse_bool(word: &str) -> Option<bool> {
     match word {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),

@@ -1,24 +1,24 @@
-//! Why a request was refused, for programs. People read the words, which may change; these do not.
+//! Machine-readable reasons for failed requests. Unlike error messages, they are stable.
 
 use std::fmt;
 
-/// The header of a failure that has a [`Reason`].
+/// The response header that carries a [`Reason`].
 pub const REASON_HEADER: &str = "x-floe-reason";
 
-/// What a program may do something about.
+/// A failure that a client can handle programmatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// A write may have been done, or may still be: look before it is sent again, unless it has an id.
+    /// The write may have been applied, or may still be. Check before retrying, unless it has an idempotency token.
     InDoubt,
-    /// Not all servers know this write yet. Nothing was done.
+    /// Some servers do not support this write yet. It was not applied.
     AheadOfCluster,
 }
 
 impl Reason {
-    /// All of them.
+    /// All reasons.
     pub const ALL: [Reason; 2] = [Reason::InDoubt, Reason::AheadOfCluster];
 
-    /// As it stands in the header.
+    /// The header value.
     pub fn as_str(self) -> &'static str {
         match self {
             Reason::InDoubt => "in-doubt",
@@ -26,7 +26,7 @@ impl Reason {
         }
     }
 
-    /// What a header says; `None` for what this build does not know.
+    /// Parses a header value. Returns `None` for reasons unknown to this build.
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| reason.as_str() == text)
     }

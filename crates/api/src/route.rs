@@ -18,14 +18,14 @@ pub fn specs() -> impl Iterator<Item = &'static RouteSpec> {
     endpoint::ENTRIES.iter().map(|(spec, _)| *spec)
 }
 
-/// The methods that routes tell apart. PUT and POST are the same everywhere: real clients use either.
+/// The HTTP methods that routes distinguish. PUT and POST are equivalent, because Nomad clients use either.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     /// Reads.
     Get,
     /// Writes (PUT and POST).
     Put,
-    /// Removes.
+    /// Deletes.
     Delete,
 }
 
@@ -39,7 +39,7 @@ impl Method {
         }
     }
 
-    /// The method of a request line, `None` for those that no route takes.
+    /// Parses an HTTP method. Returns `None` for methods that no route accepts.
     pub fn parse(name: &str) -> Option<Method> {
         match name {
             "GET" | "HEAD" => Some(Method::Get),
@@ -50,7 +50,7 @@ impl Method {
     }
 }
 
-/// What is asked about a file of an allocation.
+/// An operation on the allocation file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each variant is a segment of the path")]
 pub enum FileAction {
@@ -62,7 +62,7 @@ pub enum FileAction {
 }
 
 impl FileAction {
-    /// The segment of the path.
+    /// The path segment.
     pub fn as_str(self) -> &'static str {
         match self {
             FileAction::List => "ls",
@@ -74,47 +74,48 @@ impl FileAction {
     }
 }
 
-/// A path that leads nowhere.
+/// Why a request matches no route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RouteError {
     /// No such path.
     NotFound,
     /// The path exists, but not with this method.
     MethodNotAllowed,
-    /// Known to other servers of this API, but floe does not have it yet.
+    /// Nomad has this route, but floe does not support it yet.
     NotSupportedYet,
 }
 
 impl Route {
-    /// The action of a request. `path` is as it came: escaped, without the query.
+    /// Finds a request's route. `path` is still escaped and excludes the query.
     ///
     /// # Errors
-    /// When there is none.
+    /// If no route matches.
     pub fn parse(method: Method, path: &str) -> Result<Route, RouteError> {
         matcher::find(method, path)
     }
 
-    /// Whether a node answers it, and a server only finds out which.
+    /// Whether a node serves the route, so a server only has to locate that node.
     pub fn is_of_node(&self) -> bool {
         matches!(self.spec().served_by, ServedBy::Node | ServedBy::Owner)
     }
 
-    /// Whether it reaches into what runs on a node, beyond output, signals and restarts. Machines that are clients only ask this of nobody.
+    /// Whether the route gives access to a node's workloads beyond logs, signals and restarts. Client-only agents never forward such
+    /// requests.
     pub fn enters_nodes(&self) -> bool {
         self.spec().is_restricted() && (self.is_of_node() || self.spec().options.websocket)
     }
 
-    /// Whether an id given to the request makes it be done once.
+    /// Whether the route accepts an idempotency token.
     pub fn takes_request_id(&self) -> bool {
         self.spec().options.idempotent
     }
 
-    /// Whether the answer is a list, which `filter` narrows.
+    /// Whether the response is a list that supports `filter`.
     pub fn is_list(&self) -> bool {
         self.spec().options.list
     }
 
-    /// The largest body that the action takes, in bytes.
+    /// Maximum request body size in bytes.
     pub fn max_body(&self) -> usize {
         self.spec().options.max_body
     }

@@ -1,24 +1,24 @@
-//! What agents say to each other: POST over HTTP/2 with MessagePack bodies, on the RPC port.
+//! RPC between agents: HTTP/2 POST requests with MessagePack bodies, on the RPC port.
 //!
-//! | path | asks | answers |
+//! | path | request | response |
 //! |---|---|---|
-//! | [`JOIN`] | [`Join`], by a machine without a certificate | [`Joined`] |
-//! | [`BOOTSTRAP`] | [`Bootstrap`], by a server that waits to begin a cluster with others | [`Bootstrap`], in it a [`Standing`] |
-//! | [`ENROLL`] | [`Enroll`], by a machine with a host secret | [`Bootstrap`], in it a [`Standing`] |
+//! | [`JOIN`] | [`Join`], from a machine without a certificate | [`Joined`] |
+//! | [`BOOTSTRAP`] | [`Bootstrap`], from a server waiting to bootstrap a cluster | [`Bootstrap`] containing a [`Standing`] |
+//! | [`ENROLL`] | [`Enroll`], from a machine with a host secret | [`Bootstrap`] containing a [`Standing`] |
 //! | [`RENEW`] | [`Renew`] | [`Renewed`] |
 //! | [`AUTHORITIES`] | [`AskAuthorities`] | [`Authorities`] |
-//! | [`AUTHORITY_KEY`] | [`AskAuthorityKey`], by a server | [`AuthorityKey`] |
+//! | [`AUTHORITY_KEY`] | [`AskAuthorityKey`], from a server | [`AuthorityKey`] |
 //! | [`SERVER`] | [`HereIsServer`] | [`Servers`] |
-//! | [`RAFT`] + kind | bytes of the consensus, for the server in [`TARGET_HEADER`] | bytes |
-//! | [`RAFT_CALLS`] | such calls, one after the other, for the server in [`TARGET_HEADER`] | their answers |
+//! | [`RAFT`] + kind | an encoded Raft message for the server in [`TARGET_HEADER`] | bytes |
+//! | [`RAFT_CALLS`] | a stream of Raft calls for the server in [`TARGET_HEADER`] | their responses |
 //! | [`REGISTER`] | [`RegisterNode`] | [`Lease`] |
 //! | [`HEARTBEAT`] | [`Heartbeat`] | [`Lease`] |
 //! | [`RESTARTING`] | [`Heartbeat`] | empty |
 //! | [`REPORT`] | [`Report`] | empty |
 //! | [`TURN`] | [`AskTurn`] | [`Turn`] |
-//! | [`DISK`] | [`FetchDisk`] | an archive of folders, as a stream; 409 while there is none yet |
-//! | [`DISK_HERE`] + allocation (GET), by a server | nothing | the same |
-//! | [`VOLUME`], by a server | [`AskVolume`] | [`VolumeAnswer`] |
+//! | [`DISK`] | [`FetchDisk`] | a streamed archive of directories; 409 until it is available |
+//! | [`DISK_HERE`] + allocation (GET), from a server | empty | the same |
+//! | [`VOLUME`], from a server | [`AskVolume`] | [`VolumeAnswer`] |
 //! | [`CSI`] | [`AskCsi`] | [`CsiAnswer`] |
 //! | [`DESIRED`] | [`WatchDesired`] | a stream of frames, each [`Desired`] |
 //! | [`VALUES`] | [`AskValues`] | [`Values`] |
@@ -26,12 +26,12 @@
 //! | [`CATALOG_APPLIED`] | [`CatalogApplied`] | empty |
 //! | [`WITHDRAWN`] | [`AwaitWithdrawal`] | a boolean |
 //! | [`INGRESS`] | [`SyncIngress`] | [`IngressState`] |
-//! | [`CONNECT`] + allocation and service, by any member | a stream of bytes | a stream of bytes |
+//! | [`CONNECT`] + allocation and service, from any member | a stream of bytes | a stream of bytes |
 //! | [`MAY_CONNECT`] | [`MayConnect`] | a boolean |
 //! | [`SIGN_IDENTITY`] | [`SignIdentity`] | [`SignedIdentity`]; 409 while this server cannot sign |
 //! | [`AUTHENTICATE`] | a token in the usual header | empty, or 403 |
 //!
-//! A frame is its length as four bytes, most significant first, and that many bytes of MessagePack; an empty frame is a sign of life.
+//! A frame is a four-byte big-endian length followed by that many bytes of MessagePack. An empty frame is a keepalive.
 
 mod catalog;
 mod connect;
@@ -56,105 +56,105 @@ pub use values::{
     AskValues, MAX_WAIT_MS, MAX_WANTS, SERVICE, SERVICES, ServiceTags, VALUES, VARIABLE, VARIABLES, Value, Values, VariableValue, Want,
 };
 
-/// A machine joins the cluster by a token.
+/// A machine joins the cluster with a join token.
 pub const JOIN: &str = "/rpc/v1/join";
-/// Servers that are to begin a cluster together find out how far each of them is.
+/// Servers that bootstrap a cluster together exchange their bootstrap status.
 pub const BOOTSTRAP: &str = "/rpc/v1/bootstrap";
-/// A member gets its next certificate.
+/// A member renews its certificate.
 pub const RENEW: &str = "/rpc/v1/renew";
-/// An agent asks which authorities the cluster has, and says which it goes by.
+/// An agent fetches the cluster's CAs and reports which ones it uses.
 pub const AUTHORITIES: &str = "/rpc/v1/authorities";
-/// A server asks another one for the key of an authority.
+/// A server fetches a CA's private key from another server.
 pub const AUTHORITY_KEY: &str = "/rpc/v1/authority-key";
-/// A server says where it is, and asks to be a member if it is none.
+/// A server announces its address and, if it is not a Raft member, asks to be added.
 pub const SERVER: &str = "/rpc/v1/server";
-/// Servers agree. The kind of call follows.
+/// Raft calls between servers. The kind of call is appended to the path.
 pub const RAFT: &str = "/rpc/v1/raft/";
-/// The same calls by a pipe, each with its kind as its name.
+/// Raft calls over one long-lived stream, each named by its kind.
 pub const RAFT_CALLS: &str = "/rpc/v1/raft/calls";
-/// The id of the server that a call is for. An address may have gone over to another one.
+/// The ID of the server that a call is meant for, because its address may have been reassigned to another server.
 pub const TARGET_HEADER: &str = "x-floe-target";
-/// A server passes a node's call on to the leader, once.
+/// Marks a node's call that a server forwarded to the leader. A call is forwarded only once.
 pub const FORWARDED_HEADER: &str = "x-floe-forwarded";
 
-/// A node makes itself known.
+/// A node registers.
 pub const REGISTER: &str = "/rpc/v1/node/register";
-/// A node is alive.
+/// A node sends a heartbeat.
 pub const HEARTBEAT: &str = "/rpc/v1/node/heartbeat";
 /// A node's agent stops, leaves its tasks running, and asks for the restart grace.
 pub const RESTARTING: &str = "/rpc/v1/node/restarting";
-/// A node says what became of its allocations.
+/// A node reports the status of its allocations.
 pub const REPORT: &str = "/rpc/v1/node/report";
-/// A node asks what it should run.
+/// A node watches the allocations assigned to it.
 pub const DESIRED: &str = "/rpc/v1/node/desired";
 
-/// A node asks whether one of its allocations may act on what changed for all of its group.
+/// A node requests a slot for one of its allocations to apply a change that affects the whole group.
 pub const TURN: &str = "/rpc/v1/node/turn";
-/// How often it asks, and says how an allocation fares whose turn it is, in milliseconds.
+/// Interval in milliseconds at which a node polls for a slot, or reports the health of the allocation that holds one.
 pub const TURN_EVERY_MS: u64 = 2_000;
 
-/// See [`TURN`].
+/// A request for a slot; see [`TURN`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AskTurn {
-    /// Who asks.
+    /// The calling node.
     pub node_id: NodeId,
-    /// An allocation of this node.
+    /// An allocation on that node.
     pub alloc: AllocId,
-    /// Nothing while it waits. Once it acts, whether all is well with it at present.
+    /// `None` while waiting for a slot. Once the allocation applies the change, whether it is currently healthy.
     pub is_well: Option<bool>,
 }
 
-/// See [`TURN`].
+/// The response to a slot request; see [`TURN`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Turn {
-    /// It is this one's turn, or still is.
+    /// Whether the allocation holds a slot.
     pub is_given: bool,
-    /// Why it has to wait; empty when that lasts some moments only.
+    /// The reason for the wait; empty if the wait is only brief.
     pub why: String,
 }
 
-/// A node asks for what the allocation before one of its own kept.
+/// A node fetches the ephemeral disk of the predecessor of one of its allocations.
 pub const DISK: &str = "/rpc/v1/node/disk";
-/// A server asks a node for what an allocation kept, whose id follows.
+/// A server fetches an allocation's ephemeral disk from its node. The allocation ID is appended to the path.
 pub const DISK_HERE: &str = "/rpc/v1/node/disk-of/";
 
-/// A server has a node make or remove a host volume.
+/// A server asks a node to create or delete a host volume.
 pub const VOLUME: &str = "/rpc/v1/node/volume";
 
-/// See [`VOLUME`].
+/// A volume request; see [`VOLUME`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum AskVolume {
-    /// Make it, or take the folder that it names.
+    /// Create the volume, or register the directory that it names.
     Make(HostVolume),
-    /// Remove it.
+    /// Delete the volume.
     Remove(HostVolume),
     /// Call a CSI plugin.
     Csi(Box<CsiCall>),
 }
 
-/// See [`VOLUME`].
+/// A volume response; see [`VOLUME`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum VolumeAnswer {
-    /// It is done.
+    /// The operation succeeded.
     Done(MadeHostVolume),
     /// The result of a CSI call.
     Csi(Result<CsiReply, CsiError>),
-    /// The node says no.
+    /// The node rejected the request.
     Refused(String),
 }
 
-/// How often a server sends a sign of life on a stream, in milliseconds.
+/// Interval between a server's keepalives on a stream, in milliseconds.
 pub const KEEPALIVE_MS: u64 = 5_000;
 
 /// See [`DISK`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FetchDisk {
-    /// Who asks.
+    /// The calling node.
     pub node_id: NodeId,
-    /// An allocation of this node. What is wanted is what the one before it kept.
+    /// An allocation on that node, whose predecessor's disk is requested.
     pub alloc: AllocId,
 }
 
@@ -162,13 +162,13 @@ pub struct FetchDisk {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Join {
-    /// The token, as it was given out.
+    /// The join token, as issued.
     pub token: String,
     /// Joins as a server rather than as a client.
     pub server: bool,
-    /// The certificate request.
+    /// The certificate signing request.
     pub request: Vec<u8>,
-    /// The newest version of commands that a server knows; zero from a build that does not say it.
+    /// The newest command version that the server supports; zero from builds that do not send it.
     pub version: u32,
 }
 
@@ -178,49 +178,50 @@ pub struct Join {
 pub struct Joined {
     /// The certificate.
     pub certificate: Vec<u8>,
-    /// The certificates of the cluster's authorities.
+    /// The cluster's CA certificates.
     pub authorities: Vec<Vec<u8>>,
-    /// The key of the cluster's authority, for a server: each one lets others in.
+    /// The CA's private key. Only servers receive it, because each of them admits new members.
     pub authority_key: Vec<u8>,
-    /// Where servers are.
+    /// The servers' addresses.
     pub servers: Vec<String>,
 }
 
-/// See [`BOOTSTRAP`]: a question, which says nothing but who asks, or its answer. Only who has the servers' secret can read it.
+/// An encrypted request or response; see [`BOOTSTRAP`]. A request only identifies its sender. Decrypting it requires the servers' shared
+/// secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Bootstrap {
-    /// The id of the sender.
+    /// The sender's ID.
     pub from: String,
-    /// What makes the key of this message its own.
+    /// Salt that makes this message's key unique.
     pub salt: Vec<u8>,
-    /// The message.
+    /// The encrypted message.
     pub sealed: Vec<u8>,
 }
 
-/// How far a server is, as it tells another one with which it is to begin a cluster.
+/// A server's bootstrap status, as reported to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// It waits for the others.
+    /// The server is waiting for its peers.
     Waiting {
-        /// How many servers it expects, itself included.
+        /// The expected number of servers, including this one.
         expect: u16,
-        /// The id of the server that it supports to be the first; empty when it supports none yet.
+        /// The ID of the server that it supports as the initial server; empty if there is none yet.
         supports: String,
     },
-    /// It is in a cluster, and lets the other one in.
+    /// The server is in a cluster and admits the peer.
     Member {
-        /// A join token that is good for the other one alone.
+        /// A join token that is only valid for that peer.
         token: String,
     },
-    /// It is in a cluster, and does not let the other one in.
+    /// The server is in a cluster and rejects the peer.
     Refused {
-        /// Why not.
+        /// The reason.
         why: String,
     },
-    /// It is in a cluster, and cannot say now whether the other one may come in.
+    /// The server is in a cluster but cannot currently decide whether to admit the peer.
     NotNow {
-        /// Why not.
+        /// The reason.
         why: String,
     },
 }
@@ -229,7 +230,7 @@ pub enum Standing {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Renew {
-    /// The certificate request, of the same key.
+    /// The certificate signing request, for the same key.
     pub request: Vec<u8>,
 }
 
@@ -237,37 +238,37 @@ pub struct Renew {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Renewed {
-    /// The certificate, by the authority that signs now. Whom to trust is asked separately.
+    /// The certificate, issued by the current signing CA. Trusted CAs are fetched separately.
     pub certificate: Vec<u8>,
 }
 
-/// See [`AUTHORITIES`].
+/// A request for the cluster's CAs; see [`AUTHORITIES`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AskAuthorities {
-    /// The fingerprints of those that the agent trusts.
+    /// Fingerprints of the CAs that the agent trusts.
     pub trusts: Vec<String>,
-    /// The fingerprint of the one that signed its certificate.
+    /// Fingerprint of the CA that signed the agent's certificate.
     pub signer: String,
 }
 
-/// See [`AUTHORITIES`].
+/// The cluster's CAs; see [`AUTHORITIES`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Authorities {
-    /// Which change of the authorities this is as of; zero when there was none. What is of an earlier one does not count.
+    /// The revision of the CA set; zero if it never changed. A response with an older revision is ignored.
     pub round: u64,
-    /// The certificates of those to trust, that of the one which is to have signed the agent's certificate first.
+    /// The CA certificates to trust. The first belongs to the CA that should have signed the agent's certificate.
     pub certificates: Vec<Vec<u8>>,
-    /// When to ask again, in milliseconds.
+    /// Milliseconds until the agent should poll again.
     pub again_ms: u64,
 }
 
-/// See [`AUTHORITY_KEY`].
+/// A request for a CA's private key; see [`AUTHORITY_KEY`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AskAuthorityKey {
-    /// The authority's certificate.
+    /// The CA certificate.
     pub certificate: Vec<u8>,
 }
 
@@ -275,21 +276,21 @@ pub struct AskAuthorityKey {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuthorityKey {
-    /// The key.
+    /// The CA's private key.
     pub key: Vec<u8>,
 }
 
-/// See [`SERVER`].
+/// A server's announcement of itself; see [`SERVER`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HereIsServer {
-    /// Its name, for people.
+    /// The server's display name.
     pub name: String,
-    /// Where it listens for RPC.
+    /// The server's RPC address.
     pub rpc: String,
-    /// The newest version of commands that it knows; zero from a build that does not say it.
+    /// The newest command version that the server supports; zero from builds that do not send it.
     pub version: u32,
-    /// The agreement that its log is of; empty when it has no log yet, and from a build that does not say it.
+    /// The Raft cluster that the server's log belongs to. Empty if it has no log yet, and from builds that do not send it.
     pub cluster: String,
 }
 
@@ -297,11 +298,11 @@ pub struct HereIsServer {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Servers {
-    /// The id of the one that answers.
+    /// The responding server's ID.
     pub id: String,
-    /// Its name and where it is.
+    /// The responding server's name and address.
     pub own: HereIsServer,
-    /// The caller is a member, at the address that it gave.
+    /// Whether the caller is a Raft member at the address that it announced.
     pub is_member: bool,
 }
 
@@ -319,9 +320,9 @@ pub struct RegisterNode {
 pub struct Lease {
     /// Milliseconds until the next heartbeat is due.
     pub ttl_ms: u64,
-    /// The server does not know the node (any more): register again.
+    /// The server does not know the node, which must register again.
     pub unknown: bool,
-    /// Where the servers are now.
+    /// The current server addresses.
     pub servers: Vec<String>,
 }
 
@@ -339,11 +340,11 @@ pub struct Heartbeat {
 pub struct Report {
     /// The node.
     pub node_id: NodeId,
-    /// What became of its allocations, at most [`MAX_REPORTED`].
+    /// Allocation status updates, at most [`MAX_REPORTED`].
     pub allocs: Vec<AllocUpdate>,
 }
 
-/// How many allocations one report holds.
+/// Maximum number of allocations in one report.
 pub const MAX_REPORTED: usize = 256;
 
 /// See [`DESIRED`].
@@ -352,26 +353,26 @@ pub const MAX_REPORTED: usize = 256;
 pub struct WatchDesired {
     /// The node.
     pub node_id: NodeId,
-    /// The index of what it was told last: a server that has not come so far yet must wait, or it would tell of the past.
+    /// The index of the last update that the node received. A server that is behind it must wait, or it would send stale state.
     pub index: u64,
-    /// What the node holds already: the servers' index of each allocation, so that those need not be sent again.
+    /// The server-side index of each allocation that the node already has, so that unchanged ones are not sent again.
     pub known: BTreeMap<AllocId, u64>,
 }
 
-/// Everything that a node should have, as of an index.
+/// The allocations assigned to a node, as of an index.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Desired {
     /// The index.
     pub index: u64,
-    /// Every allocation of the node that the servers remember, with the index at which they last changed it. One that the node has and that
-    /// is not named here may be forgotten.
+    /// All of the node's allocations in the server state, with the index at which the servers last changed each. The node may
+    /// garbage-collect any that is not listed.
     pub allocs: BTreeMap<AllocId, u64>,
-    /// Those that the node does not know yet, or only an older version of.
+    /// The allocations that are new to the node, or newer than its copy.
     pub changed: Vec<Allocation>,
 }
 
-/// A message that cannot be written or read.
+/// A framing error.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// Longer than [`crate::MAX_RPC_FRAME_BYTES`].
@@ -379,10 +380,10 @@ pub enum FrameError {
     TooLong(usize),
 }
 
-/// A message as a frame.
+/// Encodes a message as a frame.
 ///
 /// # Errors
-/// When it is too long.
+/// If the message is too long.
 pub fn frame(message: &[u8]) -> Result<Bytes, FrameError> {
     if message.len() > crate::MAX_RPC_FRAME_BYTES {
         return Err(FrameError::TooLong(message.len()));
@@ -393,22 +394,22 @@ pub fn frame(message: &[u8]) -> Result<Bytes, FrameError> {
     Ok(out.into())
 }
 
-/// Takes frames out of a stream of bytes that arrive in pieces.
+/// Splits a chunked byte stream into frames.
 #[derive(Debug, Default)]
 pub struct Deframer {
     buffer: BytesMut,
 }
 
 impl Deframer {
-    /// More bytes arrived.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole frame's message.
+    /// Returns the message of the next complete frame.
     ///
     /// # Errors
-    /// When its length is beyond the limit; the stream is then of no use.
+    /// If the frame's length exceeds the limit. The stream is then unusable.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(head) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let len = u32::from_be_bytes(*head) as usize;

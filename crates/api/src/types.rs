@@ -1,4 +1,4 @@
-//! Requests and responses, with the JSON names that clients know.
+//! Requests and responses, with Nomad's JSON names.
 
 mod acl;
 mod allocation;
@@ -57,7 +57,7 @@ wire! {
         "PreserveResources" preserve_resources: bool,
         "PolicyOverride" policy_override: bool,
         "EvalPriority" eval_priority: i64,
-        // Go's client puts these three beside every request.
+        // Nomad's Go client adds these three fields to every request.
         #[serde(skip_serializing_if = "String::is_empty")]
         "Region" region: String,
         #[serde(skip_serializing_if = "Namespace::is_empty")]
@@ -66,7 +66,7 @@ wire! {
         "SecretID" secret_id: String,
     }
 
-    /// A job was registered.
+    /// The response to a job registration.
     pub struct JobRegisterResponse {
         "EvalID" eval_id: EvalId,
         "EvalCreateIndex" eval_create_index: u64,
@@ -75,7 +75,7 @@ wire! {
         "Index" index: u64,
     }
 
-    /// A job was stopped, or is to be evaluated.
+    /// The response to stopping or evaluating a job.
     pub struct JobDeregisterResponse {
         "EvalID" eval_id: EvalId,
         "EvalCreateIndex" eval_create_index: u64,
@@ -83,7 +83,7 @@ wire! {
         "Index" index: u64,
     }
 
-    /// Asks whether a job would be taken.
+    /// Validates a job.
     pub struct JobValidateRequest {
         "Job" job: Option<Job>,
         #[serde(skip_serializing_if = "String::is_empty")]
@@ -94,7 +94,7 @@ wire! {
         "SecretID" secret_id: String,
     }
 
-    /// Whether a job would be taken.
+    /// The result of validating a job.
     pub struct JobValidateResponse {
         "DriverConfigValidated" driver_config_validated: bool,
         "ValidationErrors" validation_errors: Vec<String>,
@@ -102,25 +102,25 @@ wire! {
         "Warnings" warnings: String,
     }
 
-    /// Turns a job file into a job.
+    /// Parses a job file.
     pub struct JobsParseRequest {
         "JobHCL" job_hcl: String,
         "Variables" variables: String,
         "Canonicalize" canonicalize: bool,
     }
 
-    /// Asks the scheduler to look at a job again.
+    /// Creates a new evaluation of a job.
     pub struct JobEvaluateRequest {
         "JobID" job_id: JobId,
         "EvalOptions" eval_options: EvalOptions,
     }
 
-    /// How the scheduler is to look.
+    /// Options for the evaluation.
     pub struct EvalOptions {
         "ForceReschedule" force_reschedule: bool,
     }
 
-    /// The short form of a job.
+    /// A job in a list.
     pub struct JobListStub {
         "ID" id: JobId,
         "ParentID" parent_id: String,
@@ -145,21 +145,21 @@ wire! {
         "Meta" meta: Option<StringMap>,
     }
 
-    /// A command that a job offers by name.
+    /// A named command that a job defines.
     pub struct JobAction {
         "Name" name: String,
         "TaskName" task_name: String,
         "TaskGroupName" task_group_name: String,
     }
 
-    /// The kept versions of a job, newest first. The differences are those of each version from the next one of the list, which was there before it; so there
-    /// is one less of them, or none where they were not asked for.
+    /// A job's retained versions, newest first. Each diff compares a version with its predecessor, the next in the list, so there is one
+    /// diff fewer than versions, or none if diffs were not requested.
     pub struct JobVersionsResponse {
         "Versions" versions: Vec<Job>,
         "Diffs" diffs: Vec<JobDiff>,
     }
 
-    /// The short form of an allocation.
+    /// An allocation in a list.
     pub struct AllocationListStub {
         "ID" id: AllocId,
         "EvalID" eval_id: EvalId,
@@ -195,13 +195,13 @@ wire! {
         "ModifyTime" modify_time: i64,
     }
 
-    /// An allocation was stopped.
+    /// The response to stopping an allocation.
     pub struct AllocStopResponse {
         "EvalID" eval_id: EvalId,
         "Index" index: u64,
     }
 
-    /// The short form of a node.
+    /// A node in a list.
     pub struct NodeListStub {
         "Address" address: String,
         "ID" id: NodeId,
@@ -261,7 +261,7 @@ wire! {
         "DelegateCur" delegate_cur: u8,
     }
 
-    /// A server's place in the agreement.
+    /// A Raft peer.
     pub struct RaftServer {
         "ID" id: String,
         "Node" node: String,
@@ -271,20 +271,20 @@ wire! {
         "RaftProtocol" raft_protocol: String,
     }
 
-    /// Who agrees with whom.
+    /// The Raft peer set.
     pub struct RaftConfiguration {
         "Servers" servers: Vec<RaftServer>,
         "Index" index: u64,
     }
 
-    /// Another server leads.
+    /// The result of a leadership transfer.
     pub struct LeadershipTransferResponse {
         "From" from: RaftServer,
         "To" to: RaftServer,
         "Noop" noop: bool,
     }
 
-    /// Whether the cluster can lose servers.
+    /// Server health and the cluster's failure tolerance.
     pub struct OperatorHealthReply {
         "Healthy" healthy: bool,
         "FailureTolerance" failure_tolerance: u64,
@@ -293,7 +293,7 @@ wire! {
         "Voters" voters: Vec<String>,
     }
 
-    /// Whether a server keeps up.
+    /// One server's health.
     pub struct ServerHealth {
         "ID" id: String,
         "Name" name: String,
@@ -310,13 +310,13 @@ wire! {
         "StableSince" stable_since: Timestamp,
     }
 
-    /// Asks for a token that lets one machine join.
+    /// Requests a single-use join token.
     pub struct JoinTokenRequest {
         "Role" role: String,
         "TTL" ttl: Nanos,
     }
 
-    /// A token that lets one machine join.
+    /// A single-use join token.
     pub struct JoinTokenResponse {
         "Token" token: String,
         "Role" role: String,
@@ -324,16 +324,16 @@ wire! {
         "Servers" servers: Vec<String>,
     }
 
-    /// What a restore came to.
+    /// The result of a snapshot restore.
     pub struct SnapshotRestoreResponse {
         "ContentDigest" content_digest: String,
-        /// The index right after it.
+        /// The index immediately after the restore.
         "Index" index: u64,
-        /// What does not work with it yet.
+        /// Warnings about the restored state.
         "Warnings" warnings: String,
     }
 
-    /// A root key, as everybody may see it.
+    /// A root key's metadata, without key material.
     pub struct RootKeyMeta {
         "KeyID" key_id: String,
         "Algorithm" algorithm: String,
@@ -345,43 +345,44 @@ wire! {
         "PublishTime" publish_time: i64,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
-        /// The key-encryption keys that open it.
+        /// The key-encryption keys that can unwrap it.
         "WrappedBy" wrapped_by: Vec<String>,
-        /// How many things are sealed with it.
+        /// The number of objects encrypted with it.
         "Sealed" sealed: u64,
-        /// Why the server that answers cannot open it; empty when it can.
+        /// Why the responding server cannot unwrap it; empty if it can.
         "Closed" closed: String,
     }
 
-    /// A root key was made.
+    /// The root key that a rotation created.
     pub struct KeyringRotateResponse {
         "Key" key: RootKeyMeta,
     }
 
-    /// A node's work is to go elsewhere, or to stay after all.
+    /// Starts, updates or cancels a node drain.
     pub struct NodeDrainRequest {
         "NodeID" node_id: NodeId,
-        /// Nothing ends the drain that is under way.
+        /// `None` cancels the current drain.
         "DrainSpec" drain_spec: Option<DrainSpec>,
-        /// Whether a node whose drain is ended takes new work again.
+        /// Whether to mark the node eligible again when its drain is cancelled.
         "MarkEligible" mark_eligible: bool,
         "Meta" meta: StringMap,
     }
 
-    /// The terms of a drain.
+    /// The parameters of a drain.
     pub struct DrainSpec {
-        /// How long work may take to find another place before it is stopped; zero: as long as it likes, below: no time at all.
+        /// How long allocations may take to migrate before they are stopped. Zero means no deadline; a negative value stops them
+        /// immediately.
         "Deadline" deadline: Nanos,
         "IgnoreSystemJobs" ignore_system_jobs: bool,
     }
 
-    /// Whether a node takes new work.
+    /// Sets a node's scheduling eligibility.
     pub struct NodeEligibilityRequest {
         "NodeID" node_id: NodeId,
         "Eligibility" eligibility: String,
     }
 
-    /// A node was changed.
+    /// The response to a node update.
     pub struct NodeUpdateResponse {
         "NodeModifyIndex" node_modify_index: u64,
         "EvalIDs" eval_ids: Vec<EvalId>,
@@ -389,25 +390,25 @@ wire! {
         "Index" index: u64,
     }
 
-    /// Tasks are to be started anew.
+    /// Restarts an allocation's tasks.
     pub struct AllocRestartRequest {
         "TaskName" task_name: String,
         "AllTasks" all_tasks: bool,
     }
 
-    /// Tasks get a signal.
+    /// Sends a signal to an allocation's tasks.
     pub struct AllocSignalRequest {
         "Task" task: String,
         "Signal" signal: String,
     }
 
-    /// A variable with what it holds.
+    /// A variable with its items.
     pub struct Variable {
         "Namespace" namespace: Namespace,
         "Path" path: String,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
-        /// In nanoseconds since 1970, as the next one.
+        /// In nanoseconds since 1970, like `modify_time`.
         "CreateTime" create_time: i64,
         "ModifyTime" modify_time: i64,
         "Items" items: StringMap,
@@ -416,16 +417,16 @@ wire! {
         "Lock" lock: Option<serde_json::Value>,
     }
 
-    /// A variable without what it holds.
+    /// A variable without its items.
     pub struct VariableMetadata {
         "Namespace" namespace: Namespace,
         "Path" path: String,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
-        /// In nanoseconds since 1970, as the next one.
+        /// In nanoseconds since 1970, like `modify_time`.
         "CreateTime" create_time: i64,
         "ModifyTime" modify_time: i64,
-        /// Only its holder and management tokens see it.
+        /// Only visible to the lock holder and to management tokens.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Lock" lock: Option<VariableLock>,
     }
@@ -437,7 +438,7 @@ wire! {
         "LockDelay" delay: floe_model::acl::TextDuration,
     }
 
-    /// The cluster's authorities.
+    /// The cluster's CAs and the progress of a rotation.
     pub struct AuthorityReply {
         "Step" step: String,
         "Begun" begun: Timestamp,
@@ -445,7 +446,7 @@ wire! {
         "Pending" pending: Vec<PendingAgent>,
     }
 
-    /// One of them.
+    /// One CA.
     pub struct AuthorityStatus {
         "Fingerprint" fingerprint: String,
         "NotBefore" not_before: Timestamp,
@@ -455,7 +456,7 @@ wire! {
         "Certificate" certificate: String,
     }
 
-    /// An agent that the present step waits for.
+    /// An agent that the current rotation step is waiting for.
     pub struct PendingAgent {
         "ID" id: String,
         "Name" name: String,
@@ -463,45 +464,45 @@ wire! {
     }
 }
 
-/// What an agent says of itself.
+/// An agent's information about itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AgentSelf {
-    /// Its configuration.
+    /// The agent's configuration.
     pub config: serde_json::Value,
-    /// Itself as a member, when it is a server.
+    /// The agent's member entry, if it is a server.
     pub member: AgentMember,
-    /// Figures by subsystem.
+    /// Statistics by subsystem.
     pub stats: BTreeMap<String, StringMap>,
 }
 
 wire! {
-    /// What an agent that read its configuration again made of it. Options are named as in the configuration.
+    /// The result of a configuration reload. Options are named as in the configuration.
     pub struct AgentReloaded {
         "Changed" changed: Vec<String>,
         "NeedRestart" need_restart: Vec<String>,
     }
 }
 
-/// Whether an agent's parts are well.
+/// The health of an agent's client and server.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AgentHealth {
-    /// The client part, when it has one.
+    /// The client's health, if the agent runs one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<PartHealth>,
-    /// The server part, when it has one.
+    /// The server's health, if the agent runs one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server: Option<PartHealth>,
 }
 
-/// Whether one part is well.
+/// The health of an agent's client or server.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PartHealth {
-    /// Whether it is.
+    /// Whether it is healthy.
     pub ok: bool,
-    /// In words.
+    /// A human-readable status.
     pub message: String,
 }
 
@@ -545,7 +546,7 @@ impl From<&Allocation> for AllocationListStub {
 impl From<&Node> for NodeListStub {
     fn from(n: &Node) -> Self {
         NodeListStub {
-            // The address alone: an IPv6 one stands in brackets only beside a port.
+            // Host only. An IPv6 address is bracketed only when a port follows.
             address: n.http_addr.rsplit_once(':').map_or(n.http_addr.as_str(), |(host, _)| host).trim_matches(['[', ']']).to_owned(),
             id: n.id.clone(),
             attributes: None,
@@ -569,7 +570,7 @@ impl From<&Node> for NodeListStub {
 }
 
 impl JobListStub {
-    /// The short form of a job, with its counts.
+    /// Builds a job's list entry, with its summary.
     pub fn new(job: &Job, summary: Option<JobSummary>) -> Self {
         JobListStub {
             id: job.id.clone(),

@@ -1,4 +1,4 @@
-//! A write whose answer got lost is sent again under the same id; one that never left is not.
+//! A write whose response was lost is retried with the same idempotency token. A write that was never sent is not retried.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use floe_api::{ApiClient, ApiError, types::JobRegisterRequest};
@@ -7,7 +7,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// Reads a request, and returns the id in its line.
+/// Reads a request and returns its idempotency token.
 async fn id_of(stream: &mut TcpStream) -> Option<String> {
     let mut bytes = Vec::new();
     while !bytes.windows(4).any(|w| w == b"\r\n\r\n") {
@@ -25,7 +25,7 @@ async fn answer(stream: TcpStream, status: &str, body: &str) {
     answer_with(stream, status, "", body).await;
 }
 
-/// An answer with a reason, for what it is.
+/// Sends a response, with an `X-Floe-Reason` header unless `reason` is empty.
 async fn answer_with(mut stream: TcpStream, status: &str, reason: &str, body: &str) {
     let reason = if reason.is_empty() { String::new() } else { format!("X-Floe-Reason: {reason}\r\n") };
     let text = format!("HTTP/1.1 {status}\r\n{reason}Content-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());

@@ -1,4 +1,4 @@
-//! What the leader writes about nodes that miss their heartbeats. See [`floe_state::disconnect`] for what follows from it.
+//! Status updates for nodes that miss their heartbeats. See [`floe_state::disconnect`] for their effects.
 
 use crate::Heartbeats;
 use floe_model::{Nanos, Node, NodeId, NodeStatus, Timestamp};

@@ -1,35 +1,36 @@
-//! Looking after the servers themselves: which are healthy, which learner gets a vote, which dead server goes.
+//! Autopilot: tracks server health, promotes learners and removes dead servers.
 //!
-//! The leader feeds one observation a tick and gets a report, and at most one action: the next one is decided when that one shows in what is
-//! observed. A new leader begins anew, so nothing is promoted or removed on what an earlier one saw.
+//! The leader supplies one observation per tick and gets a health report and at most one action. The next action is chosen once the
+//! previous one shows in the observations. A new leader starts from scratch, so no server is promoted or removed based on an earlier
+//! leader's observations.
 //!
-//! | a server is | when |
+//! | state | condition |
 //! |---|---|
-//! | healthy | it answered within [`Config::last_contact_threshold`] and lacks at most [`Config::max_trailing_logs`] entries |
-//! | stable | it has been healthy for [`Config::server_stabilization_time`]: a learner is promoted then |
-//! | replaced | a healthy server has its name and address, and it has been silent for as long as another takes to be stable |
-//! | dead | it is replaced, or has not answered for [`Config::dead_after`]: it is removed then, if enough healthy voters stay |
+//! | healthy | responded within [`Config::last_contact_threshold`] and trails by at most [`Config::max_trailing_logs`] entries |
+//! | stable | healthy for [`Config::server_stabilization_time`]; a learner is then promoted |
+//! | replaced | a healthy server has its name and address, and it has been unreachable for the stabilization time |
+//! | dead | replaced, or unreachable for [`Config::dead_after`]; it is then removed if enough healthy voters remain |
 
 use floe_model::{Nanos, Timestamp};
 use std::collections::BTreeMap;
 
-/// How long a server may be silent before it counts as dead. Nomad takes one for dead within seconds. Here, too, one that comes back says where
-/// it is and is taken in again under its id, as a learner; but each removal makes the quorum smaller, so this is longer than any repair or
-/// upgrade of a machine should take.
+/// How long a server may be unreachable before it counts as dead. Nomad takes only seconds. As in Nomad, a removed server that returns
+/// announces itself and rejoins under its ID, as a learner. But each removal shrinks the quorum, so this exceeds the time that any repair
+/// or upgrade should take.
 pub const DEAD_AFTER: Nanos = Nanos::from_secs(24 * 60 * 60);
 
-/// What counts as what.
+/// Autopilot settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Whether dead servers are removed.
     pub cleanup_dead_servers: bool,
-    /// A server that answered longer ago than this is not healthy.
+    /// A server whose last contact is older than this is unhealthy.
     pub last_contact_threshold: Nanos,
-    /// A server that lacks more entries than this is not healthy.
+    /// A server that trails by more entries than this is unhealthy.
     pub max_trailing_logs: u64,
     /// Removing dead servers never leaves fewer voters than this.
     pub min_quorum: usize,
-    /// How long a learner must be healthy before it gets a vote.
+    /// How long a learner must be healthy before it is promoted.
     pub server_stabilization_time: Nanos,
     /// See [`DEAD_AFTER`].
     pub dead_after: Nanos,
@@ -48,74 +49,74 @@ impl Default for Config {
     }
 }
 
-/// What the leader sees of one server.
+/// The leader's view of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen<Id> {
-    /// Which.
+    /// The server ID.
     pub id: Id,
-    /// Its name and address, which no two servers share: one that lost its disk comes back there as a new server.
+    /// The name and address, which are unique among live servers. A server that lost its disk returns with the same ones and a new ID.
     pub place: (String, String),
-    /// Whether it votes.
+    /// Whether the server is a voter.
     pub is_voter: bool,
-    /// How long ago it answered; zero for the leader itself, nothing when it never did under this leader.
+    /// Time since the last response. Zero for the leader itself; `None` if the server never responded to this leader.
     pub last_contact: Option<Nanos>,
-    /// The index of the last entry that it is known to have.
+    /// The Raft match index.
     pub matched: Option<u64>,
 }
 
-/// What the leader sees at one moment.
+/// The leader's view of the cluster at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation<Id> {
-    /// The moment.
+    /// The time of the observation.
     pub now: Timestamp,
     /// The leader.
     pub leader: Id,
     /// The index of the leader's last entry.
     pub last_index: u64,
-    /// The members, the leader among them.
+    /// The members, including the leader.
     pub servers: Vec<Seen<Id>>,
 }
 
-/// What is to be done.
+/// A membership change for the leader to make.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action<Id> {
-    /// Give this learner a vote.
+    /// Promote this learner to voter.
     Promote(Id),
     /// Remove this dead server.
     Remove(Id),
 }
 
-/// How one server is.
+/// One server's health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerHealth<Id> {
-    /// Which.
+    /// The server ID.
     pub id: Id,
-    /// Whether it votes.
+    /// Whether the server is a voter.
     pub is_voter: bool,
-    /// Whether it leads.
+    /// Whether the server is the leader.
     pub is_leader: bool,
-    /// Whether it is healthy.
+    /// Whether the server is healthy.
     pub healthy: bool,
-    /// Since when it is as healthy or not as now.
+    /// When `healthy` last changed.
     pub stable_since: Timestamp,
-    /// How long ago it answered.
+    /// Time since the last response.
     pub last_contact: Option<Nanos>,
-    /// The index of the last entry that it is known to have.
+    /// The Raft match index.
     pub last_index: Option<u64>,
 }
 
-/// How the servers are.
+/// The health of all servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health<Id> {
     /// All servers are healthy.
     pub healthy: bool,
     /// How many healthy voters may fail before there is no quorum.
     pub failure_tolerance: usize,
-    /// Each of them, by id.
+    /// Each server's health, sorted by ID.
     pub servers: Vec<ServerHealth<Id>>,
 }
 
-/// What is remembered of a server.
+/// Per-server state kept between observations.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     healthy: bool,
@@ -123,7 +124,7 @@ struct Known {
     last_seen: Timestamp,
 }
 
-/// See the module. `Id` is whatever servers go by.
+/// The autopilot state machine, generic over the server ID type.
 #[derive(Clone, Debug)]
 pub struct Autopilot<Id> {
     config: Config,
@@ -131,12 +132,12 @@ pub struct Autopilot<Id> {
 }
 
 impl<Id: Clone + Ord> Autopilot<Id> {
-    /// Nothing seen yet.
+    /// Creates an autopilot without any history.
     pub fn new(config: Config) -> Self {
         Self { config, known: BTreeMap::new() }
     }
 
-    /// Takes what the leader sees now; says how the servers are, and what to do about it.
+    /// Processes an observation, and returns the servers' health and the next action.
     pub fn observe(&mut self, observation: &Observation<Id>) -> (Health<Id>, Option<Action<Id>>) {
         self.known.retain(|id, _| observation.servers.iter().any(|seen| seen.id == *id));
         let mut servers: Vec<ServerHealth<Id>> = observation.servers.iter().map(|seen| self.look(seen, observation)).collect();
@@ -172,7 +173,7 @@ impl<Id: Clone + Ord> Autopilot<Id> {
         }
     }
 
-    /// A learner that has been healthy for long enough. A vote more never costs the quorum: the voter that comes is a healthy one.
+    /// Promotes a stable learner. This cannot lose quorum, because the new voter is healthy.
     fn promotion(&self, servers: &[ServerHealth<Id>], now: Timestamp) -> Option<Action<Id>> {
         if !has_quorum(healthy_voters(servers), servers.iter().filter(|s| s.is_voter).count()) {
             return None;
@@ -182,7 +183,7 @@ impl<Id: Clone + Ord> Autopilot<Id> {
         stable.map(|server| Action::Promote(server.id.clone()))
     }
 
-    /// A dead server that is not needed: learners first.
+    /// Removes a dead server if that is safe, learners first.
     fn removal(&self, servers: &[ServerHealth<Id>], observation: &Observation<Id>) -> Option<Action<Id>> {
         if !self.config.cleanup_dead_servers {
             return None;
@@ -207,7 +208,7 @@ impl<Id: Clone + Ord> Autopilot<Id> {
     }
 }
 
-/// What is to be said about an even number of voters; nothing about an odd one.
+/// Returns a warning if the number of voters is even.
 pub fn warn_of_even(voters: usize) -> Option<String> {
     if voters == 0 || !voters.is_multiple_of(2) {
         return None;

@@ -1,4 +1,4 @@
-//! Tests of [`super`].
+//! Autopilot tests.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use super::*;
@@ -99,7 +99,7 @@ fn a_server_counts_as_dead_from_when_it_answered_last() {
     let c = || Seen { last_contact: Some(Nanos::from_secs(30)), ..seen("c", true) };
     pilot.observe(&look(at(0), vec![seen("a", true), seen("b", true), c()]));
     let later = |pilot: &mut Autopilot<_>, now| pilot.observe(&look(at(now), vec![seen("a", true), seen("b", true), silent("c", true)])).1;
-    // It was first seen at 0, so it counts from there: what another leader knew is not known.
+    // The timer starts at the first observation, at 0. Contact from before that is not counted.
     assert_eq!(later(&mut pilot, 59), None);
     assert_eq!(later(&mut pilot, 60), Some(Action::Remove("c")));
 }
@@ -130,11 +130,11 @@ fn the_leader_is_healthy_whatever_it_says_of_itself() {
     assert!(health.healthy && health.servers[0].is_leader);
 }
 
-/// A member as it really is, for a cluster that does what it is told.
+/// A simulated member of a cluster that executes every action.
 #[derive(Clone, Debug)]
 struct Real {
     is_voter: bool,
-    /// In seconds since the beginning: alive between these.
+    /// Intervals during which the member is up, in seconds since the start.
     up: Vec<(i64, i64)>,
 }
 
@@ -150,7 +150,7 @@ fn real() -> impl Strategy<Value = Real> {
 }
 
 proptest! {
-    /// Whatever comes and goes: an action leaves a quorum of healthy voters where there was one, and never goes below the bounds.
+    /// For any pattern of outages, no action loses an existing quorum of healthy voters or goes below `min_quorum`.
     #[test]
     fn no_action_costs_the_quorum(
         mut members in prop::collection::btree_map(1_u8..9, real(), 0..8),
@@ -162,7 +162,7 @@ proptest! {
         for now in (0..400).step_by(5) {
             let servers = members.iter().map(|(id, real)| Seen {
                 id: *id,
-                // Some come in the place of another.
+                // Some members replace another one at the same address.
                 place: ((id % 5).to_string(), String::new()),
                 is_voter: real.is_voter,
                 last_contact: real.is_up(now).then_some(Nanos::from_millis(10)),

@@ -1,14 +1,14 @@
-//! Scales groups by the policies of their jobs: which is to be looked at, and what follows from what its checks see.
+//! The task group autoscaler: selects the scaling policies that are due, and derives a count from their check results.
 //!
-//! | a check | wants |
+//! | check result | desired count |
 //! |---|---|
-//! | sees more than its target | more, at once |
-//! | sees less | fewer once its window is full, and no fewer than any look within it would have |
-//! | has no value | that the count stays |
-//! | has a value of a part only | that, but no fewer |
+//! | above its target | higher, immediately |
+//! | below its target | lower once its window is full, but at least the highest count that any sample in the window needs |
+//! | no value | unchanged |
+//! | partial value | as for a complete value, but never lower |
 //!
-//! The check that wants most wins, so that no check takes away what another one needs. What was seen is kept here alone: a new leader begins to look anew. When
-//! a count was changed is in the state, so a group rests for its cooldown also then.
+//! The highest desired count wins, so no check takes away capacity that another needs. Samples are only kept in memory, so a new leader
+//! starts without any. The time of the last scaling is in the replicated state, so cooldowns survive a leader change.
 
 pub mod machines;
 pub mod pools;
@@ -22,7 +22,7 @@ use floe_model::{
 use floe_state::State;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What is known of the groups that scale by themselves.
+/// Sample history of the autoscaled task groups.
 #[derive(Debug, Default)]
 pub struct Autoscaler {
     watched: BTreeMap<(JobKey, String), Watched>,
@@ -31,33 +31,33 @@ pub struct Autoscaler {
 #[derive(Debug)]
 struct Watched {
     last_look: Timestamp,
-    /// The count that what was seen is about.
+    /// The group count at which the samples were taken.
     count: i64,
-    /// Since when that is seen.
+    /// When sampling at that count started.
     since: Timestamp,
-    /// By check, the newest last.
+    /// Samples by check, oldest first.
     seen: BTreeMap<String, Vec<(Timestamp, f64)>>,
-    /// How many looks in a row had a check without a value.
+    /// The number of consecutive evaluations in which a check failed.
     troubled: u32,
 }
 
-/// A group that is to be looked at.
+/// A group whose policy is due for evaluation.
 #[derive(Clone, Debug)]
 pub struct Due {
-    /// Its job.
+    /// The job.
     pub job: Arc<Job>,
-    /// Its name.
+    /// The group's name.
     pub group: String,
-    /// Its policy.
+    /// The scaling policy.
     pub policy: Policy,
 }
 
-/// What a check found.
+/// The result of a check's query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Found {
     /// The value, if there is one.
     pub value: Option<f64>,
-    /// What is missing. With a value: it is made of what there was, and good enough to ask for more.
+    /// The query error. If there is also a value, it is partial and only good enough for scaling out.
     pub trouble: Option<String>,
 }
 
@@ -70,24 +70,24 @@ impl From<Result<f64, String>> for Found {
     }
 }
 
-/// What follows from a look.
+/// The outcome of a policy evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing.
+    /// Keep the count.
     Stay,
-    /// The group gets another count.
+    /// Change the count.
     Scale {
-        /// How many.
+        /// The new count.
         count: i64,
-        /// Why, in words.
+        /// A human-readable reason.
         why: String,
     },
-    /// Some checks have had no value twice in a row; in words, once.
+    /// The errors of checks that failed twice in a row. Reported once per streak.
     Trouble(String),
 }
 
 impl Autoscaler {
-    /// The groups whose policies are to be looked at now.
+    /// Returns the groups whose policies are due for evaluation.
     pub fn due(&mut self, view: &State, now: Timestamp) -> Vec<Due> {
         let mut watched = std::mem::take(&mut self.watched);
         let mut due = Vec::new();
@@ -110,17 +110,17 @@ impl Autoscaler {
         due
     }
 
-    /// What follows for a group from what its checks found, in their order.
+    /// Evaluates a group's policy. `measured` has the results of its checks, in order.
     pub fn judge(&mut self, view: &State, due: &Due, found: &[Found], now: Timestamp) -> Verdict {
         let key = due.job.key();
-        // Who changed the job meanwhile may have changed the count.
+        // A concurrent job update may have changed the count.
         let job = view.job(&key).filter(|job| job.job_modify_index == due.job.job_modify_index);
         let watched = self.watched.get_mut(&(key.clone(), due.group.clone()));
         let (Some(group), Some(watched)) = (job.and_then(|job| job.group(&due.group)), watched) else { return Verdict::Stay };
         let count = i64::from(group.count());
         let Vote { count: wanted, why, troubles } = watched.vote(&due.policy, count, found, now);
         watched.troubled = if troubles.is_empty() { 0 } else { watched.troubled.saturating_add(1) };
-        // What is over at the next look is not worth a word.
+        // An error that clears by the next evaluation is not worth reporting.
         let news = watched.troubled == 2;
         let stays = || if news { Verdict::Trouble(troubles.join("; ")) } else { Verdict::Stay };
         if due.policy.needs_all_checks && !troubles.is_empty() || rests(view, &key, group, &due.policy, now) {
@@ -136,14 +136,15 @@ impl Autoscaler {
     }
 }
 
-/// Whether there is anything to measure, where a check wants that. A group at zero is told so instead.
+/// Whether the group has running allocations to measure, if a usage check needs them. A group at zero is evaluated anyway, so that the
+/// error is reported.
 fn has_begun(view: &State, job: &Job, group: &TaskGroup, policy: &Policy) -> bool {
     let measures = policy.checks.iter().any(|check| matches!(check.query, Query::Usage(..)));
     let runs = |a: &Arc<Allocation>| a.task_group == group.name && a.client_status == AllocClientStatus::Running && !a.is_terminal();
     !measures || group.count() == 0 || view.allocs_of_job(&job.key()).any(runs)
 }
 
-/// Whether the group is left alone for now.
+/// Whether the group is in its cooldown, or its job has an active deployment.
 fn rests(view: &State, key: &JobKey, group: &TaskGroup, policy: &Policy, now: Timestamp) -> bool {
     let cools = view.last_scaled(key, &group.name).is_some_and(|at| (at..at.plus(policy.cooldown)).contains(&now));
     cools || view.deployments_of_job(key).any(|deployment| deployment.is_active())
@@ -162,7 +163,7 @@ impl Watched {
         Watched { last_look: now, count: 0, since: now, seen: BTreeMap::new(), troubled: 0 }
     }
 
-    /// Adds the samples in `found`, which are in the order of the checks and were taken at `count`.
+    /// Adds the samples in `measured`, which are in the order of the checks and were taken at `count`.
     fn vote(&mut self, policy: &Policy, count: i64, found: &[Found], now: Timestamp) -> Vote {
         if self.count != count || self.since > now {
             (self.count, self.since, self.seen) = (count, now, BTreeMap::new());
@@ -173,10 +174,10 @@ impl Watched {
             let mut wish = if check.query == Query::None { wanted(&check.strategy, count, &[0.0]) } else { None };
             if let Some(value) = found.value {
                 let seen = self.remember(check, value, now);
-                // What was not seen for so long might have wanted more.
+                // Until the window is full, the missing samples might have required a higher count.
                 let is_full = now.since(self.since) >= Nanos(check.window.0 - policy.interval.0);
                 wish = wanted(&check.strategy, count, &seen).filter(|wish| *wish > count || is_full || !check.strategy.follows_target());
-                // A node that was needed within the window is not given up.
+                // Keep any node that was needed within the window.
                 if check.query == Query::Pool(PoolMetric::NodesNeeded) && check.strategy == Strategy::PassThrough {
                     let highest = if is_full { seen.iter().map(|value| rounded_up(*value)).max().unwrap_or(count) } else { count };
                     wish = wish.map(|wish| wish.max(highest.min(count)));
@@ -193,17 +194,17 @@ impl Watched {
         Vote { count, why, troubles }
     }
 
-    /// What the check has seen within its window, with this value as the newest. A policy is refused whose window holds too many.
+    /// Records `value` and returns the check's samples within its window, oldest first. Policy validation limits their number.
     fn remember(&mut self, check: &Check, value: f64, now: Timestamp) -> Vec<f64> {
         let seen = self.seen.entry(check.name.clone()).or_default();
-        // What is ahead was seen before the clock was set back.
+        // Drop future samples, which predate a backward clock step.
         seen.retain(|(at, _)| *at <= now && now.since(*at) < check.window);
         seen.push((now, value));
         seen.iter().map(|(_, value)| *value).collect()
     }
 }
 
-/// What checks want, those of one group together.
+/// The desired count and its reason for each check, or for each group of checks.
 #[derive(Default)]
 struct Wishes(BTreeMap<(bool, String), Option<(i64, String)>>);
 
@@ -218,14 +219,14 @@ impl Wishes {
         }
     }
 
-    /// The most that any wants; those that want nothing want what there is.
+    /// The highest desired count. A check without a preference desires the current count.
     fn strongest(self, present: i64) -> (i64, String) {
         let wishes = self.0.into_values().map(|wish| wish.unwrap_or((present, String::new())));
         wishes.max_by_key(|(count, _)| *count).unwrap_or((present, String::new()))
     }
 }
 
-/// The count that a strategy wants after these looks, of which the last one is the newest; `None` when it has no wish.
+/// The count that a strategy desires for `samples`, oldest first. `None` means no preference.
 fn wanted(strategy: &Strategy, count: i64, seen: &[f64]) -> Option<i64> {
     let newest = *seen.last()?;
     match strategy {
@@ -246,7 +247,7 @@ fn wanted(strategy: &Strategy, count: i64, seen: &[f64]) -> Option<i64> {
             }
             Some(match step {
                 Step::Delta(by) => count + by,
-                // At least one, in the direction that was meant.
+                // Change by at least one, in the intended direction.
                 Step::Percentage(part) => {
                     let by = count as f64 * part / 100.0;
                     count + if *part < 0.0 { -rounded_up(-by) } else { rounded_up(by).max(1) }
@@ -259,13 +260,13 @@ fn wanted(strategy: &Strategy, count: i64, seen: &[f64]) -> Option<i64> {
     }
 }
 
-/// The next whole number, within what a count can be.
+/// Rounds up and clamps to the valid range of counts.
 #[allow(clippy::cast_possible_truncation, reason = "it is within what fits")]
 fn rounded_up(value: f64) -> i64 {
     value.ceil().clamp(0.0, MAX_JOB_COUNT as f64) as i64
 }
 
-/// A value as people read it.
+/// Formats a value for messages.
 fn figure(value: f64) -> String {
     if value.fract() == 0.0 || value.abs() >= 1000.0 { format!("{value:.0}") } else { format!("{value:.2}") }
 }

@@ -1,4 +1,4 @@
-//! Groups that are scaled by what their checks see.
+//! Task group autoscaler tests.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use super::*;
@@ -6,7 +6,7 @@ use floe_model::{JobType, Nanos, job::ScalingPolicy};
 use floe_state::{Command, Entry, Outcome, Stamp, command::RegisterJob, scaling::ScaleJob};
 use serde_json::{Value, json};
 
-/// A cluster with one job, whose group has a policy.
+/// A cluster with one job, whose group has a scaling policy.
 struct World {
     state: State,
     now: Timestamp,
@@ -35,7 +35,7 @@ impl World {
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
 
-    /// Looks once, ten seconds later.
+    /// Advances ten seconds and evaluates the policy once.
     fn look(&mut self, found: &[Result<f64, String>]) -> Verdict {
         self.now = self.now.plus(Nanos::from_secs(10));
         let due = self.scaler.due(&self.state, self.now).pop().expect("the policy is due");
@@ -73,7 +73,7 @@ fn a_target_is_kept_by_more_at_once_and_by_fewer_when_the_whole_window_agrees() 
     w = World::new(4, (1, 10), json!({"cooldown": "1m", "check": {"a": target(50.0)}}));
     assert_eq!(w.count(50.4), None, "so near is near enough");
     assert_eq!(w.look(&[Ok(75.0)]), Verdict::Scale { count: 6, why: "check \"a\" measured 75".to_owned() });
-    // The look at 75 lies within the window of a minute.
+    // The sample of 75 is still within the one-minute window.
     for _ in 0..5 {
         assert_eq!(w.count(10.0), None);
     }
@@ -163,7 +163,7 @@ fn what_allocations_use_is_asked_once_some_run() {
     let alloc = Allocation { node_id: "n".into(), client_status: AllocClientStatus::Running, ..alloc };
     w.run(Command::Plan(Box::new(floe_state::Plan { job, placements: vec![alloc], ..floe_state::Plan::default() })));
     assert_eq!(w.count(100.0), Some(2));
-    // At zero there is nothing to wait for, and somebody should hear why it stays so.
+    // A group at zero has no allocations to wait for, and the operator should learn why it stays there.
     w.scale(0);
     assert_eq!(w.scaler.due(&w.state, w.now.plus(Nanos::from_secs(60))).len(), 1);
 }

@@ -1,13 +1,13 @@
-//! Evaluations that found no room, and what wakes them.
+//! Tracks evaluations that are blocked on capacity, and unblocks them.
 //!
-//! A change to a node or a volume wakes all of them, because it may also change why they are blocked. The end of an allocation wakes only those
-//! that it can help. One that still does not fit is blocked again, which writes nothing unless the reasons have changed.
+//! A node or volume change unblocks all of them, because it may also change why they are blocked. A terminated allocation unblocks only
+//! those that it can help. An evaluation that still does not fit is blocked again, which writes nothing unless the reasons have changed.
 
 use floe_model::{EvalId, EvalStatus, Evaluation, JobKey, NodeId};
 use floe_state::Plan;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// How many evaluations may be blocked at once; beyond, the lowest priority is refused and counted. It stays blocked in the state.
+/// Maximum number of tracked evaluations. Further ones are dropped and counted, but stay blocked in the state.
 pub const MAX_BLOCKED: usize = 100_000;
 
 /// Blocked evaluations by job (and node, for system jobs).
@@ -15,15 +15,14 @@ pub const MAX_BLOCKED: usize = 100_000;
 pub struct Blocked {
     evals: BTreeMap<EvalId, Arc<Evaluation>>,
     by_job: BTreeMap<(JobKey, NodeId), EvalId>,
-    /// The index of the last change of capacity, so that one which happened while the scheduler worked is not missed.
+    /// The index of the last capacity change, so that a change during scheduling is not missed.
     last_change: u64,
-    /// How many were refused because too many were blocked.
+    /// The number of evaluations dropped because of [`MAX_BLOCKED`].
     pub dropped: u64,
 }
 
 impl Blocked {
-    /// Takes an evaluation that found no room. When capacity changed after the scheduler looked (`snapshot_index`), it is handed back at
-    /// once to be looked at again.
+    /// Tracks a blocked evaluation. If capacity changed after its `snapshot_index`, returns it for an immediate retry instead.
     #[must_use]
     pub fn block(&mut self, eval: Arc<Evaluation>) -> Option<Arc<Evaluation>> {
         if eval.status != EvalStatus::Blocked {
@@ -44,14 +43,14 @@ impl Blocked {
         None
     }
 
-    /// Forgets an evaluation that ended by other means.
+    /// Stops tracking an evaluation that ended some other way.
     pub fn forget(&mut self, id: &EvalId) {
         if let Some(eval) = self.evals.remove(id) {
             self.by_job.remove(&(eval.job_key(), eval.node_id.clone()));
         }
     }
 
-    /// Forgets what a job had blocked: it was stopped or registered anew.
+    /// Stops tracking the evaluations of a job that was stopped or registered again.
     pub fn forget_job(&mut self, key: &JobKey) {
         let ids: Vec<EvalId> = self.evals.values().filter(|e| e.job_key() == *key).map(|e| e.id.clone()).collect();
         for id in ids {
@@ -59,13 +58,13 @@ impl Blocked {
         }
     }
 
-    /// Capacity changed at `index`: hands out everything that should be looked at again.
+    /// Records a capacity change at `index`, and returns all evaluations for a retry.
     #[must_use]
     pub fn capacity_changed(&mut self, index: u64) -> Vec<Arc<Evaluation>> {
         self.capacity_freed(index, |_| true)
     }
 
-    /// Capacity was freed at `index`: hands out the evaluations that `may_fit` selects.
+    /// Records that capacity was freed at `index`, and returns the evaluations that `may_fit` selects.
     #[must_use]
     pub fn capacity_freed(&mut self, index: u64, may_fit: impl Fn(&Evaluation) -> bool) -> Vec<Arc<Evaluation>> {
         self.last_change = self.last_change.max(index);
@@ -74,11 +73,11 @@ impl Blocked {
         woken
     }
 
-    /// How many are blocked.
+    /// The number of blocked evaluations.
     pub fn len(&self) -> usize {
         self.evals.len()
     }
-    /// True when none is.
+    /// Whether no evaluation is blocked.
     pub fn is_empty(&self) -> bool {
         self.evals.is_empty()
     }

@@ -1,118 +1,118 @@
-//! The beginning of a cluster by several servers: whom each of them supports to be the first, and when that one begins.
+//! Multi-server bootstrap: decides which server each one supports as the initial server, and when that server bootstraps the cluster.
 //!
-//! | this server | sees | and then |
+//! | state | observation | action |
 //! |---|---|---|
-//! | waits, supports nobody | every address answers, by as many servers as are expected, all of which wait | supports the lowest id of them, for ever |
-//! | waits, supports itself | the same servers, and each supports it | begins the cluster |
-//! | waits | a server that is in a cluster | asks it to be let in |
+//! | waiting, supports no server | every address responds, with the expected number of servers, all waiting | support the lowest ID, permanently |
+//! | waiting, supports itself | the same, and all of them support it | bootstrap the cluster |
+//! | waiting | a server that is already in a cluster | ask to join it |
 //!
-//! What is supported must be on disk before anybody is told of it, and what others say counts only as an answer to a question of the same round.
-//! Then two servers cannot both begin a cluster that one of the others was to be in: that one would have to support both. Servers that lost their
-//! disk have another id, so they are others, and the one that waits for them says so. Nobody begins before every address answers: a server with an
-//! empty disk that cannot reach the cluster it was in cannot begin another one beside it.
+//! A server must persist its choice before announcing it, and only accepts responses to requests of the current round. Two servers
+//! therefore cannot bootstrap clusters with a common member, which would have to support both. A server that lost its disk has a new ID and
+//! counts as a different server; a peer that still waits for the old ID reports this. No server bootstraps until every address responds, so
+//! a server with an empty disk that cannot reach its former cluster cannot create a second one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many servers may begin a cluster together.
+/// Maximum number of servers that can bootstrap a cluster together.
 pub const MAX_EXPECT: u16 = 7;
 const _: () = assert!(MAX_EXPECT as usize == floe_state::tokens::MAX_FOUNDERS);
 
-/// A server that waits for the others.
+/// The state of a server that is waiting to bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founder<Id> {
-    /// Which.
+    /// The server ID.
     pub id: Id,
-    /// How many servers it is to begin with, itself included.
+    /// The expected number of servers, including this one.
     pub expect: u16,
-    /// Which server it supports to be the first. Once said this never changes.
+    /// The server that it supports as the initial server. Never changes once announced.
     pub supports: Option<Id>,
 }
 
-/// What came back from an address in this round.
+/// The result of polling an address in this round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen<Id> {
-    /// Nothing, for this reason.
+    /// No response, with the error.
     Nothing(String),
-    /// A server that waits, too.
+    /// A server that is also waiting.
     Waiting(Founder<Id>),
     /// A server that is in a cluster.
     Member,
 }
 
-/// What to do.
+/// The next bootstrap step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<Id> {
-    /// Look again later.
+    /// Poll again later.
     Wait(Vec<Obstacle<Id>>),
-    /// Keep that this server supports that one, and look again.
+    /// Persist support for this server, then poll again.
     Support(Id),
-    /// Begin the cluster with these servers, this one among them.
+    /// Bootstrap the cluster with these servers, which include this one.
     Begin(BTreeSet<Id>),
-    /// Ask the server at this address to be let in.
+    /// Ask to join the server at this address.
     Join(String),
 }
 
-/// What a server waits for.
+/// A reason why bootstrap cannot proceed yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle<Id> {
-    /// Nobody answers at an address.
+    /// An address does not respond.
     #[error("{address} does not respond: {why}")]
     Silent {
-        /// Where.
+        /// The address.
         address: String,
-        /// Why not.
+        /// The error.
         why: String,
     },
-    /// Two configurations.
+    /// A peer has a different `bootstrap_expect`.
     #[error("{address} has bootstrap_expect = {theirs}, but this server has {ours}: set the same value on all servers")]
     OtherExpect {
-        /// Where the other one is.
+        /// The peer's address.
         address: String,
-        /// What it expects.
+        /// The peer's value.
         theirs: u16,
-        /// What this one does.
+        /// This server's value.
         ours: u16,
     },
-    /// Fewer servers are named than are expected.
+    /// Fewer servers are listed than expected.
     #[error("only {found} servers are named in retry_join, this one included, and bootstrap_expect is {expect}: name all of them")]
     TooFew {
-        /// How many there are.
+        /// The number of servers found.
         found: usize,
-        /// How many should be.
+        /// The expected number.
         expect: u16,
     },
-    /// More servers are named than are expected.
+    /// More servers are listed than expected.
     #[error(
         "{found} servers respond at the retry_join addresses, this one included, but bootstrap_expect is {expect}: list only the initial \
          servers, and join the others with tokens"
     )]
     TooMany {
-        /// How many there are.
+        /// The number of servers found.
         found: usize,
-        /// How many should be.
+        /// The expected number.
         expect: u16,
     },
-    /// Somebody waits for a server that is not there.
+    /// A server supports an initial server that no longer exists.
     #[error(
         "{who} waits for server {first} to bootstrap the cluster, and none of the servers has that id: if it lost its disk, stop all waiting \
          servers, run `floe operator reset -data-dir DIR -confirm` on each, and start them again"
     )]
     Gone {
-        /// Who waits: an address, or this server.
+        /// The waiting server: an address, or "this server".
         who: String,
-        /// For whom.
+        /// The missing initial server.
         first: Id,
     },
-    /// All are there; the rest takes a moment.
+    /// All servers are present, and bootstrap is imminent.
     #[error("{first} will bootstrap the cluster")]
     First {
-        /// Who begins.
+        /// The initial server.
         first: Id,
     },
 }
 
 impl<Id: Clone + Ord + std::fmt::Display> Founder<Id> {
-    /// Decides about what came back from each address in this round. This server may itself answer at one of them.
+    /// Chooses the next step from this round's poll results. One of the addresses may be this server's own.
     pub fn step(&self, seen: &BTreeMap<String, Seen<Id>>) -> Step<Id> {
         if let Some(address) = seen.iter().find_map(|(address, seen)| matches!(seen, Seen::Member).then_some(address)) {
             return Step::Join(address.clone());
@@ -131,12 +131,12 @@ impl<Id: Clone + Ord + std::fmt::Display> Founder<Id> {
         }
     }
 
-    /// The servers that wait, this one among them.
+    /// The IDs of the waiting servers, including this one.
     fn servers(&self, seen: &BTreeMap<String, Seen<Id>>) -> BTreeSet<Id> {
         waiting(seen).map(|(_, other)| other.id.clone()).chain([self.id.clone()]).collect()
     }
 
-    /// Why there can be no first yet.
+    /// The reasons why no initial server can be chosen yet.
     fn obstacles(&self, seen: &BTreeMap<String, Seen<Id>>) -> Vec<Obstacle<Id>> {
         let ours = self.expect;
         let mut found = Vec::new();

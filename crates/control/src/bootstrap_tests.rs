@@ -1,10 +1,10 @@
-//! Tests of [`super`]: what each view leads to, and whole beginnings with crashes, lost messages and lost disks.
+//! Bootstrap tests: single decisions, and simulations with crashes, lost messages and lost disks.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 use super::*;
 use proptest::prelude::*;
 
-/// What server 1 of three does that supports `supports`, when it sees this at the addresses b and c.
+/// The step that server 1 of three takes, given whom it supports and the poll results of addresses b and c.
 fn step(supports: Option<u32>, b: Seen<u32>, c: Seen<u32>) -> Step<u32> {
     let own = Founder { id: 1, expect: 3, supports };
     own.step(&[("a", Seen::Waiting(own.clone())), ("b", b), ("c", c)].map(|(address, seen)| (address.to_owned(), seen)).into())
@@ -18,7 +18,7 @@ fn silent() -> Seen<u32> {
     Seen::Nothing("connection refused".to_owned())
 }
 
-/// What is waited for, in words.
+/// The wait reasons, as messages.
 fn why(step: Step<u32>) -> Vec<String> {
     let Step::Wait(obstacles) = step else { panic!("{step:?}") };
     obstacles.iter().map(Obstacle::to_string).collect()
@@ -67,24 +67,24 @@ fn a_first_that_is_gone_is_named() {
     assert!(why(step(Some(9), waits(3, Some(3)), waits(2, None)))[0].starts_with("this server waits for server 9"));
 }
 
-/// A machine with its disk.
+/// A simulated server with its disk.
 #[derive(Clone)]
 struct Machine {
     own: Founder<u32>,
-    /// The first of the cluster that it is in, with those that may be in it.
+    /// The initial server of its cluster, and the servers allowed to join it.
     cluster: Option<(u32, BTreeSet<u32>)>,
     is_up: bool,
-    /// The addresses that it asks.
+    /// The addresses that it polls.
     list: Vec<usize>,
-    /// What came back in this round; gone when it crashes.
+    /// This round's poll results; lost in a crash.
     seen: BTreeMap<String, Seen<u32>>,
 }
 
 #[derive(Clone, Debug)]
 enum Event {
-    /// An answer arrives.
+    /// A poll response arrives.
     Ask(usize, usize),
-    /// A round is over.
+    /// A round ends.
     Decide(usize),
     Stop(usize),
     Start(usize),
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    /// All are there, and everything arrives.
+    /// Starts all servers and delivers every message.
     fn settle(&mut self) {
         let all = 0..self.machines.len();
         all.clone().for_each(|i| self.run(&Event::Start(i)));
@@ -188,7 +188,7 @@ fn event(servers: usize, with_loss: bool) -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Ids in any order, and what happens, for 1 to [`MAX_EXPECT`] servers.
+/// Shuffled IDs and a sequence of events, for 2 to [`MAX_EXPECT`] servers.
 fn story(with_loss: bool) -> impl Strategy<Value = (Vec<u32>, Vec<Event>)> {
     (2..=usize::from(MAX_EXPECT)).prop_flat_map(move |servers| {
         let ids = Just((50_000..50_000 + u32::try_from(servers).unwrap()).collect::<Vec<_>>()).prop_shuffle();
@@ -227,7 +227,7 @@ proptest! {
         seed in proptest::collection::vec((0usize..5, 0usize..5), 5),
         events in proptest::collection::vec(event(5, false), 0..400),
     ) {
-        // Five servers that expect three, each told of two others.
+        // Five servers that expect three, each configured with two others.
         let list = |(i, (a, b)): (usize, &(usize, usize))| vec![i, *a, *b];
         let lists = seed.iter().enumerate().map(list).collect();
         let mut world = World::new(3, &[4, 2, 0, 1, 3], lists);

@@ -1,18 +1,18 @@
-//! The evaluation broker: which evaluation a worker looks at next.
+//! The evaluation broker, which queues evaluations for scheduler workers.
 //!
-//! | state | leaves by |
+//! | state | left by |
 //! |---|---|
 //! | ready (by priority, then age) | `dequeue` |
-//! | behind another of the same job | that one's `ack` |
-//! | waiting for a moment, or resting after a failure | `tick` |
-//! | delivered, with a token | `ack` (done), `nack` or the nack timeout (ready again, later) |
-//! | delivered too often | handed out by `tick` as failed; the server writes it so |
+//! | pending behind another evaluation of the same job | that evaluation's `ack` |
+//! | waiting for its `wait_until`, or backing off after a failure | `tick` |
+//! | delivered, with a token | `ack` (done), or `nack` or the nack timeout (ready again after a delay) |
+//! | over the delivery limit | `tick`, which returns it as failed for the server to record |
 //!
-//! At most one evaluation of a job is delivered at a time, so two workers never plan for the same job. Of those that wait behind it
-//! only the newest matters: the older ones would find nothing to do, and are handed out as canceled.
+//! At most one evaluation per job is delivered at a time, so two workers never plan for the same job. Of those pending behind it, only the
+//! newest runs. The older ones would find nothing to do, and are returned as canceled.
 //!
-//! Two clocks: `now` is the wall clock, by which an evaluation names its moment, and `steady` one that nobody sets. Workers and failures are timed
-//! by the latter: were the wall clock put back by an hour, a job whose evaluation failed once would wait for an hour.
+//! There are two clocks. `now` is wall-clock time, used for `wait_until`. `monotonic` times workers and backoff; otherwise, setting the
+//! wall clock back by an hour would delay the retry of a failed evaluation by an hour.
 
 use floe_model::{EvalId, EvalStatus, Evaluation, JobKey, JobType, Nanos, Timestamp};
 use std::{
@@ -20,19 +20,19 @@ use std::{
     sync::Arc,
 };
 
-/// How long a worker may take before its evaluation is given to another.
+/// How long a worker may hold an evaluation before it is redelivered.
 pub const NACK_TIMEOUT: Nanos = Nanos::from_secs(60);
-/// How often an evaluation is delivered before it counts as failed.
+/// Maximum number of deliveries before an evaluation counts as failed.
 pub const DELIVERY_LIMIT: u32 = 3;
-/// The wait before the first redelivery.
+/// Delay before the first redelivery.
 pub const FIRST_NACK_DELAY: Nanos = Nanos::from_secs(1);
-/// The wait before each later one.
+/// Delay before each later redelivery.
 pub const NACK_DELAY: Nanos = Nanos::from_secs(20);
-/// How many evaluations the broker holds; beyond, it forgets the newest of the lowest priority and counts them. They stay in the state
-/// as pending and come back when the leader changes or a resync is asked for.
+/// Maximum number of evaluations in the broker. Further ones are dropped and counted. They stay pending in the state, and are enqueued
+/// again after a leader change or a resync.
 pub const MAX_HELD: usize = 100_000;
 
-/// What a worker gets.
+/// An evaluation delivered to a worker.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Delivery {
     /// The evaluation.
@@ -41,21 +41,21 @@ pub struct Delivery {
     pub token: u64,
 }
 
-/// What the broker gives up on: to be written to the state by the server.
+/// An evaluation that the broker will not deliver. The server must record this in the state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GivenUp {
-    /// Delivered too often.
+    /// It reached the delivery limit.
     Failed(Arc<Evaluation>),
-    /// A newer evaluation of the same job does its work.
+    /// A newer evaluation of the same job replaces it.
     Superseded {
-        /// The older one.
+        /// The older evaluation.
         eval: Arc<Evaluation>,
-        /// The newer one.
+        /// The newer evaluation.
         by: EvalId,
     },
 }
 
-/// Ready ones in order: highest priority first, then the oldest.
+/// Sort key of ready evaluations: highest priority first, then oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     urgency: i64,
@@ -89,21 +89,21 @@ struct Out {
     job: JobKey,
 }
 
-/// See the module.
+/// The evaluation broker; see the module documentation.
 #[derive(Debug, Default)]
 pub struct Broker {
     held: BTreeMap<EvalId, Held>,
     ready: BTreeSet<Rank>,
     behind: BTreeMap<JobKey, BTreeSet<Rank>>,
     waiting: BTreeSet<(Timestamp, EvalId)>,
-    /// After a failure, by the steady clock.
+    /// Evaluations backing off after a failure, by monotonic time.
     resting: BTreeSet<(Timestamp, EvalId)>,
     out: BTreeMap<EvalId, Out>,
     /// The evaluation of each job that is ready or delivered.
     active: BTreeMap<JobKey, EvalId>,
     given_up: Vec<GivenUp>,
     next_token: u64,
-    /// How many were forgotten because too many were held.
+    /// The number of evaluations dropped because of [`MAX_EVALS`].
     pub dropped: u64,
 }
 
@@ -114,20 +114,20 @@ pub struct BrokerCounts {
     pub ready: usize,
     /// Held by workers.
     pub delivered: usize,
-    /// Behind another of their job.
+    /// Pending behind another evaluation of the same job.
     pub behind: usize,
-    /// Waiting for a moment, or resting after a failure.
+    /// Waiting for their `wait_until`, or backing off after a failure.
     pub waiting: usize,
 }
 
 impl Broker {
-    /// A broker that holds nothing, and knows no token that this one gave out.
+    /// Returns an empty broker that accepts none of the tokens that this one issued.
     #[must_use]
     pub fn emptied(&self) -> Self {
         Broker { next_token: self.next_token, ..Broker::default() }
     }
 
-    /// Takes an evaluation that is to be looked at. One that is known already is taken once.
+    /// Enqueues an evaluation. Duplicates are ignored.
     pub fn enqueue(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
         if self.held.contains_key(&eval.id) || eval.is_terminal() {
             return;
@@ -152,7 +152,7 @@ impl Broker {
         }
     }
 
-    /// Makes an evaluation ready, or puts it behind the one of its job that is at work.
+    /// Marks an evaluation ready, or queues it behind its job's active evaluation.
     fn admit(&mut self, eval: &Arc<Evaluation>) {
         let key = eval.job_key();
         match self.active.get(&key) {
@@ -169,7 +169,7 @@ impl Broker {
         }
     }
 
-    /// The next evaluation, of any of the types given, to a worker.
+    /// Delivers the next ready evaluation of one of the given job types.
     pub fn dequeue(&mut self, types: &[JobType], steady: Timestamp) -> Option<Delivery> {
         let rank = self.ready.iter().find(|r| self.held.get(&r.id).is_some_and(|h| types.contains(&h.eval.job_type)))?.clone();
         self.ready.remove(&rank);
@@ -183,12 +183,12 @@ impl Broker {
         Some(Delivery { eval, token })
     }
 
-    /// True while the worker with `token` holds the evaluation. Asked before a plan is proposed.
+    /// Whether the worker with `token` still holds the evaluation. Checked before a plan is proposed.
     pub fn is_outstanding(&self, id: &EvalId, token: u64) -> bool {
         self.out.get(id).is_some_and(|o| o.token == token)
     }
 
-    /// A worker is done. False when it no longer held the evaluation.
+    /// Acknowledges a finished evaluation. Returns false if the worker no longer holds it.
     pub fn ack(&mut self, id: &EvalId, token: u64) -> bool {
         if !self.is_outstanding(id, token) {
             return false;
@@ -199,7 +199,7 @@ impl Broker {
         true
     }
 
-    /// A worker could not do it. False when it no longer held the evaluation.
+    /// Reports a failed evaluation. Returns false if the worker no longer holds it.
     pub fn nack(&mut self, id: &EvalId, token: u64, steady: Timestamp) -> bool {
         if !self.is_outstanding(id, token) {
             return false;
@@ -222,7 +222,7 @@ impl Broker {
         }
     }
 
-    /// The job's work is done: the newest that waited behind becomes ready, older ones are superseded.
+    /// Releases the job: its newest pending evaluation becomes ready, and older ones are superseded.
     fn release(&mut self, job: &JobKey) {
         self.active.remove(job);
         let Some(mut ranks) = self.behind.remove(job) else { return };
@@ -239,7 +239,7 @@ impl Broker {
         }
     }
 
-    /// Forgets an evaluation that ended by other means, for example canceled by a user.
+    /// Removes an evaluation that ended some other way, such as being canceled by a user.
     pub fn forget(&mut self, id: &EvalId) {
         let Some(held) = self.held.remove(id) else { return };
         let key = held.eval.job_key();
@@ -255,7 +255,7 @@ impl Broker {
         }
     }
 
-    /// Lets time pass: wakes what waited, takes back what took too long, and hands out what is given up.
+    /// Advances time: nacks timed-out deliveries, admits evaluations whose delay has passed, and returns the abandoned ones.
     pub fn tick(&mut self, now: Timestamp, steady: Timestamp) -> Vec<GivenUp> {
         let late: Vec<EvalId> = self.out.iter().filter(|(_, o)| o.deadline <= steady).map(|(id, _)| id.clone()).collect();
         for id in late {
@@ -281,12 +281,12 @@ impl Broker {
     }
 }
 
-/// Takes out what stands at or before a moment.
+/// Pops the timers that are due at or before `now`.
 fn until(moments: &mut BTreeSet<(Timestamp, EvalId)>, moment: Timestamp) -> impl Iterator<Item = EvalId> {
     std::iter::from_fn(move || if moments.first()?.0 <= moment { moments.pop_first() } else { None }).map(|(_, id)| id)
 }
 
-/// True for evaluations that the broker (rather than [`crate::Blocked`]) wants.
+/// Whether the evaluation belongs in the broker rather than in [`crate::Blocked`].
 pub fn wants(eval: &Evaluation) -> bool {
     eval.status == EvalStatus::Pending
 }
@@ -418,7 +418,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happens, no job is worked on twice at once, and every evaluation ends: acknowledged, given up or superseded.
+        /// A job never has two outstanding evaluations, and every evaluation ends up acknowledged, failed or superseded.
         #[test]
         fn nothing_is_lost_and_nothing_runs_twice(steps in proptest::collection::vec((0u8..6, 0u8..4), 1..200)) {
             let mut b = Broker::default();
@@ -445,7 +445,7 @@ mod tests {
                 let jobs: Vec<_> = out.iter().filter(|(e, t)| b.is_outstanding(&e.id, *t)).map(|(e, _)| e.job_key()).collect();
                 prop_assert_eq!(jobs.len(), jobs.iter().collect::<BTreeSet<_>>().len());
             }
-            // Drain: with willing workers everything ends.
+            // Drain the broker with workers that ack everything.
             for _ in 0..2_000 {
                 now += 7;
                 for g in b.tick(at(now), at(now)) {

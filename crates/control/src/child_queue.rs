@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-/// A digest of everything that decides where a child can be placed.
+/// A digest of the job fields that affect a child's placement.
 type Shape = (u64, u64);
 
 /// Blocked evaluations of children, by shape and age.

@@ -79,7 +79,7 @@ fn set_evals(state: &mut State, status: EvalStatus) {
     apply(state, Command::UpdateEvals { evals });
 }
 
-/// What a newly elected leader proposes.
+/// The launches that a newly elected leader proposes.
 fn due(state: &State, now: &str) -> Vec<Command> {
     Launcher::new(state).due(at(now), at(now))
 }

@@ -8,10 +8,10 @@ use floe_state::{
 
 /// How long no deadline is enforced after a step forward, so that the adjustment can be committed first.
 const SETTLE: Nanos = Nanos::from_secs(5);
-/// How often the state is searched for timers of another leader's clock, or of a step that was too short to be seen.
+/// How often the state is scanned for timers set by another leader's clock, or during a step too brief to be detected.
 const SEARCH_EVERY: Nanos = Nanos::from_secs(60);
 
-/// Compares the wall clock with the monotonic one. The default searches the state at its first tick.
+/// Compares the wall clock with the monotonic clock. A new instance scans the state on its first tick.
 #[derive(Debug, Default)]
 pub struct ClockWatch {
     /// The wall and the monotonic time of the last tick.
@@ -30,7 +30,7 @@ pub enum ClockChange {
 }
 
 impl ClockChange {
-    /// The command that moves them; `None` while older servers remain.
+    /// The command that adjusts the timers; `None` while older servers remain.
     pub fn command(self, view: &State) -> Option<Command> {
         let forward = match self {
             ClockChange::Stepped(by) => by.max(Nanos::ZERO),
@@ -58,7 +58,7 @@ impl ClockWatch {
         view.has_future_timers(now).then_some(ClockChange::Behind)
     }
 
-    /// Searches the state at the next tick, because it was replaced.
+    /// Schedules a scan for the next tick, because the state was replaced.
     pub fn search_soon(&mut self) {
         self.search_at = Nanos::ZERO;
     }

@@ -1,14 +1,14 @@
-//! Deployments that made no progress in time.
+//! Fails deployments that miss their progress deadline.
 
 use floe_model::{Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
 
-/// Why a deployment failed, in the words that clients know.
+/// Nomad's status description for a missed progress deadline.
 pub const NO_PROGRESS: &str = "Failed due to progress deadline";
-/// The same when an allocation became unhealthy and the group allows none.
+/// Nomad's status description for an unhealthy allocation in a group without a progress deadline.
 pub const UNHEALTHY: &str = "Failed due to unhealthy allocations";
 
-/// Commands that fail the deployments whose time is up. Idempotent: a deployment that is over is not named again.
+/// Commands that fail the deployments past their deadline. Idempotent, because terminal deployments are skipped.
 pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
     view.deployments()
         .filter(|d| d.status == DeploymentStatus::Running)
@@ -18,7 +18,7 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
                 .values()
                 .filter(|g| g.progress_deadline.0 > 0)
                 .any(|g| must_progress(view, g) && !g.require_progress_by.is_never() && g.require_progress_by <= now);
-            // Without a deadline the first unhealthy allocation decides.
+            // Without a deadline, the first unhealthy allocation fails the deployment.
             let unhealthy = d.task_groups.values().any(|g| g.progress_deadline.0 == 0 && g.unhealthy_allocs > 0);
             let description = if late { NO_PROGRESS } else { UNHEALTHY };
             (late || unhealthy).then(|| Command::UpdateDeployment {
@@ -35,7 +35,7 @@ fn must_progress(view: &State, group: &floe_model::deployment::DeploymentState) 
     if group.needs_promotion() { !view.is_promotable(group) } else { group.healthy_allocs < group.desired_total }
 }
 
-/// The next moment at which [`expired`] may name a deployment.
+/// The earliest progress deadline, at which [`expired`] may next fail a deployment.
 pub fn next_moment(view: &State) -> Option<Timestamp> {
     let active = view.deployments().filter(|d| d.status == DeploymentStatus::Running);
     active

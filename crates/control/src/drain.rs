@@ -1,13 +1,14 @@
-//! Drains: whose turn it is to leave a node, and which nodes are empty. Looks at the state alone, so a new leader goes on where the last one was.
+//! Node drains: selects the allocations to migrate next, and detects completed drains. It depends only on the state, so a new leader
+//! resumes where the previous one stopped.
 //!
-//! | work | goes |
+//! | allocation | leaves the node |
 //! |---|---|
-//! | of a service | as many at a time as the group's `migrate` allows, counted over all nodes; the next when their successors are healthy |
-//! | of a batch job | when it has ended, or the drain's time is up |
-//! | of a system job | when nothing else is left, or the time is up; not at all when the drain leaves them alone |
-//! | a CSI node plugin | not before its volumes are detached from the node, also when the time is up |
+//! | service | as many at a time as the group's `migrate` block allows, across all nodes; the next ones once the replacements are healthy |
+//! | batch | when it finishes, or at the drain deadline |
+//! | system | when no other allocations remain, or at the deadline; never if the drain ignores system jobs |
+//! | CSI node plugin | only after its volumes are detached from the node, even past the deadline |
 //!
-//! A service's allocation that finds no other place stays until the time is up ([`floe_state::drain::may_wait`]).
+//! A service allocation that cannot be placed elsewhere stays until the deadline ([`floe_state::drain::may_wait`]).
 
 use floe_model::{AllocClientStatus, AllocId, Allocation, JobKey, JobType, Nanos, Timestamp, canonical::default_migrate, group::TaskGroup};
 use floe_state::{
@@ -16,7 +17,7 @@ use floe_state::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// What the leader does now for nodes that drain. Repeated without harm.
+/// The commands that advance all drains. Idempotent.
 pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
     let (mut moves, mut empty, mut services) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
     for node in view.nodes().filter(|node| node.drain) {
@@ -39,7 +40,7 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
     for (key, group) in &services {
         moves.extend(turns(view, key, group, now));
     }
-    // Those that are marked wait for the scheduler, unless it has forgotten them.
+    // Allocations that are already marked wait for the scheduler, unless it has no evaluation left for them.
     moves.retain(|id| view.alloc(id).is_some_and(|a| !is_marked(a) || !is_asked(view, a, now)));
     let mut commands = Vec::new();
     if !moves.is_empty() {
@@ -63,7 +64,7 @@ fn is_marked(alloc: &Allocation) -> bool {
     alloc.desired_transition.migrate == Some(true)
 }
 
-/// Allocations of a service's group that may leave their draining nodes now.
+/// The allocations of a service group that may migrate off their draining nodes now.
 fn turns(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Vec<AllocId> {
     let Some(job) = view.job(key).filter(|job| !job.stop) else { return Vec::new() };
     let Some(group) = job.group(name) else { return Vec::new() };
@@ -80,7 +81,7 @@ fn turns(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Vec<AllocId>
     let drains = |a: &&&Arc<Allocation>| view.node(&a.node_id).is_some_and(|node| node.drain);
     let mut may_go = Vec::new();
     for alloc in live.iter().filter(drains) {
-        // Who does not serve is not missed.
+        // Moving an allocation that is not serving costs no availability.
         if alloc.is_unhealthy() || alloc.is_canary() || alloc.client_status == AllocClientStatus::Unknown {
             may_go.push(alloc.id.clone());
         } else if room > 0 {
@@ -95,7 +96,8 @@ fn wanted(group: &TaskGroup) -> usize {
     usize::try_from(group.count()).unwrap_or(usize::MAX)
 }
 
-/// Whether an allocation is known to be well. A client of an older build says so only in a deployment: then time tells.
+/// Whether an allocation is known to be healthy. Older clients report health only during a deployment, so otherwise it counts once it has
+/// run past `healthy_deadline`.
 fn serves(alloc: &Allocation, patience: Nanos, now: Timestamp) -> bool {
     let is_old = alloc.deployment_id.is_empty() && Timestamp(alloc.create_time).plus(patience) <= now;
     let is_known = alloc.client_status != AllocClientStatus::Unknown;

@@ -1,13 +1,13 @@
-//! Which server holds the floating IP.
+//! Floating IP failover: decides which server holds the address.
 //!
-//! | the holder is | the address |
+//! | holder | address |
 //! |---|---|
 //! | healthy | stays, even if a former holder has returned |
 //! | impaired or draining | moves after [`GRACE`], but not within [`HOLD`] of the last move |
-//! | down, or absent | moves at once |
+//! | down, or absent | moves immediately |
 //! | a server that the configuration does not list | stays: an operator or another cluster has claimed it |
 //!
-//! It moves to the node that has been healthy longest, and to a draining one only if no other serves.
+//! The address moves to the node that has been healthy longest, and to a draining node only if no other can serve it.
 
 use floe_model::{
     Nanos, Node, NodeStatus, Timestamp,
@@ -20,7 +20,7 @@ use std::{
     mem,
 };
 
-/// How long the holder may be impaired. An agent restart impairs it for a moment.
+/// How long the holder may be impaired. An agent restart impairs it briefly.
 pub const GRACE: Nanos = Nanos::from_secs(3);
 /// The shortest time between two moves, unless the holder is down.
 pub const HOLD: Nanos = Nanos::from_secs(60);
@@ -31,13 +31,13 @@ pub type ServerId = u64;
 /// How well a node can serve the address, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// It misses its heartbeats, or is not registered.
+    /// The node misses its heartbeats, or is not registered.
     Down,
-    /// It has no working proxy.
+    /// The node has no working proxy.
     Impaired,
-    /// It serves, but is draining or ineligible, and so may be about to stop.
+    /// The node serves traffic, but is draining or ineligible, and so may be about to stop.
     Draining,
-    /// It serves.
+    /// The node serves traffic.
     Healthy,
 }
 
@@ -56,8 +56,8 @@ impl Health {
     }
 }
 
-/// Marks servers as impaired whose proxy does not respond to the leader, which is known long before a heartbeat times out. Silence counts only while
-/// another serving node responds: otherwise the cause may be a firewall, or the leader's own network.
+/// Marks servers as impaired if their proxy does not respond to the leader, which shows long before a heartbeat times out. This applies
+/// only while another serving node responds; otherwise the cause may be a firewall, or the leader's own network.
 pub fn impair_silent(servers: &mut [(ServerId, Health)], silent: &BTreeSet<ServerId>) {
     if servers.iter().any(|(id, health)| *health >= Health::Draining && !silent.contains(id)) {
         for (_, health) in servers.iter_mut().filter(|(id, _)| silent.contains(id)) {
@@ -69,17 +69,17 @@ pub fn impair_silent(servers: &mut [(ServerId, Health)], silent: &BTreeSet<Serve
 /// What to do with the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Leave it where it is.
+    /// Keep the current holder.
     Keep,
     /// Assign it to this server.
     Assign(ServerId),
-    /// It should move, but no node can take it.
+    /// The address should move, but no node can take it.
     NoCandidate,
-    /// This unlisted server has it.
+    /// This unlisted server holds it.
     Foreign(ServerId),
 }
 
-/// What the leader remembers. A new leader starts without it.
+/// In-memory failover state. A new leader starts with an empty one.
 #[derive(Debug, Default)]
 pub struct Failover {
     /// Each server's health, and since when it has been healthy or not.

@@ -1,18 +1,18 @@
-//! What is over and old enough to forget.
+//! Garbage collection of terminal objects.
 
 use floe_model::{AllocId, Deployment, EvalId, JobStatus, Nanos, NodeStatus, Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
 use std::collections::BTreeSet;
 
-/// How many things one command forgets at most, so that apply stays short.
+/// Maximum number of objects that one command deletes, to keep apply fast.
 pub const BATCH: usize = 1_000;
 
-/// How long things are kept after they are over.
+/// Retention periods of terminal objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
     /// Evaluations with their allocations.
     pub evals: Nanos,
-    /// The same of batch jobs.
+    /// Evaluations and allocations of batch jobs.
     pub batch_evals: Nanos,
     /// Dead jobs.
     pub jobs: Nanos,
@@ -23,7 +23,7 @@ pub struct Thresholds {
 }
 
 impl Thresholds {
-    /// Nothing that is over is kept.
+    /// Collects every terminal object immediately.
     pub const NOTHING: Thresholds =
         Thresholds { evals: Nanos::ZERO, batch_evals: Nanos::ZERO, jobs: Nanos::ZERO, nodes: Nanos::ZERO, deployments: Nanos::ZERO };
 }
@@ -40,7 +40,7 @@ impl Default for Thresholds {
     }
 }
 
-/// Commands that forget what is over, at most [`BATCH`] of each kind a call.
+/// Commands that delete expired terminal objects, at most [`BATCH_SIZE`] of each kind per call.
 pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
     let mut commands = crate::child_gc::collect(view, now, keep.jobs);
     let old = |modified: i64, keep: Nanos| Timestamp(modified).plus(keep) <= now;
@@ -84,8 +84,8 @@ fn halts_rollout(view: &State, deployment: &Deployment) -> bool {
         && view.deployments_of_job(&key).all(|other| other.create_index <= deployment.create_index)
 }
 
-/// Ended evaluations whose allocations have all ended, with those allocations. A batch job that is not dead keeps its own, because the
-/// scheduler reads from them that they were run.
+/// Terminal evaluations whose allocations are all terminal, and those allocations. A batch job that is not dead keeps them, because they
+/// tell the scheduler which work has already run.
 fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<EvalId>, Vec<AllocId>) {
     let (mut evals, mut allocs) = (Vec::new(), Vec::new());
     let required = view.required_jobs();
@@ -101,7 +101,7 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
             continue;
         }
         let own: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
-        // A node that returns stops what the servers have forgotten.
+        // A returning node stops any allocation that the servers have deleted.
         if own.iter().any(|a| now < Timestamp(a.modify_time).plus(keep.nodes) && view.would_adopt(a)) {
             continue;
         }

@@ -1,25 +1,25 @@
-//! Which nodes were silent too long.
+//! Tracks node heartbeat deadlines.
 //!
-//! A node's time to live grows with the number of nodes, so that all heartbeats together stay below a rate; the wait adds a grace for a
-//! slow network. A new leader has heard of nobody: it gives every node [`FAILOVER_TTL`] from the moment it took over.
+//! The TTL grows with the number of nodes, which bounds the total heartbeat rate. The deadline adds a grace period for slow networks. A new
+//! leader has no heartbeat history, so it gives every node [`FAILOVER_TTL`] from when it took over.
 
 use floe_model::{Nanos, NodeId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The shortest time to live.
+/// The minimum TTL.
 pub const MIN_TTL: Nanos = Nanos::from_secs(4);
-/// Leases per second that all nodes together may ask for: low enough to be a small part of what a server does, high enough that ten thousand
-/// nodes are as soon missed as three.
+/// Maximum heartbeats per second across all nodes. Low enough to be a small part of a server's load, and high enough that failures are
+/// detected as quickly with ten thousand nodes as with three.
 pub const MAX_RATE: i64 = 2_500;
-/// How much longer than its time to live a node may be silent.
+/// Grace period added to the TTL.
 pub const GRACE: Nanos = Nanos::from_secs(5);
-/// The first time to live under a new leader. Servers keep no heartbeats in the state, so this is what a node that died together with the
-/// leader costs: no more than one that died alone, at worst.
+/// The initial TTL under a new leader. Heartbeats are not replicated, so this is how long it takes to detect a node that died together with
+/// the leader. It is no longer than the worst case for a node that died alone.
 pub const FAILOVER_TTL: Nanos = Nanos::from_secs(13);
-/// How much longer a node may be silent after its agent stopped cleanly. It covers a slow `nixos-rebuild switch`; the tasks run meanwhile.
+/// Additional time for a node whose agent stopped cleanly. It covers a slow `nixos-rebuild switch`, during which the tasks keep running.
 pub const RESTART_GRACE: Nanos = Nanos::from_mins(2);
 
-/// Timing, from configuration.
+/// Configurable heartbeat timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// See [`MIN_TTL`].
@@ -36,7 +36,7 @@ impl Default for Timing {
     }
 }
 
-/// When each node must have been heard of again.
+/// The heartbeat deadline of each node.
 #[derive(Debug, Default)]
 pub struct Heartbeats {
     timing: Timing,
@@ -47,26 +47,26 @@ pub struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// None heard of yet.
+    /// Creates a tracker without any nodes.
     pub fn new(timing: Timing) -> Self {
         Heartbeats { timing, ..Heartbeats::default() }
     }
 
-    /// The time to live for a node in a cluster of `nodes`. `jitter` in 0..=1000 spreads heartbeats over the second half: the answer is
-    /// between one and two times the base.
+    /// The TTL for a node in a cluster of `nodes`. `jitter`, in 0..=1000, spreads heartbeats by scaling it to between one and two times the
+    /// base TTL.
     pub fn ttl(&self, nodes: usize, jitter: u16) -> Nanos {
         let by_rate = Nanos::from_millis(i64::try_from(nodes).unwrap_or(i64::MAX).saturating_mul(1000) / MAX_RATE);
         let base = self.timing.min_ttl.max(by_rate);
         Nanos(base.0.saturating_add(base.0 / 1000 * i64::from(jitter.min(1000))))
     }
 
-    /// A node was heard of and told to come back within `ttl`.
+    /// Records a heartbeat. The node's next one is due within `ttl`.
     pub fn heard(&mut self, node: &NodeId, ttl: Nanos, now: Timestamp) {
         self.restarting.remove(node);
         self.set(node, now.plus(ttl).plus(self.timing.grace));
     }
 
-    /// A new leader gives a node time to find it.
+    /// Gives a node the failover TTL, so that it has time to find a new leader.
     pub fn expect(&mut self, node: &NodeId, now: Timestamp) {
         // A node sends its next heartbeat up to one base TTL after the last.
         self.set(node, now.plus(FAILOVER_TTL.max(self.timing.min_ttl.saturating_add(self.timing.grace))));
@@ -77,7 +77,7 @@ impl Heartbeats {
         self.deadlines.contains_key(node)
     }
 
-    /// Gives a silent node the restart grace. False when it has had it already.
+    /// Grants the restart grace to a node that missed its deadline. Returns false if it was already granted.
     pub fn grant_restart_grace(&mut self, node: &NodeId, now: Timestamp) -> bool {
         let is_granted = self.restarting.insert(node.clone());
         if is_granted {
@@ -86,7 +86,7 @@ impl Heartbeats {
         is_granted
     }
 
-    /// Moves every deadline before `moment` to it.
+    /// Extends every deadline that is earlier than `until` to `until`.
     pub fn postpone(&mut self, moment: Timestamp) {
         while let Some((_, node)) = self.order.first().filter(|(deadline, _)| *deadline < moment).cloned() {
             self.set(&node, moment);
@@ -108,7 +108,7 @@ impl Heartbeats {
         }
     }
 
-    /// The nodes that were silent too long; each is named once.
+    /// Returns the nodes that missed their deadline, each only once.
     #[must_use]
     pub fn tick(&mut self, now: Timestamp) -> Vec<NodeId> {
         let mut silent = Vec::new();
@@ -123,15 +123,15 @@ impl Heartbeats {
         silent
     }
 
-    /// How many nodes are watched.
+    /// The number of watched nodes.
     pub fn len(&self) -> usize {
         self.deadlines.len()
     }
-    /// True when none is.
+    /// Whether no node is watched.
     pub fn is_empty(&self) -> bool {
         self.deadlines.is_empty()
     }
-    /// When `tick` next has something to say.
+    /// The earliest deadline.
     pub fn next_moment(&self) -> Option<Timestamp> {
         self.order.first().map(|(t, _)| *t)
     }

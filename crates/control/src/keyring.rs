@@ -1,14 +1,14 @@
-//! The root keys: what the leader does about them by itself.
+//! Automatic root key maintenance on the leader.
 //!
-//! | what it finds | what it does |
+//! | condition | action |
 //! |---|---|
-//! | no key, and a key-encryption key (KEK) is configured | makes the first one |
-//! | a prepublished key whose time has come | publishes it |
-//! | an active key that is half as old as it may become, and none prepublished | prepublishes the next one |
-//! | a key that is of use and lacks a wrap of a configured KEK | adds the wrap; it never takes one away |
-//! | an authority that is not sealed, or sealed with a key that is rekeying | seals it with the active key |
-//! | variables that are sealed with a key that is rekeying | seals them with the active key |
-//! | a key that has been inactive for long, with which nothing is sealed and whose tokens no task may hold | forgets it |
+//! | no root key, and a key-encryption key (KEK) is configured | create the first key |
+//! | a prepublished key is due | publish it |
+//! | the active key is halfway to rotation, and none is prepublished | prepublish the next key |
+//! | a key in use is not wrapped by a configured KEK | add the wrap; wraps are never removed |
+//! | a CA key is not encrypted, or is encrypted with a rekeying key | encrypt it with the active key |
+//! | variables are encrypted with a rekeying key | re-encrypt them with the active key |
+//! | a key has long been inactive, encrypts nothing, and no task may hold its tokens | delete it |
 
 use floe_model::{Nanos, Timestamp, keyring::KeyId};
 use floe_state::{
@@ -17,15 +17,15 @@ use floe_state::{
 };
 use std::collections::BTreeSet;
 
-/// The least that [`Config::rotation_threshold`] may be: keys that come faster than inactive ones go would fill the keyring.
+/// The minimum [`Config::rotation_threshold`]. Creating keys faster than inactive ones are deleted would fill the keyring.
 pub const MIN_ROTATION_THRESHOLD: Nanos = Nanos::from_hours(1);
 
-/// How old keys become.
+/// Root key lifetimes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// How long a key is active before the next one is.
+    /// How long a key stays active before it is rotated.
     pub rotation_threshold: Nanos,
-    /// How long an inactive key is kept with which nothing is sealed.
+    /// How long an inactive key that encrypts nothing is kept.
     pub gc_threshold: Nanos,
 }
 
@@ -35,35 +35,35 @@ impl Default for Config {
     }
 }
 
-/// What the leader has.
+/// The keys available on the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Holdings<'a> {
-    /// The ids of the KEKs by which it wraps; none when none is configured.
+    /// The IDs of the configured KEKs, if any.
     pub keks: &'a [String],
-    /// The root keys that it could open.
+    /// The root keys that the leader has unwrapped.
     pub opened: &'a BTreeSet<KeyId>,
-    /// The certificates (DER) of the authorities whose keys it has, that of the first one first.
+    /// The DER certificates of the CAs whose private keys the leader has, starting with the initial CA.
     pub authorities: &'a [Vec<u8>],
 }
 
-/// What to do.
+/// A keyring maintenance action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Make a key.
+    /// Create a key.
     Make(Activation),
-    /// A key becomes active.
+    /// Activate a prepublished key.
     Publish(KeyId),
     /// Add the wraps that a key lacks.
     Rewrap(KeyId),
-    /// Seal the key of the authority with this certificate.
+    /// Encrypt the private key of the CA with this certificate.
     Seal(Vec<u8>),
-    /// Seal all variables that this key sealed with the active one.
+    /// Re-encrypt this key's variables with the active key.
     Reseal(KeyId),
-    /// Forget a key.
+    /// Delete a key.
     Forget(KeyId),
 }
 
-/// What to do now. All of it may be done in this order, and each part is looked at again when it is not done.
+/// Returns the steps that are due, in execution order. A step that is not executed is reconsidered on the next call.
 pub fn steps(state: &State, has: &Holdings<'_>, now: Timestamp, config: Config) -> Vec<Step> {
     let mut steps = Vec::new();
     let Some(active) = state.active_root_key() else {
@@ -100,14 +100,14 @@ fn publish_time(key: &WrappedKey) -> Option<Timestamp> {
     if let KeyState::Prepublished { publish } = key.state { Some(publish) } else { None }
 }
 
-/// Whether the leader can and should add a wrap. Servers with other KEKs add theirs in turn, and all of them stay, so that comes to an end.
+/// Whether the leader can and should add a wrap. Servers with other KEKs add their own, and wraps are never removed, so this converges.
 fn lacks_wrap(state: &State, key: &WrappedKey, has: &Holdings<'_>) -> bool {
     let missing = has.keks.iter().filter(|kek| !key.is_wrapped_by(kek)).count();
     let is_of_use = key.state != KeyState::Inactive || state.sealed_with(&key.id) > 0;
     missing > 0 && key.wraps.len() + missing <= MAX_WRAPS && is_of_use && has.opened.contains(&key.id)
 }
 
-/// The authorities that count, whose keys are here, and that the active key has not sealed but should.
+/// The trusted CAs whose private keys are available locally and need to be encrypted with the active key.
 fn to_seal<'a>(state: &'a State, has: &'a Holdings<'_>) -> impl Iterator<Item = Vec<u8>> {
     let counts = move |place: usize, certificate: &[u8]| match state.authorities() {
         None => place == 0,
@@ -121,7 +121,7 @@ fn to_seal<'a>(state: &'a State, has: &'a Holdings<'_>) -> impl Iterator<Item = 
     due.map(|(_, certificate)| certificate.clone())
 }
 
-/// The keys that are rekeying, opened here, and seal variables still.
+/// The rekeying keys that are unwrapped locally and still encrypt variables.
 fn to_reseal<'a>(state: &'a State, has: &'a Holdings<'_>) -> impl Iterator<Item = KeyId> {
     let rekeying = state.root_keys().filter(|key| key.state == KeyState::Rekeying && has.opened.contains(&key.id));
     rekeying.filter(|key| state.variables_sealed_with(&key.id) > 0).map(|key| key.id.clone())
@@ -155,7 +155,7 @@ mod tests {
         names.iter().map(|&name| name.to_owned()).collect()
     }
 
-    /// A leader that does what it is told, with a clock of its own.
+    /// A simulated leader that executes every step, with a fake clock.
     struct Cluster {
         state: State,
         now: Timestamp,
@@ -178,7 +178,7 @@ mod tests {
             self.state.apply(self.state.log_index() + 1, &entry).outcome
         }
 
-        /// Writes a variable, sealed with this key.
+        /// Writes a variable encrypted with `key`.
         fn put(&mut self, path: &str, key: &KeyId) {
             let (key, items) = (variable(path), Sealed { key: key.clone(), nonce: vec![], bytes: vec![1] });
             self.apply(Command::Variable(Box::new(VariableChange::Put { key, items, check_index: None })));
@@ -208,7 +208,7 @@ mod tests {
             self.opened.insert(id);
         }
 
-        /// Does all until there is nothing to do; returns what was done.
+        /// Executes steps until none remain, and returns them.
         fn settle(&mut self, keks: &[String], authorities: &[Vec<u8>]) -> Vec<Step> {
             let mut done = Vec::new();
             loop {
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!((c.settle(&keks, &ca), c.active()), (vec![], id(1)));
         c.now = publish;
         assert_eq!((c.settle(&keks, &ca), c.active()), (vec![Step::Publish(id(2))], id(2)));
-        // The first one is kept as long as the authority is sealed with it.
+        // The first key is kept as long as it encrypts the CA key.
         c.now = publish.plus(Nanos(24 * HOUR));
         assert_eq!(c.settle(&keks, &ca), []);
         c.make(&keks, Activation::Full);
@@ -291,7 +291,7 @@ mod tests {
         let c_too = keks(&["c"]);
         c.opened.clear();
         assert_eq!(c.settle(&c_too, &[]), [], "what it cannot open it cannot wrap");
-        // A key-encryption key that is configured no more wraps no new key.
+        // A KEK that is no longer configured does not wrap new keys.
         c.make(&b, Activation::Full);
         c.settle(&b, &[]);
         assert!(!c.state.root_key(&id(2)).unwrap().is_wrapped_by("a"));
@@ -312,7 +312,7 @@ mod tests {
         c.opened.insert(id(2));
         assert_eq!(c.settle(&keks, &[]), [Step::Reseal(id(2))]);
         assert!(c.state.variables().all(|v| v.items.key == id(3)));
-        // A server that lags behind seals with a key that is inactive by now.
+        // A lagging server encrypts with a key that has become inactive.
         c.put("z", &id(1));
         assert_eq!(c.settle(&keks, &[]), [Step::Reseal(id(1))]);
         c.now = c.now.plus(Nanos(HOUR));

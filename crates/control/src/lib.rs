@@ -1,30 +1,30 @@
-//! The leader's loops as steps.
+//! The leader's control loops, as pure state machines.
 //!
-//! Each part here is a value with methods that take what happened and the present time, and return what to do. The server owns one of
-//! each on the leader, feeds it the effects of applied entries and the ticks of a clock, and does what it says. Nothing here waits,
-//! reads a clock or touches the network, so a whole leader's day is tested in milliseconds.
+//! Each component takes events and the current time, and returns actions. The leader owns one of each, feeds it the effects of applied
+//! entries and clock ticks, and executes the actions. Nothing here blocks, reads a clock or uses the network, so tests can simulate a day
+//! of leadership in milliseconds.
 //!
-//! | part | in | out |
+//! | component | input | output |
 //! |---|---|---|
 //! | [`broker::Broker`] | evaluations, acks, nacks, time | the next evaluation for a worker, one per job at a time |
-//! | [`blocked::Blocked`] | evaluations that found no room, changes of capacity | evaluations to look at again |
-//! | [`heartbeat::Heartbeats`] | heartbeats, time | nodes that were silent too long |
-//! | [`absence`] | heartbeat deadlines, a view, time | nodes that are disconnected or down |
-//! | [`stall::ListeningClock`] | monotonic time | the time without the leader's own stalls |
-//! | [`clock::ClockWatch`] | a view, wall and monotonic time | steps of the clock, after which timers move |
-//! | [`deadline::expired`] | a view, time | deployments that made no progress |
-//! | [`drain::steps`] | a view, time | whose turn it is to leave a node that drains, and which nodes are empty |
-//! | [`rolling::Rolling`] | allocations that want to act on a change, time | whose turn it is |
-//! | [`autoscaler::Autoscaler`] | a view, what the checks of policies see, time | which policies to look at, another count for a group |
-//! | [`floating_ip::Failover`] | the health of ingress nodes, the holder, time | where the floating IP goes |
+//! | [`blocked::Blocked`] | blocked evaluations, capacity changes | evaluations to retry |
+//! | [`heartbeat::Heartbeats`] | heartbeats, time | nodes that missed their deadline |
+//! | [`absence`] | heartbeat deadlines, state, time | nodes that are disconnected or down |
+//! | [`stall::ListeningClock`] | monotonic time | elapsed time, excluding the leader's own stalls |
+//! | [`clock::ClockWatch`] | state, wall and monotonic time | clock steps, by which timers are shifted |
+//! | [`deadline::expired`] | state, time | deployments past their progress deadline |
+//! | [`drain::steps`] | state, time | allocations to migrate next, and completed drains |
+//! | [`rolling::Rolling`] | allocations waiting to apply a change, time | which of them get a slot |
+//! | [`autoscaler::Autoscaler`] | state, check results, time | policies to evaluate, new group counts |
+//! | [`floating_ip::Failover`] | ingress node health, the holder, time | the next holder of the floating IP |
 //! | [`periodic::Launcher`] | periodic jobs, time | the launches that are due |
 //! | [`child_queue::ChildQueues`] | blocked evaluations of child jobs | the one to retry for each parent |
-//! | [`garbage::collect`] | a view, time | what is over and old |
-//! | [`autopilot::Autopilot`] | what the leader sees of the servers, time | how they are, which gets a vote, which dead one goes |
-//! | [`rotation::pending`] | a view, the servers | who has not done yet what a change of the authority asks |
-//! | [`keyring::steps`] | a view, what the leader can open and wrap, time | root keys to make, publish, wrap, forget; what to seal |
-//! | [`bootstrap::Founder`] | what comes back from the other servers before there is a cluster | whom it supports, and whether it begins one |
-//! | [`snapshots::Schedule`] | the names of backups, time | when the next is due, which old ones go |
+//! | [`garbage::collect`] | state, time | terminal objects old enough to delete |
+//! | [`autopilot::Autopilot`] | server statistics, time | server health, promotions, dead server removals |
+//! | [`rotation::pending`] | state, the servers | agents that have not completed the current CA rotation step |
+//! | [`keyring::steps`] | state, the leader's usable keys, time | root keys to create, publish, wrap or remove; data to re-encrypt |
+//! | [`bootstrap::Founder`] | peer responses before a cluster exists | which initial server to support, and when to bootstrap |
+//! | [`snapshots::Schedule`] | backup names, time | when the next is due, and which to prune |
 #![forbid(unsafe_code)]
 
 pub mod absence;

@@ -59,7 +59,7 @@ impl Launcher {
         };
     }
 
-    /// The launches to propose, the most overdue first. Of several missed times only the latest is launched. `steady` is monotonic time.
+    /// The launches to propose, the most overdue first. Of several missed times, only the latest is launched.
     pub fn due(&mut self, now: Timestamp, steady: Timestamp) -> Vec<Command> {
         let mut due: Vec<_> =
             self.jobs.iter_mut().filter(|(_, job)| job.next <= now && job.retry_at.is_none_or(|at| at <= steady)).collect();

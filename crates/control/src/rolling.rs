@@ -1,12 +1,12 @@
-//! Whose turn it is to act on what changed for all of a group: a variable that the templates of each allocation read, for one.
+//! Limits how many allocations of a group apply a shared change at once, such as a new value of a variable that their templates read.
 //!
 //! | an allocation | until |
 //! |---|---|
-//! | waits | fewer than the `max_parallel` of its group's `update` act, or are not well for another reason |
-//! | acts | it has been well for `min_healthy_time` on end |
+//! | waits for a slot | fewer than the group's `update.max_parallel` allocations hold a slot or are otherwise unavailable |
+//! | holds a slot | it has been continuously healthy for `min_healthy_time` |
 //!
-//! So what all of a group cannot live with ends as many as may change at a time, and the others go on with what they have. A new leader does not
-//! know whose turn it is: it listens for a while before it gives one.
+//! A bad change therefore breaks at most `max_parallel` allocations, and the others keep their old values. A new leader does not know the
+//! slot holders, so it waits for their reports before it grants a slot.
 
 use floe_model::{AllocClientStatus, AllocId, Allocation, JobKey, Nanos, Timestamp, alloc::TaskPhase, group::UpdateStrategy};
 use floe_state::{State, clock::is_future};
@@ -15,19 +15,19 @@ use std::{
     sync::Arc,
 };
 
-/// How long one that acts may say nothing before its turn is over. When it has failed the state says so.
+/// How long a holder may go without reporting before its slot expires. If it has failed, the state shows that.
 pub const LAPSES_AFTER: Nanos = Nanos::from_secs(20);
-/// How long a new leader listens before it gives a turn.
+/// How long a new leader collects reports before it grants a slot.
 pub const LISTENS: Nanos = Nanos::from_secs(6);
 
-/// See the module.
+/// The slots of all groups; see the module documentation.
 #[derive(Debug)]
 pub struct Rolling {
     begun: Timestamp,
     acting: BTreeMap<AllocId, Acting>,
 }
 
-/// An allocation whose turn it is.
+/// The slot that an allocation holds.
 #[derive(Debug)]
 struct Acting {
     group: (JobKey, String),
@@ -36,15 +36,15 @@ struct Acting {
 }
 
 impl Rolling {
-    /// Of a leader that begins now.
+    /// Creates the state of a leader that takes over at `now`.
     pub fn new(now: Timestamp) -> Self {
         Rolling { begun: now, acting: BTreeMap::new() }
     }
 
-    /// An allocation waits for its turn. `now` is monotonic; `wall` is compared with stored times.
+    /// Requests a slot for an allocation. `now` is monotonic; `wall` is compared with stored times.
     ///
     /// # Errors
-    /// Why it has to wait, in words; without any when that lasts some moments only.
+    /// The reason why the allocation must wait; empty if the wait is only brief.
     pub fn take(&mut self, view: &State, id: &AllocId, now: Timestamp, wall: Timestamp) -> Result<(), String> {
         self.forget_silent(now);
         let Some((alloc, update)) = rules(view, id) else { return Ok(()) };
@@ -69,7 +69,7 @@ impl Rolling {
         Ok(())
     }
 
-    /// An allocation acts, and all is well with it at present, or not. False when its turn is over.
+    /// Records a slot holder's current health. Returns false once the slot is released.
     pub fn acts(&mut self, view: &State, id: &AllocId, is_well: bool, now: Timestamp) -> bool {
         self.forget_silent(now);
         let Some((alloc, update)) = rules(view, id) else { return false };
@@ -89,21 +89,21 @@ impl Rolling {
     }
 }
 
-/// An allocation with the rules by which its group changes, as its job says them now.
+/// Looks up an allocation and its group's update strategy in the current job.
 fn rules<'a>(view: &'a State, id: &AllocId) -> Option<(&'a Arc<Allocation>, &'a UpdateStrategy)> {
     let alloc = view.alloc(id).filter(|alloc| !alloc.is_terminal())?;
     let job = view.job(&alloc.job_key())?;
     Some((alloc, job.group(&alloc.task_group)?.update.as_ref()?))
 }
 
-/// Whether an allocation should do its work beside another one, and does not, as far as the servers know.
+/// Whether `alloc` should be serving alongside `requester` but is not, as far as the servers know.
 fn is_missed(alloc: &Allocation, beside: &Allocation, update: &UpdateStrategy, now: Timestamp) -> bool {
     if alloc.is_server_terminal() {
         return false;
     }
     match alloc.client_status {
         AllocClientStatus::Complete => false,
-        // Until another one takes its place. What an earlier version of the job left behind is not missed.
+        // It counts until it is replaced, unless it belongs to an earlier job version.
         AllocClientStatus::Failed | AllocClientStatus::Lost => {
             alloc.next_allocation.is_empty() && alloc.job_version() >= beside.job_version()
         }
@@ -112,7 +112,7 @@ fn is_missed(alloc: &Allocation, beside: &Allocation, update: &UpdateStrategy, n
         AllocClientStatus::Running => {
             let created = Timestamp(alloc.create_time);
             let is_new = now < created.plus(update.healthy_deadline.unwrap_or_default()) && !is_future(created, now);
-            // This holds even while its agent is down and cannot report its turn.
+            // This holds even while its agent is down and cannot report on its slot.
             let is_restarting = alloc.task_states.values().any(|task| task.state == TaskPhase::Pending && task.restarts > 0);
             is_restarting || is_new && !alloc.is_healthy() && !alloc.is_unhealthy()
         }

@@ -1,11 +1,11 @@
-//! A change of the cluster's authority: who has not done yet what its present step asks.
+//! CA rotation: finds the agents that have not completed the current step.
 
 use floe_model::NodeStatus;
 use floe_state::State;
 use std::collections::BTreeSet;
 
-/// The ids of the servers and live nodes that the present step waits for; nothing when no change is under way. A node that is down is not waited
-/// for: it hears of the step when it comes back, or joins anew.
+/// The IDs of the servers and live nodes that the current step waits for; `None` if no rotation is in progress. Down nodes are skipped:
+/// they learn of the step when they return, or they rejoin.
 pub fn pending<'a>(state: &State, servers: impl IntoIterator<Item = &'a str>) -> Option<BTreeSet<String>> {
     let rotation = state.authorities()?.rotation.as_ref()?;
     let nodes = state.nodes().filter(|node| node.status != NodeStatus::Down).map(|node| node.id.to_string());

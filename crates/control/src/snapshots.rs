@@ -1,25 +1,24 @@
-//! When the next backup is due, what its file is called, and which old ones go.
+//! Scheduled backups: their timing, file names and retention.
 //!
-//! What is in the folder or bucket says all: so the next leader goes on where the last one stopped, where they share one, and nothing is forgotten
-//! over a restart. Files that have other names are somebody else's, and stay.
+//! The directory or bucket listing is the only state, so the schedule survives a restart, and a new leader that shares the storage resumes
+//! it. Files with other names are left alone.
 
 use floe_model::{Nanos, Timestamp};
 
-/// How often a backup is made, where nothing is said.
+/// Default interval between backups.
 pub const INTERVAL: Nanos = Nanos::from_hours(1);
-/// The shortest time between two.
+/// Minimum interval between backups.
 pub const MIN_INTERVAL: Nanos = Nanos::from_secs(1);
-/// How many are kept, where nothing is said.
+/// Default number of backups to keep.
 pub const RETAIN: usize = 30;
-/// What their names begin with, where nothing is said.
+/// Default file name prefix.
 pub const PREFIX: &str = "floe";
 
-/// How many characters of the cluster's id are in a name: two clusters that write to one folder keep their files apart.
+/// Number of cluster ID characters in a file name. They separate the backups of clusters that share a directory.
 const CLUSTER_CHARS: usize = 12;
-/// What names end with.
 const SUFFIX: &str = ".snap";
 
-/// When backups are made, and how many are kept.
+/// Backup interval, retention and naming.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
     /// See [`INTERVAL`].
@@ -36,50 +35,50 @@ impl Default for Schedule {
     }
 }
 
-/// A backup by its name.
+/// A backup, as parsed from its file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kept {
-    /// When it was made, to the second.
+    /// The creation time, to the second.
     pub created: Timestamp,
-    /// The index of the last change in it.
+    /// The index of the last change that it contains.
     pub index: u64,
-    /// The file's name.
+    /// The file name.
     pub name: String,
 }
 
 impl Schedule {
-    /// What the names of the cluster's backups begin with.
+    /// The common prefix of the cluster's backup file names.
     pub fn stem(&self, cluster_id: &str) -> String {
         format!("{}-{}-", self.prefix, cluster_id.get(..CLUSTER_CHARS).unwrap_or(cluster_id))
     }
 
-    /// What a backup's file is called.
+    /// The file name of a backup.
     pub fn name(&self, cluster_id: &str, created: Timestamp, index: u64) -> String {
         format!("{}{}-{index}{SUFFIX}", self.stem(cluster_id), compact(created))
     }
 
-    /// The backup with this name; `None` for what [`Schedule::name`] does not make.
+    /// Parses a file name. Returns `None` for any name that [`Schedule::name`] would not produce.
     pub fn parse(&self, cluster_id: &str, name: &str) -> Option<Kept> {
         let mut parts = name.strip_suffix(SUFFIX)?.rsplitn(3, '-');
         let (index, created) = (parts.next()?.parse().ok()?, expand(parts.next()?)?);
         (self.name(cluster_id, created, index) == name).then(|| Kept { created, index, name: name.to_owned() })
     }
 
-    /// Those of the cluster's backups that are among these files, the oldest first.
+    /// The cluster's backups among `names`, oldest first.
     pub fn kept<'a>(&self, cluster_id: &str, names: impl Iterator<Item = &'a str>) -> Vec<Kept> {
         let mut kept: Vec<Kept> = names.filter_map(|name| self.parse(cluster_id, name)).collect();
         kept.sort();
         kept
     }
 
-    /// When the next one is due. One that lies further ahead than an interval was made before the clock was set back, and does not count.
+    /// When the next backup is due. A backup more than an interval in the future predates a backward clock step, and is ignored.
     pub fn due(&self, kept: &[Kept], now: Timestamp) -> Timestamp {
         let last = kept.iter().map(|k| k.created).filter(|created| !self.is_ahead(*created, now)).max();
         last.map_or(now, |last| last.plus(self.interval))
     }
 
-    /// Those that go: all but the newest [`Schedule::retain`]. Those that were made before the clock was set back go first, or new ones would never be
-    /// among the newest.
+    /// The backups to delete: all but the newest [`Schedule::retain`]. Backups that predate a backward clock step are deleted first, or new
+    /// ones would never be among the newest.
     pub fn surplus(&self, kept: &[Kept], now: Timestamp) -> Vec<Kept> {
         let mut order = kept.to_vec();
         order.sort_by_key(|k| (!self.is_ahead(k.created, now), k.created));
@@ -92,13 +91,13 @@ impl Schedule {
     }
 }
 
-/// The moment to the second, without what names of files should not have.
+/// Formats a time to the second, without characters that are unsuitable for file names.
 fn compact(moment: Timestamp) -> String {
     let seconds = Timestamp(moment.0.div_euclid(1_000_000_000) * 1_000_000_000);
     seconds.to_string().replace(['-', ':'], "")
 }
 
-/// What [`compact`] wrote.
+/// Parses the output of [`format_time`].
 fn expand(text: &str) -> Option<Timestamp> {
     let moment: jiff::Timestamp = text.parse().ok()?;
     i64::try_from(moment.as_nanosecond()).ok().map(Timestamp)

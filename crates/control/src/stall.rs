@@ -1,4 +1,4 @@
-//! A clock that stands still while the leader cannot listen, for deadlines that wait for a message.
+//! A clock that pauses while the leader is stalled, for deadlines that wait for a message.
 //!
 //! The leader reads it several times a second. A longer gap between two readings means that the process was stopped, swapped out or
 //! starved, and that messages may be waiting in its sockets.
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// A longer gap between two readings is a stall.
 pub const STALL: Nanos = Nanos::from_secs(1);
 
-/// See the module.
+/// Monotonic time that excludes stalls.
 #[derive(Debug)]
 pub struct ListeningClock {
     now: Timestamp,
@@ -18,7 +18,7 @@ pub struct ListeningClock {
 }
 
 impl ListeningClock {
-    /// A clock that shows `now`.
+    /// Creates a clock that starts at `now`.
     pub fn new(now: Timestamp) -> Self {
         ListeningClock { now, elapsed: Nanos::ZERO }
     }
@@ -28,7 +28,8 @@ impl ListeningClock {
         self.now
     }
 
-    /// Takes the monotonic time since [`ListeningClock::new`]. Returns the length of the stall that has just ended, if any.
+    /// Advances to `elapsed`, the monotonic time since [`StallAwareClock::new`]. Returns the length of the stall that has just ended, if
+    /// any.
     pub fn advance(&mut self, elapsed: Nanos) -> Option<Nanos> {
         let gap = Nanos(elapsed.0.saturating_sub(self.elapsed.0));
         self.elapsed = elapsed;

@@ -1,4 +1,4 @@
-//! The search for an order.
+//! The search for a linearization.
 
 use crate::{Answer, History, Model, Operation};
 use std::{
@@ -8,31 +8,31 @@ use std::{
 
 type OperationOf<M> = Operation<<M as Model>::Input, <M as Model>::Output>;
 
-/// How many steps a search takes before it gives up, unless it is told otherwise: some seconds.
+/// The default step limit of a search, which takes a few seconds to reach.
 pub const STEPS: u64 = 20_000_000;
 
-/// What came of a search. Operations are named by their places among those that were given.
+/// The result of a search. Operations are identified by their index in the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order that explains everything: this one. Operations that nobody was answered, and that need not have happened, are not in it.
+    /// A valid linearization. It omits operations without a response that need not have taken effect.
     Linearizable(Vec<usize>),
-    /// There is none.
+    /// No linearization exists.
     Violation(Violation),
-    /// There may be one; the steps were used up. Make the history shorter, or split it by key.
+    /// The step limit was reached without a result. Shorten the history, or split it by key.
     GaveUp,
 }
 
-/// That there is no order.
+/// Details of a history that is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The longest order that was found.
+    /// The longest partial linearization found.
     pub order: Vec<usize>,
-    /// The operation that had its answer before any order could include it.
+    /// The operation that returned before any linearization could include it.
     pub stuck: usize,
 }
 
 impl Violation {
-    /// Puts it into words, with the operations that were given to [`check`].
+    /// Formats the violation, given the operations that were passed to [`check`].
     pub fn describe<I: fmt::Debug, O: fmt::Debug>(&self, operations: &[&Operation<I, O>]) -> String {
         const TAIL: usize = 8;
         let say = |n: &usize| operations.get(*n).map_or_else(|| format!("operation {n}"), |o| words(o));
@@ -50,16 +50,15 @@ fn words<I: fmt::Debug, O: fmt::Debug>(o: &Operation<I, O>) -> String {
     }
 }
 
-/// Looks for an order of all operations that the model would have answered so, each between its call and its answer.
+/// Searches for an order in which the model produces the observed outputs, with each operation between its call and its response.
 pub fn check<M: Model>(model: &M, operations: &[&OperationOf<M>], steps: u64) -> Verdict {
     Search::new(model, operations).run(steps)
 }
 
-/// As [`check`] for each key by itself, which is all there is to ask when operations with different keys have nothing to do with each other.
-/// Returns the first key that is not linearizable, with the words for it.
+/// Runs [`check`] for each key separately, which suffices when operations on different keys are independent.
 ///
 /// # Errors
-/// When a key's history is a violation, or too long to tell.
+/// Describes the first key whose history is not linearizable or exceeds the step limit.
 pub fn check_each<M, K>(model: &M, history: &History<(K, M::Input), M::Output>, steps: u64) -> Result<(), String>
 where
     M: Model,
@@ -84,13 +83,13 @@ where
     Ok(())
 }
 
-/// Calls and answers in a row, from which operations are taken out and put back as the search goes on and comes back.
+/// A doubly linked list of call and return events. The search unlinks operations as it advances, and relinks them when it backtracks.
 struct Events {
-    /// What each event is; the first is the head, which is no event.
+    /// The kind of each event. The first entry is the sentinel head.
     kinds: Vec<Kind>,
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// Where each operation's events are; an operation without an answer has only a call.
+    /// The positions of each operation's call and return. An operation without a response has only a call.
     places: Vec<(usize, Option<usize>)>,
 }
 
@@ -112,7 +111,7 @@ impl Events {
                 row.push((at, true, n));
             }
         }
-        // Of events at the same time the call comes first: then the two overlap, which forbids less.
+        // On equal timestamps the call sorts first, so the operations overlap, which is more permissive.
         row.sort_unstable();
         let mut events = Self {
             kinds: vec![Kind::Head],
@@ -157,7 +156,7 @@ impl Events {
         }
     }
 
-    /// Undoes the last [`Events::take_out`] that was not undone.
+    /// Undoes the most recent [`Events::unlink`] that is still in effect.
     fn put_back(&mut self, operation: usize) {
         let (call, answer) = self.of(operation);
         for place in [answer, Some(call)].into_iter().flatten() {
@@ -168,7 +167,7 @@ impl Events {
     }
 }
 
-/// Which operations are in the order.
+/// A bit set of the linearized operations.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Set(Box<[u64]>);
 
@@ -180,7 +179,7 @@ impl Set {
     }
 }
 
-/// Which operations are tried: those that were answered come first, for most of the others did not happen.
+/// Which operations are being tried. Completed ones come first, because most of the others never took effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Turn {
     Answered,
@@ -193,11 +192,11 @@ struct Search<'a, M: Model> {
     events: Events,
     taken: Set,
     state: M::State,
-    /// The order so far, each with the state before it.
+    /// The linearization so far, with the state before each operation.
     order: Vec<(usize, M::State)>,
-    /// What was tried: coming to the same state by the same operations in another order leads nowhere else.
+    /// Visited configurations. Reaching the same state with the same operations in another order leads to the same result.
     tried: HashSet<(Set, M::State)>,
-    /// Answered operations that are not in the order yet.
+    /// The number of completed operations not yet linearized.
     open: usize,
     best: Vec<usize>,
     stuck: usize,
@@ -231,7 +230,7 @@ impl<'a, M: Model> Search<'a, M> {
                 Some(Kind::Call(n)) if turn == self.turn_of(n) && self.take(n) => (self.events.after(HEAD), Turn::Answered),
                 Some(Kind::Call(_)) => (self.events.after(place), turn),
                 _ if turn == Turn::Answered => (self.events.after(HEAD), Turn::Unknown),
-                // The operation had its answer, and is not in the order: what was put before it was wrong.
+                // An operation returned without being linearized, so an earlier choice was wrong.
                 _ => {
                     self.note(place);
                     match self.give_back() {
@@ -249,7 +248,7 @@ impl<'a, M: Model> Search<'a, M> {
         if is_answered { Turn::Answered } else { Turn::Unknown }
     }
 
-    /// Puts an operation next in the order, if the model would have answered so and this was not tried yet.
+    /// Appends an operation to the linearization, if the model accepts its output and the configuration is new.
     fn take(&mut self, n: usize) -> bool {
         let Some(operation) = self.operations.get(n) else { return false };
         let Some(after) = self.model.step(&self.state, &operation.input, operation.output()) else { return false };
@@ -264,7 +263,7 @@ impl<'a, M: Model> Search<'a, M> {
         true
     }
 
-    /// Takes the last operation out of the order again.
+    /// Removes the last operation from the linearization.
     fn give_back(&mut self) -> Option<usize> {
         let (n, before) = self.order.pop()?;
         self.state = before;
@@ -274,7 +273,7 @@ impl<'a, M: Model> Search<'a, M> {
         Some(n)
     }
 
-    /// Remembers the longest order, and whose answer it could not explain.
+    /// Records the longest linearization so far, and the operation that it could not include.
     fn note(&mut self, place: usize) {
         if self.best.is_empty() || self.order.len() > self.best.len() {
             self.best = self.order.iter().map(|(n, _)| *n).collect();

@@ -1,22 +1,23 @@
-//! Whether what clients saw could have happened one operation at a time, each between its call and its answer: linearizability. For tests.
+//! A linearizability checker for tests. It decides whether the operations that clients observed could have taken effect one at a time, each
+//! between its call and its response.
 //!
 //! ```text
-//! clients -> History (called, answered | refused | never heard of again) -> check -> an order that explains it, or where no order goes on
+//! clients -> History (called, then completed | discarded | unknown) -> check -> a linearization, or the operation that fits none
 //! ```
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`operation`] | [`History`]: what was called and answered, in the order in which that happened |
-//! | [`model`] | [`Model`]: what a thing would do that does one operation at a time |
-//! | [`register`] | [`Register`]: a value that is read, written, and swapped if it is what one thinks |
-//! | [`check`] | the search for an order |
+//! | [`operation`] | [`History`]: calls and responses, in real-time order |
+//! | [`model`] | [`Model`]: the sequential specification of an object |
+//! | [`register`] | [`Register`]: a read, write and compare-and-swap register |
+//! | [`check`] | the search for a linearization |
 //!
-//! The search is Wing and Gong's ("Testing and Verifying Concurrent Objects", 1993) with Lowe's memory of what was tried ("Testing for
-//! linearizability", 2017). It is exponential at worst, so it counts its steps and gives up rather than run for ever.
+//! The search is Wing and Gong's ("Testing and Verifying Concurrent Objects", 1993) with Lowe's memoization ("Testing for linearizability",
+//! 2017). It is exponential in the worst case, so it gives up after a step limit.
 //!
 //! Invariants:
-//! - An operation that was never answered may have happened at any time after its call, or not at all.
-//! - A history is never called a violation unless every order was tried.
+//! - An operation without a response may have taken effect at any time after its call, or not at all.
+//! - A violation is only reported after an exhaustive search.
 #![forbid(unsafe_code)]
 
 pub mod check;

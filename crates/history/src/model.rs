@@ -1,23 +1,23 @@
-//! What a thing would do that does one operation at a time.
+//! Sequential specifications.
 
 use std::hash::Hash;
 
-/// A thing that does one operation at a time.
+/// The sequential specification of an object.
 pub trait Model {
-    /// What it remembers.
+    /// The object's state.
     type State: Clone + Eq + Hash;
-    /// What it can be asked.
+    /// An operation's input.
     type Input;
-    /// What it answers.
+    /// An operation's output.
     type Output;
 
-    /// What it remembers at the beginning.
+    /// The initial state.
     fn initial(&self) -> Self::State;
 
-    /// What it remembers after an operation, or `None` if it would have answered otherwise. Without an output any answer is right, so then
-    /// there must be a state after it.
+    /// Returns the state after an operation, or `None` if `output` is not what the object would return. An unknown output matches anything,
+    /// so the result must then be `Some`.
     fn step(&self, state: &Self::State, input: &Self::Input, output: Option<&Self::Output>) -> Option<Self::State>;
 
-    /// Whether the operation may change anything. What cannot, and was never answered, says nothing and is left out.
+    /// Whether the operation may change the state. Read-only operations without a response carry no information and are ignored.
     fn may_change(&self, input: &Self::Input) -> bool;
 }

@@ -1,34 +1,34 @@
-//! What was called and answered, in the order in which that happened.
+//! Records calls and responses in real-time order.
 
 /// One operation of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation<I, O> {
-    /// Who called.
+    /// The client's ID.
     pub client: u64,
-    /// What was asked.
+    /// The operation's input.
     pub input: I,
-    /// When it was called, as a place in the order of all events.
+    /// The logical time of the call.
     pub called: u64,
-    /// What came back, and when. Without it the operation may have happened at any time since, or not at all.
+    /// The response and its time. Without a response, the operation may have taken effect at any time after the call, or not at all.
     pub answer: Answer<O>,
 }
 
 /// How an operation ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<O> {
-    /// Nobody knows.
+    /// No response was received.
     Unknown,
-    /// With this.
+    /// The operation returned.
     Is {
-        /// When it came, as a place in the order of all events.
+        /// The logical time of the response.
         at: u64,
-        /// What it was.
+        /// The operation's output.
         output: O,
     },
 }
 
 impl<I, O> Operation<I, O> {
-    /// What came back.
+    /// The output, if the operation returned.
     pub fn output(&self) -> Option<&O> {
         match &self.answer {
             Answer::Unknown => None,
@@ -37,12 +37,13 @@ impl<I, O> Operation<I, O> {
     }
 }
 
-/// A call that waits for its answer.
+/// A handle to a call in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "say how it ended; what is only dropped counts as unknown"]
 pub struct Call(usize);
 
-/// What clients did. The order of events is the order of the calls to this: tell of a call before it leaves, and of an answer after it came.
+/// A history of client operations. Events are ordered as they are recorded, so record a call before sending it, and a response after
+/// receiving it.
 #[derive(Clone, Debug)]
 pub struct History<I, O> {
     now: u64,
@@ -56,7 +57,7 @@ impl<I, O> Default for History<I, O> {
 }
 
 impl<I, O> History<I, O> {
-    /// Nothing happened yet.
+    /// Creates an empty history.
     pub fn new() -> Self {
         Self::default()
     }
@@ -66,14 +67,14 @@ impl<I, O> History<I, O> {
         self.now
     }
 
-    /// A client is about to ask for something.
+    /// Records a call that a client is about to send.
     pub fn call(&mut self, client: u64, input: I) -> Call {
         let called = self.tick();
         self.operations.push(Some(Operation { client, input, called, answer: Answer::Unknown }));
         Call(self.operations.len() - 1)
     }
 
-    /// The answer came.
+    /// Records a call's response.
     pub fn answer(&mut self, call: Call, output: O) {
         let at = self.tick();
         if let Some(Some(operation)) = self.operations.get_mut(call.0) {
@@ -81,19 +82,19 @@ impl<I, O> History<I, O> {
         }
     }
 
-    /// It certainly did not happen, and never will: the call is forgotten.
+    /// Removes a call that definitely did not take effect and never will.
     pub fn refuse(&mut self, call: Call) {
         if let Some(operation) = self.operations.get_mut(call.0) {
             *operation = None;
         }
     }
 
-    /// What happened, in the order of the calls.
+    /// The operations, in call order.
     pub fn operations(&self) -> Vec<&Operation<I, O>> {
         self.operations.iter().flatten().collect()
     }
 
-    /// How many operations were answered.
+    /// The number of operations that returned.
     pub fn answered(&self) -> usize {
         self.operations.iter().flatten().filter(|o| o.output().is_some()).count()
     }

@@ -1,36 +1,36 @@
-//! A value that is read, written, and swapped if it is what one thinks.
+//! A register with read, write and compare-and-swap.
 
 use crate::Model;
 use std::{hash::Hash, marker::PhantomData};
 
-/// What a register can be asked.
+/// A register operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RegisterInput<V> {
-    /// What is there?
+    /// Read the value.
     Read,
-    /// Be this; `None` takes the value away.
+    /// Write a value; `None` clears the register.
     Write(Option<V>),
-    /// Be `new`, if you are `expected`.
+    /// Set the value to `new` if it equals `expected`.
     Swap {
-        /// What must be there.
+        /// The expected value.
         expected: Option<V>,
-        /// What is there then.
+        /// The new value.
         new: Option<V>,
     },
 }
 
-/// What a register answers.
+/// The result of a register operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RegisterOutput<V> {
-    /// This is there.
+    /// The value that was read.
     Read(Option<V>),
-    /// It is written.
+    /// The write succeeded.
     Written,
-    /// Whether it was swapped.
+    /// Whether the swap succeeded.
     Swapped(bool),
 }
 
-/// A register, empty at the beginning. Let every write write another value: what two writes have in common cannot tell them apart.
+/// An initially empty register. Use a unique value for each write, or the checker cannot tell writes apart.
 #[derive(Clone, Copy, Debug)]
 pub struct Register<V>(PhantomData<V>);
 

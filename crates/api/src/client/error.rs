@@ -1,43 +1,43 @@
-//! Why a request brought no answer.
+//! API client errors.
 
 use crate::reason::Reason;
 
-/// A request that did not bring an answer.
+/// A failed API request.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
     /// The agent cannot be reached.
     #[error("cannot reach the agent at {address}: {cause}; is it running? (set the address with -address or FLOE_ADDR)")]
     Unreachable {
-        /// Where it was looked for.
+        /// The agent's address.
         address: String,
-        /// What went wrong, in one line.
+        /// The root cause, in one line.
         cause: String,
-        /// The whole story.
+        /// The underlying error.
         #[source]
         source: reqwest::Error,
     },
-    /// The agent refused.
+    /// The agent returned an error status.
     #[error("{message}")]
     Refused {
         /// The status code.
         status: u16,
-        /// What a program may do something about.
+        /// The machine-readable reason, if any.
         reason: Option<Reason>,
-        /// The agent's words.
+        /// The agent's error message.
         message: String,
     },
-    /// The answer makes no sense.
+    /// The response is invalid.
     #[error("read the response of {path}: {cause}")]
     BadAnswer {
-        /// What was asked for.
+        /// The request path.
         path: String,
-        /// What is wrong with it.
+        /// Why the response is invalid.
         cause: String,
     },
 }
 
 impl ApiError {
-    /// True when a write may have been done, or may still be.
+    /// Whether the write may have been applied, or may still be.
     pub(super) fn is_in_doubt(&self) -> bool {
         match self {
             ApiError::Unreachable { source, .. } => !source.is_connect(),
@@ -46,22 +46,22 @@ impl ApiError {
         }
     }
 
-    /// True when it says that nobody could look at the request, and nothing about the request.
+    /// Whether this is a transport or server error, which says nothing about the request itself.
     pub(super) fn is_no_verdict(&self) -> bool {
         matches!(self, ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. })
     }
 
-    /// True when not all servers remember writes by their ids yet. Then nothing was done.
+    /// Whether some servers do not support idempotency tokens yet. The write was not applied.
     pub(super) fn is_ahead_of_cluster(&self) -> bool {
         matches!(self, ApiError::Refused { reason: Some(Reason::AheadOfCluster), .. })
     }
 
-    /// True when nobody listens at the address, so nothing was asked of anybody.
+    /// Whether the connection failed, so the request was never sent.
     pub fn is_nobody_there(&self) -> bool {
         matches!(self, ApiError::Unreachable { source, .. } if source.is_connect())
     }
 
-    /// True when the thing that was asked for does not exist.
+    /// Whether the requested object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, ApiError::Refused { status: 404, .. })
     }

@@ -1,4 +1,4 @@
-//! A program beside a task's, by websocket.
+//! Exec sessions over WebSocket.
 
 use super::{ApiClient, ApiError, escape};
 use crate::node::{ExecInput, ExecOutput, MAX_EXEC_FRAME_BYTES};
@@ -18,11 +18,11 @@ use tokio_tungstenite::{
 
 type Socket = WebSocketStream<Upgraded>;
 
-/// The way to a program that runs.
+/// The sending half of an exec session.
 #[derive(Debug)]
 pub struct ExecSender(SplitSink<Socket, Message>);
 
-/// What comes from a program that runs.
+/// The receiving half of an exec session.
 #[derive(Debug)]
 pub struct ExecReceiver {
     stream: SplitStream<Socket>,
@@ -30,18 +30,19 @@ pub struct ExecReceiver {
 }
 
 impl ApiClient {
-    /// Runs a program beside a task's; returns when it runs. `query` holds `command`, a JSON list, and maybe `task` and `tty`.
+    /// Runs a command in a task and returns once it has started. `query` has `command`, a JSON list, and optionally `task` and `tty`.
     ///
     /// # Errors
-    /// When the agent is away, or refuses.
+    /// If the agent is unreachable or rejects the request.
     pub async fn exec(&self, alloc: &str, query: &[(&str, String)]) -> Result<(ExecSender, ExecReceiver), ApiError> {
         self.converse(format!("/v1/client/allocation/{}/exec", escape(alloc)), query).await
     }
 
-    /// Runs an action of a job beside a task; returns when it runs. `query` holds `action`, and maybe `group`, `task`, `allocID` and `tty`.
+    /// Runs a job action in a task and returns once it has started. `query` has `action`, and optionally `group`, `task`, `allocID` and
+    /// `tty`.
     ///
     /// # Errors
-    /// When the agent is away, or refuses.
+    /// If the agent is unreachable or rejects the request.
     pub async fn run_action(&self, job: &str, query: &[(&str, String)]) -> Result<(ExecSender, ExecReceiver), ApiError> {
         self.converse(format!("/v1/job/{}/action", escape(job)), query).await
     }
@@ -62,7 +63,7 @@ impl ApiClient {
             return Err(bad("the websocket handshake does not match the request"));
         }
         let upgraded = response.upgrade().await.map_err(|source| self.unreachable(source))?;
-        // A line of text with base64 in it is longer than what it carries.
+        // Base64 encoding makes a message larger than its payload.
         let config =
             WebSocketConfig::default().max_message_size(Some(2 * MAX_EXEC_FRAME_BYTES)).max_frame_size(Some(2 * MAX_EXEC_FRAME_BYTES));
         let (sink, stream) = WebSocketStream::from_raw_socket(upgraded, Role::Client, Some(config)).await.split();
@@ -71,7 +72,7 @@ impl ApiClient {
 }
 
 impl ExecSender {
-    /// Sends a frame; false when nobody takes it any more.
+    /// Sends a frame. Returns false if the connection is closed.
     pub async fn send(&mut self, frame: &ExecInput) -> bool {
         let Ok(text) = serde_json::to_string(frame) else { return false };
         self.0.send(Message::text(text)).await.is_ok()
@@ -79,10 +80,10 @@ impl ExecSender {
 }
 
 impl ExecReceiver {
-    /// The next frame; `None` once the other side has said that it is over.
+    /// Receives the next frame, or `None` once the peer has closed the session.
     ///
     /// # Errors
-    /// When the connection broke, or the other side says what went wrong.
+    /// If the connection fails or the peer reports an error.
     pub async fn next(&mut self) -> Result<Option<ExecOutput>, ApiError> {
         let bad = |cause: String| ApiError::BadAnswer { path: self.path.clone(), cause };
         loop {

@@ -1,4 +1,4 @@
-//! Files of allocations.
+//! Allocation file system access.
 
 use super::{ANSWER_TIMEOUT, ApiClient, ApiError, answer, escape};
 use crate::node::AllocFileInfo;
@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt};
 use reqwest::Method;
 
 impl ApiClient {
-    /// What is in a folder of an allocation.
+    /// Lists a directory of an allocation.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -15,7 +15,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/client/fs/ls/{}", escape(alloc)), &[("path", path.to_owned())]).await?.value)
     }
 
-    /// What is known of a file or folder of an allocation.
+    /// Reads the metadata of a file or directory of an allocation.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -25,10 +25,10 @@ impl ApiClient {
         Ok(answer(&at, response).await?.value)
     }
 
-    /// A file of an allocation as it comes: from `offset` bytes after its beginning or before its end, and on while it grows.
+    /// Streams a file of an allocation, starting `offset` bytes from its start or end, and following it as it grows.
     ///
     /// # Errors
-    /// When the agent is away or refuses; later each piece may fail.
+    /// If the agent is unreachable or rejects the request. Each chunk may fail too.
     pub async fn read_file(
         &self,
         alloc: &str,

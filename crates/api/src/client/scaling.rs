@@ -1,11 +1,11 @@
-//! Counts of groups.
+//! Task group scaling.
 
 use super::{ApiClient, ApiError, escape};
 use crate::types::{JobRegisterResponse, JobScaleRequest, JobScaleStatus, ScalingPolicyListStub};
 use floe_model::job::ScalingPolicy;
 
 impl ApiClient {
-    /// Gives a group of a job another count.
+    /// Changes a task group's count.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -13,7 +13,7 @@ impl ApiClient {
         Ok(self.put_once(&format!("/v1/job/{}/scale", escape(id)), request).await?.value)
     }
 
-    /// How many of each group there are, and what became of their counts.
+    /// Reads the counts and scaling events of a job's task groups.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -21,7 +21,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/job/{}/scale", escape(id)), &[]).await?.value)
     }
 
-    /// The scaling policies whose ids begin so, of one job or of all.
+    /// Lists scaling policies by ID prefix, optionally for one job.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -30,7 +30,7 @@ impl ApiClient {
         Ok(self.get("/v1/scaling/policies", &query).await?.value)
     }
 
-    /// A scaling policy.
+    /// Reads a scaling policy.
     ///
     /// # Errors
     /// As [`ApiClient::get`].

@@ -1,4 +1,4 @@
-//! Snapshots of the cluster, as they travel.
+//! Saving and restoring cluster snapshots.
 
 use super::{ApiClient, ApiError, Body, answer};
 use crate::types::SnapshotRestoreResponse;
@@ -7,22 +7,21 @@ use futures::{Stream, StreamExt};
 use reqwest::Method;
 use std::time::Duration;
 
-/// Where snapshots are.
 const PATH: &str = "/v1/operator/snapshot";
-/// How long a restore may take: the snapshot goes through the log of every server, and is read by each.
+/// Restore timeout. Every server has to replicate the snapshot through its log and then load it.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl ApiClient {
-    /// A snapshot, as it comes. The file says itself whether it is whole.
+    /// Streams a snapshot. The file has its own integrity check.
     ///
     /// # Errors
-    /// When the agent is away or refuses; later each piece may fail.
+    /// If the agent is unreachable or rejects the request. Each chunk may fail too.
     pub async fn save_snapshot(&self) -> Result<impl Stream<Item = Result<Bytes, ApiError>> + use<>, ApiError> {
         let response = self.send(Method::GET, PATH, &[], None, None).await?;
         Ok(response.bytes_stream().map(|piece| piece.map_err(|e| ApiError::BadAnswer { path: PATH.to_owned(), cause: e.to_string() })))
     }
 
-    /// Replaces the cluster's state by a snapshot. `force` allows one of another cluster, or a redacted one, to replace jobs.
+    /// Restores the cluster state from a snapshot. `force` allows a redacted snapshot, or one from another cluster, to replace jobs.
     ///
     /// # Errors
     /// As [`ApiClient::get`].

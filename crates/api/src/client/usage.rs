@@ -1,10 +1,10 @@
-//! What allocations and machines use.
+//! Resource usage of allocations and hosts.
 
 use super::{ApiClient, ApiError, escape};
 use crate::node::{AllocResourceUsage, HostStats};
 
 impl ApiClient {
-    /// What the tasks of an allocation use that run.
+    /// Reads the resource usage of an allocation's running tasks.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -12,7 +12,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/client/allocation/{}/stats", escape(alloc)), &[]).await?.value)
     }
 
-    /// What a machine uses: the one of this node.
+    /// Reads a node's host resource usage.
     ///
     /// # Errors
     /// As [`ApiClient::get`].

@@ -5,11 +5,11 @@ use crate::types::{HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, Hos
 use floe_model::{HostVolume, host_volume::VolumeClaim};
 use std::time::Duration;
 
-/// How much longer the answer may take while a node makes or removes a volume.
+/// Additional response time allowed while a node creates or deletes a volume.
 const NODE_WORKS: Duration = Duration::from_secs(90);
 
 impl ApiClient {
-    /// The host volumes that were made or registered.
+    /// Lists created and registered host volumes.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -19,7 +19,7 @@ impl ApiClient {
         Ok(self.get("/v1/volumes", &query).await?.value)
     }
 
-    /// One of them.
+    /// Reads a host volume.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -27,7 +27,7 @@ impl ApiClient {
         Ok(self.get(&format!("/v1/volume/host/{}", escape(id)), &[]).await?.value)
     }
 
-    /// Has a volume made, or registered where `verb` is `register`.
+    /// Creates a volume, or registers it if `verb` is `register`.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -38,7 +38,7 @@ impl ApiClient {
         Ok(answer(&path, response).await?.value)
     }
 
-    /// Removes a volume with what is in it; with `force` also where its node cannot.
+    /// Deletes a volume and its data. With `force`, the volume is removed even if its node cannot delete it.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -48,7 +48,7 @@ impl ApiClient {
         self.send(Method::DELETE, &path, &query, None, Some(ANSWER_TIMEOUT + NODE_WORKS)).await.map(drop)
     }
 
-    /// Which volumes allocations keep coming back to.
+    /// Lists the claims that tie allocations to sticky volumes.
     ///
     /// # Errors
     /// As [`ApiClient::get`].
@@ -56,7 +56,7 @@ impl ApiClient {
         Ok(self.get("/v1/volumes/claims", &rows.query(others)).await?.value)
     }
 
-    /// Forgets a claim.
+    /// Deletes a volume claim.
     ///
     /// # Errors
     /// As [`ApiClient::get`].

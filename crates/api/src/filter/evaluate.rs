@@ -1,4 +1,4 @@
-//! Whether an expression is true of an object.
+//! Evaluates an expression against an object.
 
 use super::{
     BYTES_PER_STEP, MAX_STEPS, Problem,
@@ -8,18 +8,18 @@ use super::{
 use crate::query::parse_bool;
 use serde_json::{Number, Value};
 
-/// Whether `root` (written as `text`) is true of `object`. Every step is taken from `left`.
+/// Evaluates `root`, whose source is `text`, against `object`. Steps are deducted from `steps_left`.
 pub(super) fn holds(root: &Expression, text: &str, object: &Value, left: &mut u64) -> Result<bool, Problem> {
     Evaluation { text, object, frames: Vec::new(), left }.expression(root)
 }
 
-/// What a path leads to.
+/// The value that a selector resolves to.
 #[derive(Clone, Copy)]
 enum Found<'v> {
     Value(&'v Value),
-    /// The key of an object, which a body has a name for.
+    /// An object key bound by `any` or `all`.
     Key(&'v str),
-    /// The index of an element, which a body has a name for.
+    /// A list index bound by `any` or `all`.
     Index(usize),
     Nothing,
 }
@@ -27,7 +27,7 @@ enum Found<'v> {
 struct Evaluation<'a, 'v> {
     text: &'a str,
     object: &'v Value,
-    /// What the names of the bodies around stand for, the outermost first.
+    /// Bindings of the enclosing `any` and `all` bodies, outermost first.
     frames: Vec<[Found<'v>; 2]>,
     left: &'a mut u64,
 }
@@ -43,7 +43,7 @@ impl<'v> Evaluation<'_, 'v> {
         }
     }
 
-    /// Looks at the parts up to the first that decides.
+    /// Evaluates `parts` in order, stopping at the first whose result is `stop_on`.
     fn until(&mut self, parts: &[Expression], decides: bool) -> Result<bool, Problem> {
         for part in parts {
             if self.expression(part)? == decides {
@@ -180,7 +180,7 @@ impl<'v> Evaluation<'_, 'v> {
     }
 }
 
-/// What looking at a value costs beyond the one step of the comparison.
+/// Extra steps for inspecting a value, beyond the one step of the comparison.
 fn size(found: Found<'_>) -> u64 {
     let steps = match found {
         Found::Value(Value::Array(items)) => items.len(),
@@ -191,7 +191,7 @@ fn size(found: Found<'_>) -> u64 {
     u64::try_from(steps).unwrap_or(u64::MAX)
 }
 
-/// Whether `text` is this number; `None` when it is no number at all. Whole numbers are compared exactly.
+/// Whether `text` equals `number`, or `None` if `text` is not a number. Integers are compared exactly.
 fn same_number(number: &Number, text: &str) -> Option<bool> {
     if let Ok(whole) = text.parse::<i64>() {
         return Some(number.as_i64() == Some(whole) || number.is_f64() && number.as_f64() == text.parse().ok());

@@ -1,8 +1,8 @@
-//! The parsed form of a filter.
+//! The filter syntax tree.
 
 use super::pattern::Pattern;
 
-/// A boolean expression. Chains of `and` and `or` are one list, so that only parentheses and bodies nest.
+/// A boolean expression. Chains of `and` and `or` are flattened, so only parentheses and quantifier bodies nest.
 #[derive(Clone, Debug)]
 pub(super) enum Expression {
     And(Vec<Expression>),
@@ -12,7 +12,7 @@ pub(super) enum Expression {
     Each { quantifier: Quantifier, over: Selector, names: Names, body: Box<Expression> },
 }
 
-/// What is asked of the value that a selector finds. Negated operators are a `Not` around these.
+/// The test applied to a selected value. Negated operators wrap it in `Not`.
 #[derive(Clone, Debug)]
 pub(super) enum Test {
     Equals(Literal),
@@ -22,11 +22,11 @@ pub(super) enum Test {
     Matches(Pattern),
 }
 
-/// A value of the expression: what it means depends on what it is compared with.
+/// A literal. Its type depends on the value it is compared with.
 #[derive(Clone, Debug)]
 pub(super) struct Literal {
     pub(super) text: String,
-    /// The byte at which it begins.
+    /// Byte offset in the expression.
     pub(super) at: usize,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum Quantifier {
     All,
 }
 
-/// How many names a body has for the elements.
+/// The number of names that `any` or `all` binds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Names {
     One,
@@ -48,15 +48,15 @@ pub(super) enum Names {
 pub(super) struct Selector {
     pub(super) base: Base,
     pub(super) path: Vec<String>,
-    /// The bytes of the expression that it is written in.
+    /// Byte range in the expression.
     pub(super) span: (usize, usize),
 }
 
-/// Where a path begins.
+/// The root of a selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Base {
-    /// At the object.
+    /// The object being filtered.
     Object,
-    /// At a name of the body at this depth (the outermost is zero): its first or its second.
+    /// The first or second name bound by the quantifier at `depth` (zero is the outermost).
     Name { depth: usize, second: bool },
 }

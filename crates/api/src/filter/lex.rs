@@ -1,14 +1,14 @@
-//! Text to tokens.
+//! The filter lexer.
 
 use super::Problem;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// One of `( ) { } [ ] ,`, `==` and `!=`, and what is refused by name: `<`, `<=`, `>`, `>=`.
+    /// One of `( ) { } [ ] ,`, `==` and `!=`, or one of `<`, `<=`, `>` and `>=`, which are lexed only to report them as unsupported.
     Sign(&'static str),
     /// A run of letters, digits and `_ - . / : +`.
     Word(String),
-    /// A quoted text, without its quotes.
+    /// A quoted string, without its quotes.
     Text(String),
     End,
 }
@@ -16,7 +16,7 @@ pub(super) enum Kind {
 #[derive(Clone, Debug)]
 pub(super) struct Token {
     pub(super) kind: Kind,
-    /// Its bytes in the expression.
+    /// Byte range in the expression.
     pub(super) span: (usize, usize),
 }
 
@@ -44,7 +44,7 @@ impl Token {
 
 const SIGNS: &[&str] = &["==", "!=", "<=", ">=", "<", ">", "(", ")", "{", "}", "[", "]", ","];
 
-/// The tokens, the last of which is always `End`.
+/// Splits `text` into tokens. The last token is always `End`.
 pub(super) fn tokens(text: &str) -> Result<Vec<Token>, Problem> {
     let mut tokens = Vec::new();
     let mut at = 0;
@@ -62,7 +62,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, Problem> {
     Ok(tokens)
 }
 
-/// The token that `rest` begins with, and its length in bytes.
+/// Returns the first token of `rest` and its length in bytes.
 fn token(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
     if let Some(sign) = SIGNS.iter().find(|s| rest.starts_with(**s)) {
         return Ok((Kind::Sign(sign), sign.len()));
@@ -83,7 +83,7 @@ fn token(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
     }
 }
 
-/// A text in double quotes, with the escapes that Go and JSON share.
+/// Lexes a double-quoted string, with the escapes that Go and JSON share.
 fn quoted(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
     let mut text = String::new();
     let mut chars = rest.char_indices().skip(1);

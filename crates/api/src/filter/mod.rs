@@ -1,4 +1,4 @@
-//! The `filter` parameter of lists: a boolean expression over each object of the answer, in the dialect of go-bexpr.
+//! The `filter` parameter of list endpoints: a boolean expression in go-bexpr syntax, evaluated against each object.
 //!
 //! ```text
 //! or       = and { "or" and }
@@ -12,16 +12,14 @@
 //! value    = bare word or number | "text" | `text`
 //! ```
 //!
-//! Selectors are the JSON names of the answer, in exactly that case. What is tested decides how a value is read: beside a number it must
-//! be a number, beside a boolean one of Go's words for it, beside text it is text. `contains` (and `in`, which is the same turned round)
-//! means an element of a list, a key of an object, or a part of a text. In `any` and `all`, one name stands for the element of a list or
-//! the key of an object, two names for index or key and the element.
+//! Selectors are the JSON names in the response, and are case-sensitive. A literal is parsed as the type of the selected value: a number, a
+//! Go boolean or a string. `contains` (and `in`, with the operands swapped) tests for a list element, an object key or a substring. In
+//! `any` and `all`, a single name binds the list element or the object key; two names bind the index or key, and the element.
 //!
-//! Where a path leads to nothing (or to `null`), nothing is equal to it, nothing is in it, and it is empty. Only a first name that no
-//! object of a list has is an error, because it is a misspelling or a part that was not asked for. There are no `<` and `>`, as there
-//! are none in the original.
+//! A missing or `null` value equals nothing, contains nothing and is empty. It is only an error if no object in the list has the selector's
+//! top-level field, which indicates a typo or a field that was not requested. As in go-bexpr, there are no `<` and `>` operators.
 //!
-//! A recursive descent of this size needs no parser library; the crate `regex` never backtracks, whatever the pattern.
+//! The grammar is small enough for a hand-written recursive descent parser. The `regex` crate never backtracks, whatever the pattern.
 
 mod evaluate;
 mod expression;
@@ -34,20 +32,20 @@ use serde::Serialize;
 use serde_json::Value;
 use std::fmt;
 
-/// The longest expression in bytes.
+/// Maximum expression length in bytes.
 pub const MAX_LENGTH: usize = 4096;
-/// How deep parentheses and the bodies of `any` and `all` nest.
+/// Maximum nesting depth of parentheses and of `any` and `all` bodies.
 pub const MAX_DEPTH: usize = 32;
-/// How many comparisons an expression has at most.
+/// Maximum number of comparisons in an expression.
 pub const MAX_TERMS: usize = 128;
-/// The size of one compiled pattern of `matches`, in bytes.
+/// Maximum compiled size of one `matches` pattern, in bytes.
 pub const MAX_PATTERN_BYTES: usize = 32 << 10;
-/// How many patterns an expression has at most.
+/// Maximum number of patterns in an expression.
 pub const MAX_PATTERNS: usize = 16;
-/// How many steps the evaluation over a whole list takes at most: about half a second. A comparison, an element that is looked at and
-/// [`BYTES_PER_STEP`] bytes of text that are searched are one step each; a byte that is matched is one for each 512 bytes of the pattern.
+/// Step budget for evaluating a whole list: about half a second. Each comparison, each visited element and every [`BYTES_PER_STEP`] bytes
+/// of searched text cost one step. Matching one byte costs a step per 512 bytes of compiled pattern.
 pub const MAX_STEPS: u64 = 10_000_000;
-/// How many bytes of text are searched in one step.
+/// Bytes of text searched per step.
 pub const BYTES_PER_STEP: usize = 64;
 
 /// A parsed filter.
@@ -55,22 +53,22 @@ pub const BYTES_PER_STEP: usize = 64;
 pub struct Filter {
     text: String,
     root: Expression,
-    /// The first names of all paths, with their places.
+    /// The top-level field of each selector, with its byte offset.
     fields: Vec<(String, usize)>,
 }
 
-/// A filter that cannot be read, or that does not fit the objects that it is put to.
+/// A filter with a syntax error, or one that does not apply to the objects being filtered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct FilterError {
-    /// What is wrong.
+    /// The error message.
     pub message: String,
-    /// Where: the place of a character, counted from one.
+    /// The 1-based character position of the error.
     pub position: usize,
     /// The expression.
     pub text: String,
 }
 
-/// What is wrong at which byte.
+/// An error message with its byte offset in the expression.
 #[derive(Debug)]
 struct Problem {
     message: String,
@@ -83,7 +81,7 @@ impl Problem {
     }
 }
 
-/// How many characters of the expression an error shows before the place, and after it.
+/// Number of characters shown before and after the error position.
 const SHOWN: (usize, usize) = (60, 20);
 
 impl fmt::Display for FilterError {
@@ -91,7 +89,7 @@ impl fmt::Display for FilterError {
         let at = self.position.saturating_sub(1);
         let from = at.saturating_sub(SHOWN.0);
         let window = self.text.chars().skip(from).take(at - from + SHOWN.1);
-        // A line break would part the caret from what it points at.
+        // A line break would separate the caret from the character it points at.
         let shown: String = window.map(|c| if c.is_control() { ' ' } else { c }).collect();
         write!(f, "filter: {} at character {}\n  {shown}\n  {:>width$}", self.message, self.position, '^', width = at - from + 1)
     }
@@ -101,34 +99,34 @@ impl Filter {
     /// Parses an expression.
     ///
     /// # Errors
-    /// When it has no meaning, or is larger than the bounds of this module.
+    /// If the expression is invalid or exceeds one of this module's limits.
     pub fn parse(text: &str) -> Result<Filter, FilterError> {
         let (root, fields) = parse::parse(text).map_err(|p| located(text, p))?;
         Ok(Filter { text: text.to_owned(), root, fields })
     }
 
-    /// Begins to put the expression to the objects of a list.
+    /// Starts filtering a list.
     pub fn selection(&self) -> Selection<'_> {
         Selection { filter: self, left: MAX_STEPS, missing: self.fields.iter().collect(), last: Value::Null }
     }
 }
 
-/// An expression on its way through a list.
+/// The state of filtering one list.
 #[derive(Debug)]
 pub struct Selection<'f> {
     filter: &'f Filter,
-    /// Steps that may still be taken.
+    /// Remaining step budget.
     left: u64,
-    /// The first names that no object had so far.
+    /// Top-level fields that no object has had so far.
     missing: Vec<&'f (String, usize)>,
     last: Value,
 }
 
 impl Selection<'_> {
-    /// Whether the expression is true of the next object.
+    /// Whether the next object matches the expression.
     ///
     /// # Errors
-    /// When a value cannot be compared with what is there, and when the list has taken more than [`MAX_STEPS`].
+    /// If a comparison has a type mismatch, or the list exceeds [`MAX_STEPS`].
     pub fn keeps(&mut self, object: &impl Serialize) -> Result<bool, FilterError> {
         let text = &self.filter.text;
         let object = serde_json::to_value(object);
@@ -137,10 +135,10 @@ impl Selection<'_> {
         evaluate::holds(&self.filter.root, text, &self.last, &mut self.left).map_err(|p| located(text, p))
     }
 
-    /// Ends the list, or the part of it that is wanted.
+    /// Finishes the list, or the requested page of it.
     ///
     /// # Errors
-    /// When a path begins with a name that no object had, although there were some.
+    /// If the list was not empty and no object had a selector's top-level field.
     pub fn finish(self) -> Result<(), FilterError> {
         match self.missing.first() {
             Some((name, at)) if !self.last.is_null() => Err(located(&self.filter.text, Problem::new(*at, unknown(name, &self.last)))),

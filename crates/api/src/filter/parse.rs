@@ -1,4 +1,4 @@
-//! Text to expression, by recursive descent.
+//! Recursive descent parser for filters.
 
 use super::{
     MAX_DEPTH, MAX_LENGTH, MAX_PATTERNS, MAX_TERMS, Problem,
@@ -7,12 +7,12 @@ use super::{
     pattern::Pattern,
 };
 
-/// Words that stand between operands and are therefore no bare values.
+/// Keywords that cannot be used as bare values.
 const RESERVED: &[&str] = &["and", "or", "not", "in"];
-/// What follows a selector; these words after `any` or `all` show that those are names of fields there.
+/// Operators that follow a selector. If one follows `any` or `all`, that word is a field name rather than a quantifier.
 const OPERATORS: &[&str] = &["contains", "matches", "is", "in", "not"];
 
-/// The expression, and the first names of its paths with their places.
+/// Returns the expression, and the top-level field of each selector with its byte offset.
 pub(super) fn parse(text: &str) -> Result<(Expression, Vec<(String, usize)>), Problem> {
     if text.len() > MAX_LENGTH {
         return Err(Problem::new(0, format!("the expression is longer than {MAX_LENGTH} bytes")));
@@ -26,7 +26,7 @@ pub(super) fn parse(text: &str) -> Result<(Expression, Vec<(String, usize)>), Pr
     }
 }
 
-/// The names of a body of `any` or `all`; `_` is none.
+/// The names bound by `any` or `all`; `None` for `_`.
 type Frame = [Option<String>; 2];
 
 struct Parser<'t> {
@@ -44,7 +44,7 @@ impl Parser<'_> {
     fn peek(&self) -> &Token {
         self.ahead(0)
     }
-    /// The token `n` places on; beyond the end it is the end.
+    /// Looks `n` tokens ahead. Past the end, returns the `End` token.
     fn ahead(&self, n: usize) -> &Token {
         self.tokens.get(self.next + n).or(self.tokens.last()).expect("invariant: the tokens end with one of kind End")
     }
@@ -110,7 +110,7 @@ impl Parser<'_> {
         }
     }
 
-    /// An expression between two signs, one level deeper.
+    /// Parses an expression between two delimiters, one nesting level deeper.
     fn nested(&mut self, open: &str, close: &str) -> Result<Expression, Problem> {
         let at = self.peek().span.0;
         self.need_sign(open)?;
@@ -153,7 +153,7 @@ impl Parser<'_> {
         if self.terms > MAX_TERMS {
             return Err(Problem::new(first.span.0, format!("more than {MAX_TERMS} comparisons")));
         }
-        // `value in selector` can only be told by what follows the value.
+        // `value in selector` can only be recognized by the token after the value.
         let after = self.ahead(1);
         if after.is_word("in") || (after.is_word("not") && self.ahead(2).is_word("in")) {
             let value = self.value()?;
@@ -232,7 +232,7 @@ impl Parser<'_> {
         self.resolved(path, (from, to), true)
     }
 
-    /// Finds out where a path begins.
+    /// Builds a selector, resolving its first segment to a bound name or to a field of the object.
     fn resolved(&mut self, mut path: Vec<String>, span: (usize, usize), may_be_name: bool) -> Result<Selector, Problem> {
         let first = path.first().ok_or_else(|| Problem::new(span.0, "the path of a field is empty"))?;
         let bound = if may_be_name { self.bound(first) } else { None };
@@ -249,7 +249,7 @@ impl Parser<'_> {
         Ok(Selector { base, path, span })
     }
 
-    /// The innermost body that has this name: how deep it is, and whether the name is its second.
+    /// Finds the innermost binding of `name`. Returns its depth and whether it is the quantifier's second name.
     fn bound(&self, name: &str) -> Option<(usize, bool)> {
         self.scope.iter().enumerate().rev().find_map(|(depth, [first, second])| {
             let is = |named: &Option<String>| named.as_deref() == Some(name);
@@ -271,12 +271,12 @@ fn matching(selector: Selector, test: Test, negated: bool) -> Expression {
     if negated { Expression::Not(Box::new(positive)) } else { positive }
 }
 
-/// A letter, and letters, digits and `_ - / : +` after it.
+/// Whether `word` starts with a letter or an underscore.
 fn is_name(word: &str) -> bool {
     word.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
 }
 
-/// The keys of a JSON pointer (RFC 6901); `None` when it is none or leads nowhere.
+/// Splits a JSON pointer (RFC 6901) into keys. Returns `None` if it is invalid or empty.
 fn pointer_path(pointer: &str) -> Option<Vec<String>> {
     let keys = pointer.strip_prefix('/').filter(|k| !k.is_empty())?;
     Some(keys.split('/').map(|k| k.replace("~1", "/").replace("~0", "~")).collect())

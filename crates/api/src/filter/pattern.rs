@@ -1,12 +1,12 @@
-//! Patterns of `matches`: Go's classes, and a cost that is known beforehand.
+//! Regular expressions for `matches`, with Go's character classes and a predictable cost.
 //!
-//! A pattern is matched in a time that grows with its compiled size times the length of the text, in the worst case. So each byte of text
-//! counts as many steps as the compiled pattern has units of [`STEP_BYTES`].
+//! Worst-case matching time is proportional to the compiled size times the text length. Each byte of text therefore costs one step per
+//! [`STEP_BYTES`] of compiled pattern.
 
 use super::MAX_PATTERN_BYTES;
 use regex::{Regex, RegexBuilder};
 
-/// How many bytes of a compiled pattern make one step per byte of text (measured: about 60 ns each at worst).
+/// Bytes of compiled pattern that cost one step per byte of text (measured: at most about 60 ns per step).
 const STEP_BYTES: usize = 512;
 
 /// A compiled pattern.
@@ -18,7 +18,7 @@ pub(super) struct Pattern {
 
 impl Pattern {
     /// # Errors
-    /// In words, when the pattern is wrong or larger than [`MAX_PATTERN_BYTES`].
+    /// Returns a message if the pattern is invalid or larger than [`MAX_PATTERN_BYTES`].
     pub(super) fn compile(text: &str) -> Result<Pattern, String> {
         let text = with_ascii_classes(text);
         let mut size = STEP_BYTES;
@@ -27,7 +27,7 @@ impl Pattern {
                 Ok(regex) => return Ok(Pattern { regex, steps_per_byte: size / STEP_BYTES }),
                 Err(regex::Error::CompiledTooBig(_)) if size < MAX_PATTERN_BYTES => size *= 2,
                 Err(regex::Error::CompiledTooBig(_)) => return Err(format!("the pattern needs more than {MAX_PATTERN_BYTES} bytes")),
-                // Its last line has the reason; those before draw the pattern once more.
+                // The error's last line has the reason; the earlier lines repeat the pattern.
                 Err(other) => {
                     let story = other.to_string();
                     let reason = story.lines().last().unwrap_or(&story).trim().trim_start_matches("error: ");
@@ -41,13 +41,13 @@ impl Pattern {
         self.regex.is_match(text)
     }
 
-    /// What matching this text costs.
+    /// The cost of matching `text`, in steps.
     pub(super) fn steps(&self, text: &str) -> u64 {
         u64::try_from(text.len().saturating_mul(self.steps_per_byte)).unwrap_or(u64::MAX)
     }
 }
 
-/// `\w`, `\d`, `\s` and `\b` mean ASCII in Go, and all of Unicode (which is a hundred times larger) in Rust.
+/// Rewrites `\w`, `\d`, `\s` and `\b` to be ASCII-only, as in Go. Rust's Unicode classes are a hundred times larger.
 fn with_ascii_classes(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 16);
     let mut chars = text.chars();

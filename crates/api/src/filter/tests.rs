@@ -1,4 +1,4 @@
-//! Expressions with their results, mistakes with their places, and every bound at the limit and one past it.
+//! Tests of filter results, error positions, and each limit at its boundary.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 use super::*;
 use proptest::prelude::*;
@@ -22,7 +22,7 @@ fn object() -> Value {
 }
 
 impl Filter {
-    /// What a list is narrowed to.
+    /// Returns the rows that match.
     fn select<T: Serialize>(&self, rows: Vec<T>) -> Result<Vec<T>, FilterError> {
         let mut selection = self.selection();
         let mut kept = Vec::new();
@@ -40,7 +40,7 @@ fn holds(text: &str) -> Result<bool, FilterError> {
 }
 
 const TABLE: &[(&str, bool)] = &[
-    // Equality, by what stands there.
+    // Equality, by the type of the selected value.
     (r#"Status == "running""#, true),
     (r#"Status == "dead""#, false),
     (r#"Status != "dead""#, true),
@@ -81,7 +81,7 @@ const TABLE: &[(&str, bool)] = &[
     ("Datacenters.0 == dc1", true),
     ("Datacenters.2 == dc1", false),
     ("TaskGroups.1.Tasks.0.Name == pg", true),
-    // Containing.
+    // `contains` and `in`.
     (r#"Tags contains "traefik.enable=true""#, true),
     (r#"Tags contains "traefik.enable""#, false),
     (r#"Tags not contains "traefik.enable=true""#, false),
@@ -99,7 +99,7 @@ const TABLE: &[(&str, bool)] = &[
     ("nobody in Meta", false),
     (r#"owner in "/Meta""#, true),
     (r#"None contains "x""#, false),
-    // Emptiness and what is not there.
+    // Empty and missing values.
     ("None is empty", true),
     ("Periodic is not nil and Stop is nil and Nothing is nil", true),
     ("None is nil", false),
@@ -124,7 +124,7 @@ const TABLE: &[(&str, bool)] = &[
     ("Name matches e", true),
     ("Name not matches `^x`", true),
     (r#"ID matches "^[0-9a-f]{8}-\\w+$""#, true),
-    // Together: not binds tighter than and, and than or.
+    // Precedence: `not` binds tighter than `and`, which binds tighter than `or`.
     ("Name == web and Status == running", true),
     ("Name == web and Status == dead", false),
     ("Name == x or Status == running", true),
@@ -198,7 +198,7 @@ const WRONG: &[(&str, usize, &str)] = &[
     ("any Tags as 1 { x == 1 }", 13, "expected a name, found \"1\""),
     ("any Tags as t x == 1", 15, "expected \"{\", found \"x\""),
     ("x in [\"a\"]", 6, "expected a field or a value, found \"[\""),
-    // What only shows beside the object.
+    // Errors that only occur during evaluation.
     ("Naem == web", 1, "no object of this list has a field \"Naem\" (did you mean Name?)"),
     ("status == running", 1, "no object of this list has a field \"status\" (did you mean Status?)"),
     ("Name == web and Stauts == x", 17, "no object of this list has a field \"Stauts\" (did you mean Status?)"),
@@ -221,7 +221,7 @@ fn mistakes_are_explained_at_their_place() {
     }
 }
 
-/// The page that people read shows nothing that is wrong.
+/// The examples in the reference page are valid.
 #[test]
 fn the_documented_expressions_are_read() {
     let page = include_str!("../../../../docs/reference/lists.md");
@@ -251,7 +251,7 @@ fn lists_are_filtered_in_order_and_empty_ones_take_any_field() {
     let kept = Filter::parse("Even == true and N != 4").unwrap().select(rows.clone()).unwrap();
     assert_eq!(kept.iter().map(|r| r["N"].as_u64().unwrap()).collect::<Vec<_>>(), [0, 2, 6, 8]);
     assert_eq!(Filter::parse("Whatever == 1").unwrap().select(Vec::<Value>::new()).unwrap(), Vec::<Value>::new());
-    // One object that has the field is enough.
+    // It is enough that one object has the field.
     let mixed = vec![json!({"A": 1}), json!({"B": 1})];
     assert_eq!(Filter::parse("A == 1 or B == 1").unwrap().select(mixed.clone()).unwrap().len(), 2);
     assert!(Filter::parse("C == 1 or B == 1").unwrap().select(mixed).is_err());
@@ -273,7 +273,7 @@ fn the_depth_is_bounded() {
     let bodies = |depth: usize| format!("{}Name == web{}", "any None as x { ".repeat(depth), " }".repeat(depth));
     assert_eq!(holds(&bodies(MAX_DEPTH)), Ok(false));
     assert!(holds(&bodies(MAX_DEPTH + 1)).unwrap_err().message.contains("nested deeper than 32 levels"));
-    // A row of negations does not nest.
+    // Repeated `not` does not count as nesting.
     assert_eq!(holds(&format!("{}Name == x", "not ".repeat(501))), Ok(true));
 }
 
@@ -289,7 +289,7 @@ fn patterns_are_bounded_in_number_and_size() {
     let patterns = |n: usize| vec!["Name matches w"; n].join(" and ");
     assert_eq!(holds(&patterns(MAX_PATTERNS)), Ok(true));
     assert!(holds(&patterns(MAX_PATTERNS + 1)).unwrap_err().message.contains("more than 16 patterns"));
-    // The largest that fits, and one more.
+    // The largest pattern that fits, and the next size.
     let sized = |n: usize| holds(&format!("Name matches `(?:[01]*1){{{n}}}`"));
     let most = (1..1000).take_while(|n| sized(*n).is_ok()).count();
     assert!((150..500).contains(&most), "{most}");
@@ -299,21 +299,21 @@ fn patterns_are_bounded_in_number_and_size() {
 
 #[test]
 fn the_evaluation_is_bounded() {
-    // A comparison costs one step and one for each element of what it looks at.
+    // A comparison costs one step, plus one per element of the selected list.
     let row = json!({"L": vec![0; 99_999]});
     let terms = |n: usize| Filter::parse(&vec!["L is empty"; n].join(" or ")).unwrap();
     let allowed = usize::try_from(MAX_STEPS).unwrap() / 100_000;
     assert_eq!(terms(allowed).select(vec![&row]).unwrap().len(), 0);
     let error = terms(allowed + 1).select(vec![&row]).unwrap_err();
     assert_eq!((error.message.contains("more than 10000000 steps"), error.position), (true, allowed * "L is empty or ".len() + 1));
-    // The bound is for the whole list.
+    // The budget applies to the whole list.
     assert!(terms(allowed / 2).select(vec![&row; 2]).is_ok());
     assert!(terms(allowed / 2).select(vec![&row; 3]).is_err());
-    // The worst pattern on a long text costs as much as anything else.
+    // Pattern matching counts against the same budget.
     let row = json!({"T": "01".repeat(100_000)});
     let worst = Filter::parse("T matches `(?:[01]*1){220}x`").unwrap();
     assert!(worst.select(vec![row]).unwrap_err().message.contains("steps"));
-    // Bodies within bodies multiply: a small request must not take a long time.
+    // Nested quantifiers multiply the cost: a small request must not take a long time.
     let row = json!({"L": vec![0; 999]});
     let nested = format!("{}L is not empty{}", "all L as x { ".repeat(8), " }".repeat(8));
     assert!(Filter::parse(&nested).unwrap().select(vec![row]).unwrap_err().message.contains("steps"));

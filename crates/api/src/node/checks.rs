@@ -14,7 +14,7 @@ wire! {
         "Mode" mode: String,
         /// The latest result: `success`, `failure` or `pending`.
         "Status" status: String,
-        /// floe's own: the status after thresholds, as the service catalog has it.
+        /// floe extension: the status after thresholds, as in the service catalog.
         "Health" health: Option<CheckStatus>,
         /// The HTTP status; zero for other checks.
         "StatusCode" status_code: u16,

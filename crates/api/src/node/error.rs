@@ -1,8 +1,8 @@
-//! What a node does not do, for all that is asked of it about its allocations.
+//! Errors of requests to a node about its allocations.
 
 use floe_model::AllocId;
 
-/// Why a node does not do what was asked of it. The texts are for users.
+/// Why a node rejected or failed a request. The messages are user-facing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
     /// The node does not have the allocation.
@@ -13,24 +13,24 @@ pub enum NodeError {
     UnknownTask {
         /// The allocation.
         alloc: AllocId,
-        /// The task that was asked for.
+        /// The requested task.
         task: String,
-        /// The tasks that there are.
+        /// The allocation's tasks.
         tasks: String,
     },
-    /// There is no such thing.
+    /// The object does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// It is there, and nobody may have it.
+    /// The object exists, but access is forbidden.
     #[error("{0}")]
     Forbidden(String),
-    /// It cannot be done as it was asked for.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// As much as the node allows is under way already.
+    /// The node's concurrency limit is reached.
     #[error("{0}")]
     Busy(String),
-    /// The machine refused.
+    /// The operation failed on the host.
     #[error("{0}")]
     Failed(String),
 }

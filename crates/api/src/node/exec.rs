@@ -1,46 +1,46 @@
-//! A program that is run beside a task's, with its streams: what is asked, and the frames that go to and fro.
+//! The request and the frames of an exec session, which runs a command in a task.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use floe_model::AllocId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// The largest frame in bytes, as JSON; one that is larger ends the session.
+/// Maximum size of a JSON frame in bytes. A larger frame ends the session.
 pub const MAX_EXEC_FRAME_BYTES: usize = 1 << 20;
 
-/// What is to run, and where.
+/// The command to run and its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExecRequest {
     /// The allocation.
     pub alloc: AllocId,
-    /// The task; the only one when there is none.
+    /// The task. May be `None` if the allocation has only one.
     pub task: Option<String>,
-    /// The program and its arguments.
+    /// The executable and its arguments.
     pub command: Vec<String>,
-    /// Whether it gets a terminal.
+    /// Whether to allocate a TTY.
     pub terminal: bool,
-    /// Who asks, for the log.
+    /// The caller, for logging.
     pub asked_by: String,
 }
 
-/// A frame to the program. One without anything keeps the connection alive.
+/// An input frame. An empty frame is a keepalive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecInput {
-    /// Bytes for its standard input, or its end.
+    /// Data for standard input, or its end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<ExecData>,
-    /// How large its terminal is now.
+    /// The new terminal size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tty_size: Option<TerminalSize>,
 }
 
-/// Bytes of a stream, or its end, or both.
+/// Stream data, the end of the stream, or both.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecData {
     /// The bytes: base64 in JSON.
     #[serde(default, skip_serializing_if = "Bytes::is_empty", serialize_with = "to_base64", deserialize_with = "from_base64")]
     pub data: Bytes,
-    /// Nothing follows.
+    /// Marks the end of the stream.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub close: bool,
 }
@@ -54,27 +54,27 @@ pub struct TerminalSize {
     pub width: u16,
 }
 
-/// A frame from the program.
+/// An output frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecOutput {
-    /// From its standard output; all of a program with a terminal.
+    /// Standard output. With a TTY, all output arrives here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdout: Option<ExecData>,
-    /// From its standard error.
+    /// Standard error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stderr: Option<ExecData>,
-    /// It has ended: the last frame.
+    /// The process has exited; this is the last frame.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exited: bool,
-    /// How.
+    /// The exit result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<ExecResult>,
 }
 
-/// How a program ended.
+/// The exit result of a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecResult {
-    /// As a shell tells it: what it returned, or 128 and the signal.
+    /// The exit code, or 128 plus the signal number, as in a shell.
     pub exit_code: i32,
 }
 

@@ -1,63 +1,63 @@
-//! Files of an allocation: what is asked, and what is answered.
+//! Requests and responses for the allocation file system.
 
 use bytes::Bytes;
 use floe_model::{AllocId, Timestamp, wire};
 
-/// The most entries of a folder that are listed; one with more is refused.
+/// Maximum number of entries in a directory listing. Larger directories are refused.
 pub const MAX_FOLDER_ENTRIES: usize = 10_000;
-/// The longest path that is looked for, in bytes.
+/// Maximum path length in bytes.
 pub const MAX_PATH_BYTES: usize = 4_096;
 
 wire! {
-    /// A file or folder of an allocation.
+    /// Metadata of a file or directory in an allocation.
     pub struct AllocFileInfo {
         "Name" name: String,
         "IsDir" is_dir: bool,
         /// In bytes.
         "Size" size: u64,
-        /// As Go writes modes: `drwxr-xr-x`, `-rw-r--r--`, `Lrwxrwxrwx`.
+        /// In Go's format: `drwxr-xr-x`, `-rw-r--r--`, `Lrwxrwxrwx`.
         "FileMode" file_mode: String,
         "ModTime" mod_time: Timestamp,
-        /// A guess by the first bytes; only for one file that is asked for.
+        /// Guessed from the first bytes. Only set when a single file is requested.
         "ContentType" content_type: String,
     }
 }
 
-/// A file or folder of an allocation.
+/// A path in an allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePath {
     /// The allocation.
     pub alloc: AllocId,
-    /// From the allocation's folder; with or without a slash before it.
+    /// Relative to the allocation directory, with or without a leading slash.
     pub path: String,
 }
 
-/// Which part of a file.
+/// A request to read a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileRead {
     /// The file.
     pub file: FilePath,
-    /// Bytes to skip, counted from the beginning, or from the end when `from_end`.
+    /// Bytes to skip from the start, or from the end if `from_end` is set.
     pub offset: u64,
     /// Count `offset` back from the end.
     pub from_end: bool,
-    /// As many bytes at most; all when there is none.
+    /// Maximum number of bytes to read; `None` for no limit.
     pub limit: Option<u64>,
-    /// Go on with what is written later, until the reader leaves, the file is removed, or the allocation has ended.
+    /// Keep streaming new data until the reader disconnects, the file is removed, or the allocation stops.
     pub follow: bool,
 }
 
-/// What became of a file that is followed.
+/// A change to a followed file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileEvent {
-    /// It became shorter, or there is another one in its place: what follows begins at the beginning.
+    /// The file was truncated or replaced. The stream continues from its start.
     Truncated,
-    /// It is gone; nothing follows.
+    /// The file was deleted. The stream ends.
     Deleted,
 }
 
 impl FileEvent {
-    /// As it stands in a frame.
+    /// The event's name in a stream frame.
     pub fn as_str(self) -> &'static str {
         match self {
             FileEvent::Truncated => "file truncated",
@@ -66,13 +66,13 @@ impl FileEvent {
     }
 }
 
-/// A piece of a file, or an event.
+/// A chunk of a file, or an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePiece {
-    /// Where in the file the piece ends, in bytes.
+    /// Byte offset of the chunk's end in the file.
     pub offset: u64,
-    /// The piece.
+    /// The chunk's bytes.
     pub data: Bytes,
-    /// What happened before it.
+    /// The event that preceded the chunk.
     pub event: Option<FileEvent>,
 }

@@ -1,24 +1,24 @@
-//! What jobs see of a node as `${meta.KEY}`.
+//! Node metadata, which jobs read as `${meta.KEY}`.
 
 use floe_model::{NodeId, StringMap, wire};
 use std::collections::BTreeMap;
 
 wire! {
-    /// A node's meta, and where it is from.
+    /// A node's metadata and its sources.
     pub struct NodeMetadata {
-        /// What counts.
+        /// The effective metadata.
         "Meta" meta: StringMap,
-        /// What was said while the node ran, which wins; `null` hides what the configuration says.
+        /// Metadata set at runtime, which takes precedence. `null` hides a configured key.
         "Dynamic" dynamic: BTreeMap<String, Option<String>>,
-        /// What the configuration says.
+        /// Metadata from the configuration.
         "Static" configured: StringMap,
     }
 
-    /// What is to be said of a node, too.
+    /// An update to a node's dynamic metadata.
     pub struct NodeMetadataRequest {
-        /// Whose; the node of the agent that is asked when it is empty.
+        /// The target node. If empty, the node of the agent that receives the request.
         "NodeID" node_id: NodeId,
-        /// `null` takes a key back.
+        /// `null` unsets a key.
         "Meta" meta: BTreeMap<String, Option<String>>,
     }
 }

@@ -1,34 +1,34 @@
-//! What tasks and machines use, with the JSON names that clients know.
+//! Resource usage of tasks and hosts, with Nomad's JSON names.
 
 use floe_model::wire;
 use std::collections::BTreeMap;
 
 wire! {
-    /// What an allocation uses.
+    /// An allocation's resource usage.
     pub struct AllocResourceUsage {
         /// The sum of its tasks.
         "ResourceUsage" resource_usage: ResourceUsage,
-        /// Those that run.
+        /// Usage of each running task.
         "Tasks" tasks: BTreeMap<String, TaskResourceUsage>,
         /// Nanoseconds since 1970.
         "Timestamp" timestamp: i64,
     }
 
-    /// What a task uses.
+    /// A task's resource usage.
     pub struct TaskResourceUsage {
         "ResourceUsage" resource_usage: ResourceUsage,
         "Timestamp" timestamp: i64,
-        /// What single processes use, which floe does not measure: always empty.
+        /// Per-process usage. Always empty, because floe does not measure it.
         "Pids" pids: BTreeMap<String, ResourceUsage>,
     }
 
-    /// What something uses.
+    /// Memory, CPU and device usage.
     pub struct ResourceUsage {
         "MemoryStats" memory: MemoryStats,
         "CpuStats" cpu: CpuStats,
-        /// What its devices say of themselves: those whose vendor's library floe speaks with.
+        /// Statistics of the devices whose vendor library floe supports.
         "DeviceStats" devices: Vec<DeviceGroupStats>,
-        /// Processes and threads. (This one is floe's own.)
+        /// floe extension: the number of processes and threads.
         "PidCount" pid_count: u64,
     }
 
@@ -41,11 +41,11 @@ wire! {
         "MaxUsage" max_usage: u64,
         "KernelUsage" kernel_usage: u64,
         "KernelMaxUsage" kernel_max_usage: u64,
-        /// Which of these are measured at all.
+        /// The names of the fields that are measured.
         "Measured" measured: Vec<String>,
     }
 
-    /// Processor time: percentages of one processor, so two that are busy are 200.
+    /// CPU usage. Percentages are relative to one core, so two busy cores are 200.
     pub struct CpuStats {
         "SystemMode" system_mode: f64,
         "UserMode" user_mode: f64,
@@ -58,12 +58,12 @@ wire! {
         "Measured" measured: Vec<String>,
     }
 
-    /// What a machine uses.
+    /// A host's resource usage.
     pub struct HostStats {
         "Memory" memory: HostMemoryStats,
         "CPU" cpu: Vec<HostCpuStats>,
         "DiskStats" disks: Vec<HostDiskStats>,
-        /// The disk of the allocations' folders.
+        /// The disk that holds the allocation directories.
         "AllocDirStats" alloc_dir: HostDiskStats,
         "DeviceStats" devices: Vec<DeviceGroupStats>,
         /// Seconds.
@@ -72,34 +72,34 @@ wire! {
         "CPUTicksConsumed" cpu_ticks_consumed: f64,
         /// Nanoseconds since 1970.
         "Timestamp" timestamp: i64,
-        /// Who sends the tasks' logs elsewhere.
+        /// Statistics of the task log forwarders.
         "LogForwarders" log_forwarders: Vec<LogForwarderStats>,
     }
 
-    /// What the devices of one model do.
+    /// Statistics of the devices of one model.
     pub struct DeviceGroupStats {
         "Vendor" vendor: String,
         "Type" device_type: String,
         "Name" name: String,
-        /// By id.
+        /// By device ID.
         "InstanceStats" instance_stats: BTreeMap<String, DeviceStats>,
     }
 
-    /// What a device does.
+    /// Statistics of one device.
     pub struct DeviceStats {
-        /// The figure that says most.
+        /// The most important statistic.
         "Summary" summary: StatValue,
         "Stats" stats: StatObject,
         "Timestamp" timestamp: String,
     }
 
-    /// Figures by name, and groups of them.
+    /// Named statistics and nested groups of them.
     pub struct StatObject {
         "Nested" nested: BTreeMap<String, StatObject>,
         "Attributes" attributes: BTreeMap<String, StatValue>,
     }
 
-    /// A figure, or so much of a whole.
+    /// A single value or a fraction.
     pub struct StatValue {
         #[serde(skip_serializing_if = "Option::is_none")]
         "FloatNumeratorVal" float_numerator_val: Option<f64>,
@@ -117,17 +117,17 @@ wire! {
         "Desc" description: String,
     }
 
-    /// How a forwarder of logs does, since it was started.
+    /// A log forwarder's statistics since it started.
     pub struct LogForwarderStats {
         "Name" name: String,
         "SentLines" sent_lines: u64,
-        /// Lines that the other end will never take.
+        /// Lines that the destination rejected permanently.
         "RefusedLines" refused_lines: u64,
         /// Bytes that were removed before they were read.
         "LostBytes" lost_bytes: u64,
-        /// Bytes that are still to be read.
+        /// Bytes not yet read.
         "BehindBytes" behind_bytes: u64,
-        /// Why nothing is taken at present; empty when all is well.
+        /// Why delivery is failing; empty if the forwarder is healthy.
         "Problem" problem: String,
     }
 
@@ -139,7 +139,7 @@ wire! {
         "Free" free: u64,
     }
 
-    /// A processor, in percent.
+    /// Usage of one CPU core, in percent.
     pub struct HostCpuStats {
         "CPU" cpu: String,
         "User" user: f64,
@@ -148,7 +148,7 @@ wire! {
         "TotalPercent" total_percent: f64,
     }
 
-    /// A disk, in bytes.
+    /// Disk usage, in bytes.
     pub struct HostDiskStats {
         "Device" device: String,
         "Mountpoint" mountpoint: String,

@@ -1,12 +1,12 @@
-//! What a node says of a host volume that it was asked for.
+//! A node's response to a host volume request.
 
 use floe_model::wire;
 
 wire! {
-    /// A host volume as it is on its node.
+    /// A host volume as created on its node.
     pub struct MadeHostVolume {
         "HostPath" host_path: String,
-        /// Zero where nobody measures.
+        /// Zero if the capacity is not measured.
         "CapacityBytes" capacity_bytes: i64,
     }
 }

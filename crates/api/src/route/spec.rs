@@ -137,39 +137,39 @@ impl Options {
         aliases: &[],
     };
 
-    /// It waits for a storage provider, so clients allow it minutes.
+    /// The route waits for a storage provider, so clients allow it several minutes.
     pub(super) const fn slow(self) -> Self {
         Self { slow: true, ..self }
     }
-    /// It takes `index`, `wait` and `stale`.
+    /// The route accepts `index`, `wait` and `stale`.
     pub(super) const fn blocking(self) -> Self {
         Self { blocking: true, ..self }
     }
-    /// It is a blocking query that also takes a filter and pagination.
+    /// The route is a blocking query that also supports filters and pagination.
     pub(super) const fn list(self) -> Self {
         Self { list: true, ..self.blocking() }
     }
-    /// It takes an idempotency token.
+    /// The route accepts an idempotency token.
     pub(super) const fn idempotent(self) -> Self {
         Self { idempotent: true, ..self }
     }
-    /// Servers refuse it from client agents. A privileged permission implies this.
+    /// Servers refuse the route from client agents. A privileged permission implies this.
     pub(super) const fn restricted(self) -> Self {
         Self { restricted: true, ..self }
     }
-    /// It upgrades to a WebSocket, and its types are those of the frames.
+    /// The route upgrades to a WebSocket. Its request and response types describe the frames.
     pub(super) const fn websocket(self) -> Self {
         Self { websocket: true, ..self }
     }
-    /// Its body limit, in bytes.
+    /// The request body limit, in bytes.
     pub(super) const fn max_body(self, max_body: usize) -> Self {
         Self { max_body, ..self }
     }
-    /// Its own query parameters, separated by spaces: `name`, `name:bool`, `name:int` or `name:list`.
+    /// Route-specific query parameters, separated by spaces: `name`, `name:bool`, `name:int` or `name:list`.
     pub(super) const fn query(self, query: &'static str) -> Self {
         Self { query, ..self }
     }
-    /// Other methods and paths that reach it.
+    /// Alternative methods and paths for the route.
     pub(super) const fn aliases(self, aliases: &'static [(Method, &'static str)]) -> Self {
         Self { aliases, ..self }
     }

@@ -1,17 +1,17 @@
-//! What a node asks for the templates of its tasks: variables and services, and whatever becomes of them.
+//! The RPC with which a node fetches and watches the variables and services that its tasks' templates use.
 //!
-//! The messages are plain maps, in which either side leaves out what it does not know: a kind of value that a server does not have is answered as
-//! trouble with that one value, and the others are answered all the same.
+//! Messages are plain maps, and each side ignores unknown fields. A kind of value that the server does not support yields an error for that
+//! value only.
 
 use floe_model::{AllocId, Namespace, NodeId, ServiceRegistration, StringMap};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A node asks for values, and waits for those to change that it knows.
+/// A node fetches values, or waits for changes to those it already has.
 pub const VALUES: &str = "/rpc/v1/node/values";
-/// The most values that one call asks for.
+/// Maximum number of values in one request.
 pub const MAX_WANTS: usize = 4_096;
-/// The longest time that a server waits for a change, in milliseconds.
+/// Maximum time that a server waits for a change, in milliseconds.
 pub const MAX_WAIT_MS: u64 = 30_000;
 
 /// The [`Want::kind`] of a variable, by `PATH` or `PATH@NAMESPACE`.
@@ -23,33 +23,34 @@ pub const SERVICE: &str = "service";
 /// The [`Want::kind`] of the names of all services; it has no name.
 pub const SERVICES: &str = "services";
 
-/// See [`VALUES`].
+/// A request for values; see [`VALUES`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AskValues {
     /// The node.
     pub node_id: NodeId,
-    /// The least index of the state to answer from: no server may tell of the past, nor deny an allocation that it has not heard of.
+    /// The minimum state index to respond from, so that a lagging server neither returns stale values nor rejects an allocation that it has
+    /// not seen yet.
     pub index: u64,
-    /// What is wanted, at most [`MAX_WANTS`].
+    /// The requested values, at most [`MAX_WANTS`].
     pub wants: Vec<Want>,
-    /// How long to wait for something that the node does not know, in milliseconds; at most [`MAX_WAIT_MS`].
+    /// How long to wait for a change, in milliseconds; at most [`MAX_WAIT_MS`].
     pub wait_ms: u64,
 }
 
-/// One value, for a task that runs on the node, in the namespace of its job.
+/// A query for one value, on behalf of a task on the node, in its job's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Want {
-    /// The allocation of the task.
+    /// The task's allocation.
     pub alloc: AllocId,
-    /// The task, for which a variable must be one that it may read.
+    /// The task, which must have permission to read a requested variable.
     pub task: String,
     /// [`VARIABLE`], [`SERVICE`] or [`SERVICES`].
     pub kind: String,
     /// The path of a variable, or the name of a service.
     pub name: String,
-    /// The version of what the node knows of it; zero when that is nothing.
+    /// The version that the node already has; zero for none.
     pub known: u64,
 }
 
@@ -57,23 +58,23 @@ pub struct Want {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Values {
-    /// The index of the state that they are from.
+    /// The state index that the values reflect.
     pub index: u64,
-    /// What the node did not know yet; maybe not all of it, and nothing when the wait was over first.
+    /// Values that are new to the node. May be incomplete, and is empty if the wait timed out.
     pub values: Vec<Value>,
 }
 
-/// What became of one [`Want`]. Where nothing is set, there is no such thing.
+/// The result of one [`Want`]. If no result field is set, the object does not exist.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Value {
-    /// The place of the [`Want`] in the question.
+    /// The position of the [`Want`] in the request.
     pub want: u64,
-    /// Which version it is: another one than that of any other value of it, and never zero.
+    /// The value's version, which differs whenever the value does. Never zero.
     pub version: u64,
-    /// Why the server cannot say; empty when it can.
+    /// The error message; empty on success.
     pub trouble: String,
-    /// The trouble is that the task lacks the permission.
+    /// Whether the error is a permission denial.
     pub denied: bool,
     /// Listed variables by path, without their items.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,17 +100,17 @@ impl fmt::Debug for Value {
     }
 }
 
-/// A variable with what it holds, which is never printed.
+/// A variable with its items, which are never printed.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VariableValue {
-    /// Its namespace.
+    /// The namespace.
     pub namespace: Namespace,
-    /// When it was made.
+    /// The index of its creation.
     pub create_index: u64,
-    /// When it changed last.
+    /// The index of its last change.
     pub modify_index: u64,
-    /// What it holds.
+    /// The key-value pairs.
     pub items: StringMap,
 }
 
@@ -119,7 +120,7 @@ impl fmt::Debug for VariableValue {
     }
 }
 
-/// A service by its name.
+/// A service's name and tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceTags {

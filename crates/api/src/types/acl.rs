@@ -1,4 +1,4 @@
-//! Policies and tokens of access control.
+//! ACL policies and tokens.
 
 use floe_model::{
     Nanos, Timestamp,
@@ -20,7 +20,7 @@ wire! {
         "ModifyIndex" modify_index: u64,
     }
 
-    /// The short form of a policy.
+    /// A policy in a list.
     pub struct AclPolicyListStub {
         "Name" name: String,
         "Description" description: String,
@@ -33,7 +33,7 @@ wire! {
     /// A token.
     pub struct AclToken {
         "AccessorID" accessor_id: String,
-        /// It is shown once, when the token is made: the servers keep its hash.
+        /// Returned only once, when the token is created. The servers store only its hash.
         "SecretID" secret_id: String,
         "Name" name: String,
         "Type" kind: TokenKind,
@@ -49,9 +49,9 @@ wire! {
         "ModifyIndex" modify_index: u64,
     }
 
-    /// Asks for the first token.
+    /// Requests the initial management token.
     pub struct AclBootstrapRequest {
-        /// Its secret, where it is not to be drawn: a UUID.
+        /// A UUID to use as the secret, instead of a random one.
         "BootstrapSecret" bootstrap_secret: String,
     }
 }

@@ -22,7 +22,7 @@ wire! {
         "NextToken" next_token: String,
     }
 
-    /// What follows for a volume from its plugin and its claims.
+    /// A volume's status, derived from its plugin and its claims.
     pub struct CsiVolumeStatus {
         "Schedulable" schedulable: bool,
         /// The modes in use; empty while it has no claim.

@@ -1,4 +1,4 @@
-//! What registering a job would come to.
+//! Job plans, which are dry runs of a job registration.
 
 use super::AllocationListStub;
 use floe_model::{
@@ -10,10 +10,10 @@ use floe_model::{
 use std::collections::BTreeMap;
 
 wire! {
-    /// Asks what registering a job would come to.
+    /// Requests a job plan.
     pub struct JobPlanRequest {
         "Job" job: Option<Job>,
-        /// Whether the answer is to say what differs.
+        /// Whether to include the job diff.
         "Diff" diff: bool,
         "PolicyOverride" policy_override: bool,
         #[serde(skip_serializing_if = "String::is_empty")]
@@ -24,15 +24,15 @@ wire! {
         "SecretID" secret_id: String,
     }
 
-    /// What registering the job would come to, had it been registered at the index of the answer.
+    /// The result that registering the job would have had at the response's index.
     pub struct JobPlanResponse {
-        /// The index to register the job by, so that it is refused if somebody else changed it in between; zero when there is no such job.
+        /// The check index for registering the job, so that a concurrent change is detected. Zero if the job does not exist.
         "JobModifyIndex" job_modify_index: u64,
-        /// What would be left for later. Their ids are of this answer alone.
+        /// The follow-up evaluations that would be created. Their IDs exist only in this response.
         "CreatedEvals" created_evals: Vec<Evaluation>,
         "Diff" diff: Option<JobDiff>,
         "Annotations" annotations: Option<PlanAnnotations>,
-        /// Why groups would find no node.
+        /// Placement failures by task group.
         "FailedTGAllocs" failed_tg_allocs: BTreeMap<String, AllocationMetric>,
         /// The next launch, if the job is periodic.
         "NextPeriodicLaunch" next_periodic_launch: Timestamp,
@@ -40,7 +40,7 @@ wire! {
         "Index" index: u64,
     }
 
-    /// What the scheduler would do.
+    /// The changes that the scheduler would make.
     pub struct PlanAnnotations {
         "DesiredTGUpdates" desired_tg_updates: BTreeMap<String, DesiredUpdates>,
         /// The allocations that would be evicted, as far as the caller may read them.

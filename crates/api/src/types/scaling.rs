@@ -1,4 +1,4 @@
-//! Counts of groups, changed by people, by policies or by other programs.
+//! Task group scaling by operators, policies and external autoscalers.
 
 use floe_model::{JobId, Namespace, StringMap, Value, scaling::ScalingEvent, wire};
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub const TARGET_GROUP: &str = "Group";
 
 wire! {
-    /// Another count for a group, or only word of what happened.
+    /// Changes a group's count, or only records a scaling event.
     pub struct JobScaleRequest {
         "Count" count: Option<i64>,
         /// The group, as [`TARGET_GROUP`].
@@ -16,11 +16,11 @@ wire! {
         "Error" error: bool,
         "Meta" meta: BTreeMap<String, Value>,
         "PolicyOverride" policy_override: bool,
-        /// Refuse unless the job is as it was then; zero asks for nothing.
+        /// Reject the request unless the job has this modify index. Zero disables the check.
         "JobModifyIndex" job_modify_index: u64,
     }
 
-    /// How many of each group there are, and what became of their counts.
+    /// The counts and scaling events of a job's task groups.
     pub struct JobScaleStatus {
         "JobID" job_id: JobId,
         "Namespace" namespace: Namespace,
@@ -30,18 +30,18 @@ wire! {
         "TaskGroups" task_groups: BTreeMap<String, TaskGroupScaleStatus>,
     }
 
-    /// How many of a group there are.
+    /// The counts and scaling events of one task group.
     pub struct TaskGroupScaleStatus {
         "Desired" desired: i64,
         "Placed" placed: i64,
         "Running" running: i64,
         "Healthy" healthy: i64,
         "Unhealthy" unhealthy: i64,
-        /// The newest first.
+        /// Newest first.
         "Events" events: Vec<ScalingEvent>,
     }
 
-    /// The short form of a scaling policy.
+    /// A scaling policy in a list.
     pub struct ScalingPolicyListStub {
         "ID" id: String,
         "Enabled" enabled: bool,

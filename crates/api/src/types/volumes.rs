@@ -1,15 +1,15 @@
-//! Host volumes that are made through the API.
+//! Dynamic host volumes.
 
 use super::AllocationListStub;
 use floe_model::{HostVolume, Namespace, NodeId, VolumeId, host_volume::HostVolumeState, wire};
 use serde::{Deserialize, Serialize};
 
 wire! {
-    /// Has a volume made or registered.
+    /// Creates or registers a volume.
     pub struct HostVolumeRequest {
         "Volume" volume: Option<HostVolume>,
         "PolicyOverride" policy_override: bool,
-        // Go's client puts these three beside every request.
+        // Nomad's Go client adds these three fields to every request.
         #[serde(skip_serializing_if = "String::is_empty")]
         "Region" region: String,
         #[serde(skip_serializing_if = "Namespace::is_empty")]
@@ -18,13 +18,13 @@ wire! {
         "SecretID" secret_id: String,
     }
 
-    /// The volume that was made or registered.
+    /// The created or registered volume.
     pub struct HostVolumeResponse {
         "Volume" volume: HostVolume,
         "Warnings" warnings: String,
     }
 
-    /// The short form of a volume.
+    /// A volume in a list.
     pub struct HostVolumeStub {
         "Namespace" namespace: Namespace,
         "ID" id: VolumeId,
@@ -41,13 +41,13 @@ wire! {
     }
 }
 
-/// A volume and who has it.
+/// A volume with its allocations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostVolumeDetails {
     /// The volume.
     #[serde(flatten)]
     pub volume: HostVolume,
-    /// The allocations that have it.
+    /// The allocations that use the volume.
     #[serde(rename = "Allocations", default)]
     pub allocations: Vec<AllocationListStub>,
 }

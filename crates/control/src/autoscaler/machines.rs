@@ -1,7 +1,7 @@
-//! Moves each machine of a pool through its life, by comparing the replicated record with the nodes and with the target's list.
+//! Drives the lifecycle of a pool's machines by comparing the replicated record with the nodes and with the target's server list.
 //!
 //! ```text
-//! booting --joins--> ready --scale-in, long down--> draining --drained--> deleting --not listed--> forgotten
+//! booting --joins--> ready --scale-in, long down--> draining --drained--> deleting --not listed--> removed
 //!    `--------------------- does not join in time -----------------------------^
 //! ```
 
@@ -21,7 +21,7 @@ pub const CREATE_GRACE: Nanos = Nanos::from_mins(3);
 /// The servers that the target has for a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// When the request for it began.
+    /// When the list request started.
     pub at: Timestamp,
     /// The servers with the pool's label.
     pub servers: Vec<Listed>,
@@ -34,27 +34,27 @@ pub struct Listed {
     pub id: String,
     /// The machine name that it is labelled with.
     pub machine: String,
-    /// Its other labels show that it belongs to another cluster.
+    /// Whether its other labels show that it belongs to another cluster.
     pub is_foreign: bool,
 }
 
-/// Something for the leader to do.
+/// An action for the leader to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Propose this.
+    /// Propose this change.
     Change(MachineChange),
     /// Record a condition, unless the previous round had the same `topic`.
     Report {
         /// Identifies the condition; unlike the message, it has no measurements.
         topic: String,
-        /// The event.
+        /// The event message.
         message: String,
         /// Whether it is an error.
         error: bool,
     },
     /// Reserve and create one machine.
     Create {
-        /// The most machines that the pool may have afterwards.
+        /// The maximum number of machines that the pool may have afterwards.
         limit: usize,
         /// The reason.
         why: String,
@@ -63,7 +63,7 @@ pub enum Step {
     Delete(String),
 }
 
-/// What a round of decisions is made from.
+/// The inputs of one decision round.
 #[derive(Clone, Copy)]
 pub struct Round<'a> {
     /// The state.

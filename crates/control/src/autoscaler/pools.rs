@@ -1,6 +1,7 @@
-//! Decides how many machines a node pool gets, and which ones it gives up.
+//! Decides how many machines a node pool needs, and which ones to remove.
 //!
-//! Checks calculate a number of nodes from the schedulable ones. Booting machines count towards that number, so a slow boot orders nothing twice.
+//! Checks calculate a desired node count from the schedulable nodes. Booting machines count towards it, so a slow boot does not create
+//! duplicates.
 
 use super::{
     Found, Watched,
@@ -16,7 +17,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 /// How many machines of a pool are created, or drained, in one round.
 pub const MAX_STEP: usize = 10;
-/// How many nodes with work are tried for removal in one round.
+/// Maximum number of busy nodes considered for removal in one round.
 const MAX_TRIES: usize = 20;
 /// The longest pause after machines failed to join.
 const MAX_JOIN_PAUSE: Nanos = Nanos::from_hours(1);
@@ -66,8 +67,8 @@ impl PoolScaler {
         Self(Watched::new(now))
     }
 
-    /// What to do now. `found` has the values of the checks of `active`, the policy without the checks outside their schedules. `fits_without`
-    /// tells whether the work of some nodes has a place on the others.
+    /// Plans this round's steps. `active` is the policy without the checks outside their schedules, and `measured` has the results of its
+    /// checks. `fits_without` returns whether the allocations of the given nodes fit on the other nodes.
     pub fn plan(&mut self, round: Round<'_>, active: &Policy, found: &[Found], fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
         let mut steps = round.lifecycle();
         // A change alters the counts, so sizing waits for the next round.

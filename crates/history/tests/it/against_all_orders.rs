@@ -1,4 +1,4 @@
-//! The search says what trying every order says, and never accuses a register that really does one operation at a time.
+//! The search agrees with brute force, and never reports a violation for a linearizable register.
 
 use floe_history::{Answer, Model, Operation, Register, RegisterInput, RegisterOutput, STEPS, Verdict, check};
 use proptest::{prelude::*, test_runner::RngSeed};
@@ -23,7 +23,7 @@ fn fitting(input: &RegisterInput<u8>, value: Option<u8>, done: bool) -> Register
     }
 }
 
-/// Anything, explained or not.
+/// An arbitrary operation, which need not fit any linearization.
 fn any_operation() -> impl Strategy<Value = Op> {
     (input(), 0..12_u64, 0..6_u64, prop::option::of(0..3_u8), any::<bool>(), 0..4_u8).prop_map(
         |(input, called, took, value, done, fate)| {
@@ -34,7 +34,7 @@ fn any_operation() -> impl Strategy<Value = Op> {
     )
 }
 
-/// Tries every order of every choice of the operations that may not have happened.
+/// Tries every order, with every subset of the operations that may not have taken effect.
 fn by_force(operations: &[&Op], state: Option<u8>, left: &[usize]) -> bool {
     let is_answered = |n: &usize| operations[*n].output().is_some();
     if !left.iter().any(is_answered) {
@@ -49,7 +49,7 @@ fn by_force(operations: &[&Op], state: Option<u8>, left: &[usize]) -> bool {
     })
 }
 
-/// Checks that an order is one: all that was answered is in it once, nothing before what ended before its call, and every answer is right.
+/// Verifies a linearization: it has each completed operation once, respects real-time order, and produces every output.
 fn explains(order: &[usize], operations: &[&Op]) -> bool {
     let mut state = None;
     for (place, n) in order.iter().enumerate() {
@@ -80,7 +80,7 @@ proptest! {
         }
     }
 
-    /// Each operation happens at a moment of its own between call and answer, so there is an order.
+    /// Each operation takes effect at a distinct time between its call and its response, so a linearization exists.
     #[test]
     fn a_register_that_does_one_at_a_time_is_never_accused(plan in prop::collection::vec((input(), 1..60_u64, 0..60_u64, 0..5_u8), 0..60)) {
         let mut plan: Vec<_> = plan.into_iter().enumerate().map(|(n, (input, before, after, fate))| (1000 + 20 * n as u64, input, before, after, fate)).collect();

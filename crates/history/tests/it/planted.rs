@@ -1,4 +1,4 @@
-//! Violations that were put in by hand, each of a kind that a broken cluster shows.
+//! Hand-written histories with the kinds of violation that a broken cluster produces.
 
 use floe_history::{History, Register, RegisterInput, RegisterOutput, STEPS, Verdict, check, check_each};
 

@@ -1,4 +1,4 @@
-//! Defaults.
+//! Canonicalization, which fills in defaults.
 
 use crate::generate::{self, canonical, set};
 use floe_model::{
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const GROUP: &str = "/TaskGroups/0";
 const TASK: &str = "/TaskGroups/0/Tasks/0";
 
-/// Sets `given` in an ordinary job of the type and looks at one place after the defaults were filled in.
+/// Applies `given` to an ordinary job, canonicalizes it, and returns the value at the JSON pointer `at`.
 fn after(job_type: JobType, given: &[(&str, Value)], at: &str) -> Value {
     let mut job = generate::ordinary(job_type);
     for (pointer, value) in given {
@@ -86,7 +86,7 @@ fn what_is_said_nearer_wins_and_the_rest_is_inherited() {
     let given = [("/Update", json!({"MaxParallel": 3, "Canary": 2})), ("/TaskGroups/0/Update", json!({"Canary": 0}))];
     let update = after(JobType::Service, &given, "/TaskGroups/0/Update");
     assert_eq!((&update["MaxParallel"], &update["Canary"], &update["Stagger"]), (&json!(3), &json!(0), &json!(30_000_000_000i64)));
-    // A type without updates keeps what was written, for `validate` to refuse.
+    // A job type without updates keeps the block, so that `validate` can reject it.
     assert_eq!(after(JobType::Batch, &given, "/TaskGroups/0/Update")["MaxParallel"], 3);
 
     let given = [("/TaskGroups/0/RestartPolicy", json!({"Attempts": 9})), ("/TaskGroups/0/Tasks/0/RestartPolicy", json!({"Delay": "1s"}))];
@@ -110,7 +110,7 @@ fn rescheduling_is_limited_or_unlimited_but_never_both() {
     assert_eq!(policy(JobType::Service, json!({"Attempts": 3, "Interval": "1h"})), (3, 3_600_000_000_000, false));
     assert_eq!(policy(JobType::Service, json!({"Delay": "10s"})), (0, 0, true));
     assert_eq!(policy(JobType::Service, json!({"Attempts": 0, "Unlimited": false})), (0, 0, false));
-    // A contradiction that was written stays, for `validate` to refuse.
+    // An explicit contradiction is kept, so that `validate` can reject it.
     assert_eq!(policy(JobType::Service, json!({"Attempts": 2, "Interval": "1h", "Unlimited": true})), (2, 3_600_000_000_000, true));
 }
 

@@ -1,4 +1,4 @@
-//! In place, or a new allocation.
+//! Which job changes are in-place updates, and which replace allocations.
 
 use crate::generate::{self, canonical, changed};
 use floe_model::{
@@ -119,7 +119,7 @@ fn what_the_server_writes_is_no_change_but_stop_is() {
         "Status",
         "StatusDescription",
         "SubmitTime",
-        // Of the policies for scaling.
+        // The server sets fields of the scaling policies.
         "TaskGroups",
         "Version",
         "VersionTag",
@@ -139,7 +139,7 @@ proptest! {
         canonicalize(&mut job);
         canonicalize(&mut other);
         prop_assert!(!spec_changed(&job, &job));
-        // Where names are there more than once, the first is meant.
+        // With duplicate names only the first is compared, so skip those jobs.
         let names_once = |names: Vec<&str>| names.iter().collect::<std::collections::BTreeSet<_>>().len() == names.len();
         for group in &job.task_groups {
             _ = needs_replacement(&job, &other, &group.name);

@@ -1,4 +1,4 @@
-//! Declared jobs: who has what, and what is done about it.
+//! Declared jobs: ownership and reconciliation steps.
 
 use crate::generate::changed;
 use floe_model::{
@@ -66,7 +66,7 @@ fn each_job_has_one_step() {
     assert_eq!(words(Leftovers::Keep), [common.as_slice(), &["keep old"]].concat());
 }
 
-/// What a cluster has after the steps.
+/// The cluster's jobs after applying the steps.
 fn after(owner: &Owner, there: &[Present], steps: &[Step]) -> Vec<Present> {
     let mut there = there.to_vec();
     for step in steps {
@@ -124,7 +124,7 @@ proptest! {
                 prop_assert_eq!(Some(job), was);
             }
         }
-        // Nothing is left to prune or to make the next time.
+        // A second run has nothing to prune or create.
         let again = steps(&me(), &declared, &end, leftovers);
         let quiet = |s: &Step| !matches!(s, Step::Prune { .. } | Step::Submit { index: 0, .. });
         prop_assert!(again.iter().all(quiet), "{:?}", again);

@@ -1,4 +1,4 @@
-//! What differs between two versions of a job, as clients read it.
+//! Job diffs, in the form that clients read.
 
 use crate::generate::{self, canonical, changed, full, ordinary, set};
 use floe_model::{
@@ -129,7 +129,7 @@ fn blocks_are_matched_by_what_they_are_called() {
     let gone = of(&["a", "b"], &["b"]);
     assert!(gone.contains(&r#"group front -> Deleted Service -> Name: Deleted "a" """#.to_owned()), "{gone:#?}");
     assert!(gone.iter().all(|l| l.starts_with("group front -> Deleted Service")), "{gone:#?}");
-    // Who is edited stands beside what was: by the fields that stay.
+    // An edited block includes its unchanged fields for context.
     let edited = diff(Some(&job(&["a", "b"])), Some(&job(&["a", "b!"])));
     let [service] = edited.task_groups[0].objects.as_slice() else { panic!("{edited:#?}") };
     let name = service.fields.iter().find(|f| f.name == "Name").unwrap();
@@ -175,7 +175,7 @@ fn what_comes_and_goes_is_added_and_deleted_as_a_whole() {
     assert_eq!(fewer.task_groups.iter().map(|g| g.diff_type).collect::<Vec<_>>(), [DiffType::None, DiffType::Deleted]);
 }
 
-/// The annotations of the first group's first task, and its count's, after these changes.
+/// Applies the changes, and returns the first task's annotations, the count's annotations and the group's updates.
 fn annotations(changes: &[(&str, Value)], desired: DesiredUpdates) -> (Vec<String>, Vec<String>, BTreeMap<String, u64>) {
     let (old, new) = (base(), changed(changes));
     let mut found = diff(Some(&old), Some(&new));
@@ -206,7 +206,7 @@ fn what_a_change_leads_to_stands_beside_it() {
     assert_eq!(new.task_groups[0].fields.iter().find(|f| f.name == "Count").unwrap().annotations, ["forces create"]);
 }
 
-/// Every place in a document that holds a scalar.
+/// Collects the JSON pointers of all scalars in a document.
 fn scalars(value: &Value, path: &str, found: &mut Vec<String>) {
     match value {
         Value::Object(map) => map.iter().for_each(|(k, v)| scalars(v, &format!("{path}/{}", k.replace('/', "~1")), found)),
@@ -221,7 +221,7 @@ fn each_field_of_the_model_shows_by_its_name_when_it_alone_is_changed() {
     let mut all = Vec::new();
     scalars(&document, "", &mut all);
     let (old, mut shown) = (floe_model::wire::from_value::<Job>(document.clone()).unwrap().value, 0);
-    // Each kind of field once: those that stand in several places are compared in the same way. (The id says which job it is.)
+    // Test each kind of field once, because repeated fields are compared in the same way. The ID identifies the job and is skipped.
     let mut kinds = BTreeSet::new();
     let kind =
         |pointer: &str| pointer.rsplit('/').filter(|part| part.parse::<usize>().is_err()).take(2).map(str::to_owned).collect::<Vec<_>>();
@@ -235,7 +235,7 @@ fn each_field_of_the_model_shows_by_its_name_when_it_alone_is_changed() {
             Value::String(s) => json!(format!("{s}x")),
             other => other.clone(),
         };
-        // A word of a fixed set, or a time, cannot be any text.
+        // Enum values and times do not accept arbitrary text.
         let Ok(new) = floe_model::wire::from_value::<Job>(edited) else { continue };
         let found = diff(Some(&old), Some(&new.value));
         if !spec_changed(&old, &new.value) {
@@ -244,7 +244,7 @@ fn each_field_of_the_model_shows_by_its_name_when_it_alone_is_changed() {
         }
         let key = pointer.rsplit('/').find(|part| part.parse::<usize>().is_err()).unwrap();
         let said = lines(&found);
-        // What has another name is another thing: the whole of it goes and comes.
+        // A renamed block is a different block: it is deleted and added as a whole.
         let renamed = said.iter().any(|l| l.contains("Added") || l.contains("Deleted"));
         assert!(said.iter().any(|l| l.contains(key)) || renamed, "{pointer} is not in {said:#?}");
         assert!(renamed || said.len() == 1, "{pointer}: {said:#?}");

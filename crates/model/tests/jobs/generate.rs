@@ -1,10 +1,10 @@
-//! Jobs to test with: an ordinary one, one with every field set, and arbitrary ones.
+//! Test jobs: an ordinary one, one with every field set, and arbitrary ones.
 
 use floe_model::{Job, JobType, canonical::canonicalize, wire};
 use proptest::{prelude::*, sample::Index};
 use serde_json::{Value, json};
 
-/// A job with every field of the model set to something that is not its default.
+/// A job with every field set to a non-default value.
 pub(crate) fn full() -> Value {
     serde_json::from_str(include_str!("fixtures/full.json")).unwrap()
 }
@@ -27,7 +27,7 @@ pub(crate) fn ordinary(job_type: JobType) -> Value {
     }]})
 }
 
-/// The job that some JSON means, with its defaults.
+/// Decodes and canonicalizes a job.
 pub(crate) fn canonical(json: Value) -> Job {
     let decoded = wire::from_value::<Job>(json).unwrap();
     assert_eq!(decoded.unknown, Vec::<String>::new(), "a key of the test's job is unknown");
@@ -36,7 +36,7 @@ pub(crate) fn canonical(json: Value) -> Job {
     job
 }
 
-/// Sets the value at a JSON pointer; what is missing on the way is made.
+/// Sets the value at a JSON pointer, creating missing parents.
 pub(crate) fn set(job: &mut Value, pointer: &str, value: Value) {
     let mut at = job;
     for key in pointer.trim_start_matches('/').split('/') {
@@ -63,14 +63,14 @@ pub(crate) fn set(job: &mut Value, pointer: &str, value: Value) {
     *at = value;
 }
 
-/// An ordinary service job with these changes, with its defaults.
+/// An ordinary service job with these changes, canonicalized.
 pub(crate) fn changed(changes: &[(&str, Value)]) -> Job {
     let mut job = ordinary(JobType::Service);
     changes.iter().for_each(|(pointer, value)| set(&mut job, pointer, value.clone()));
     canonical(job)
 }
 
-/// One change somewhere in a document. A scalar mostly keeps its kind, so that most documents stay decodable.
+/// One edit of a document. Scalars usually keep their type, so that most documents stay decodable.
 #[derive(Clone, Debug)]
 struct Edit {
     place: Index,
@@ -79,15 +79,15 @@ struct Edit {
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// Nothing: `null`, or no entries.
+    /// Empty a list or an object, or set a scalar to `null`.
     Nothing,
-    /// A list's items twice; a scalar of its kind elsewhere.
+    /// Duplicate a list's items, or replace a scalar with the value of its type.
     More(bool, i64, String),
-    /// This text, whatever was there.
+    /// Replace any value with this text.
     Text(String),
 }
 
-/// Texts that mean something to some rule.
+/// Strings that trigger specific rules.
 const TELLING: &[&str] = &[
     "",
     "..",
@@ -139,7 +139,7 @@ fn nodes(value: &Value) -> usize {
     }
 }
 
-/// Applies `change` to the node that comes `n`th, from the outside in.
+/// Applies `change` to the `n`th node in pre-order.
 fn apply(value: &mut Value, n: &mut usize, change: &Change) {
     if *n == 0 {
         match (change, &mut *value) {
@@ -161,7 +161,7 @@ fn apply(value: &mut Value, n: &mut usize, change: &Change) {
     }
 }
 
-/// Any job that JSON can say: a document with every field, or an ordinary one, changed in up to 24 places.
+/// An arbitrary job: the full document or an ordinary one, with up to 24 edits.
 pub(crate) fn job() -> impl Strategy<Value = Job> {
     let kind = proptest::sample::select(vec![
         None,
@@ -175,7 +175,7 @@ pub(crate) fn job() -> impl Strategy<Value = Job> {
     (kind, edits).prop_map(|(kind, edits)| decodable(kind.map_or_else(full, ordinary), &edits))
 }
 
-/// The document after the edits, less those that make it undecodable.
+/// Decodes the edited document, dropping edits from the end until it is decodable.
 fn decodable(document: Value, edits: &[Edit]) -> Job {
     let mut edited = document.clone();
     for Edit { place, change } in edits {

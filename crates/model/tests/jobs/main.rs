@@ -1,4 +1,4 @@
-//! Tests of the job model as its users see it: JSON in, defaults, problems, refusals and reasons out.
+//! Tests of the job model through its JSON form: defaults, validation, unsupported fields and diffs.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, missing_docs, reason = "a test may fail loudly")]
 
 mod canonical;

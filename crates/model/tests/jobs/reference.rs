@@ -10,7 +10,7 @@ use std::{fmt::Write, path::PathBuf};
 
 const SOURCE: &str = include_str!("reference.txt");
 
-/// Objects with keys of the user's choice.
+/// Objects with user-defined keys.
 const MAPS: &[&str] = &[
     "GetterOptions",
     "GetterHeaders",
@@ -28,7 +28,7 @@ const MAPS: &[&str] = &[
     "ResponseHeaders",
 ];
 
-/// Values that show whether a field is supported better than the full job's, or than an empty block. `null` stands for the default.
+/// Values for probing whether a field is supported, where the full job's value or an empty block is unsuitable. `null` means the default.
 const PROBES: &[(&str, &str)] = &[
     ("job.type", "null"),
     ("job.region", "null"),
@@ -52,7 +52,7 @@ const PROBES: &[(&str, &str)] = &[
     ("secret.provider", r#""nomad""#),
 ];
 
-/// The job in which fields are tried: ordinary, of the type that allows the most.
+/// An ordinary job with one field set. It is a service job, because that type allows the most fields.
 fn tried(pointer: &str, value: Value) -> Result<Job, String> {
     let mut json = generate::ordinary(JobType::Service);
     set(&mut json, pointer, value);
@@ -107,7 +107,7 @@ fn shown(kind: &str, value: &Value) -> String {
     }
 }
 
-/// The default of a field whose blocks are there but empty, for each type of job.
+/// The default of a field whose enclosing blocks are present but empty, by job type.
 fn default(pointer: &str, kind: &str) -> String {
     let (block, field) = pointer.rsplit_once('/').unwrap();
     let of = |job_type: JobType| {
@@ -131,20 +131,20 @@ fn default(pointer: &str, kind: &str) -> String {
     said.map(|(d, types)| format!("{d} ({})", types.join(", "))).collect::<Vec<_>>().join("; ")
 }
 
-/// What `support` says of the job, without the path.
+/// The job's first unsupported-field message, without the path.
 fn refusal(job: &Job) -> Option<String> {
     let lines = unsupported(job);
     let line = lines.first()?;
-    // The names of blocks may hold colons.
+    // Block names may contain colons.
     let field = line.rsplit_once(" -> ").map_or(line.trim_start_matches("not supported yet: "), |(_, field)| field);
     Some(field.split_once(": ").map(|(_, why)| why.to_owned()).unwrap_or_default())
 }
 
-/// Why the field is refused, if it is.
+/// The reason why the field is unsupported, if it is.
 fn probe(name: &str, pointer: &str, kind: &str, sample: &Value) -> Option<String> {
     let value = match (kind, PROBES.iter().find(|(n, _)| *n == name)) {
         (_, Some((_, json))) => serde_json::from_str(json).unwrap(),
-        // What an ordinary job has is known to be supported.
+        // Blocks in the ordinary job are known to be supported.
         ("block" | "blocks", _) if generate::ordinary(JobType::Service).pointer(pointer).is_some() => return None,
         ("block", _) => json!({}),
         ("blocks", _) => json!([{}]),
@@ -153,7 +153,7 @@ fn probe(name: &str, pointer: &str, kind: &str, sample: &Value) -> Option<String
     refusal(&tried(pointer, value).unwrap())
 }
 
-/// Renders one section of the source, and notes where it disagrees with the code.
+/// Renders one section of the source, and adds any mismatch with the code to `errors`.
 fn section(source: &str, server: &[String], faults: &mut Vec<String>) -> String {
     let mut lines = source.lines();
     let (heading, introduction) = (lines.next().unwrap(), lines.next().unwrap());
@@ -206,7 +206,7 @@ fn server_fields() -> Vec<String> {
     found
 }
 
-/// The JSON pointers of the fields that differ, each as far down as both sides have it.
+/// Collects the JSON pointers of the differing fields, descending as far as both sides have them.
 fn differing(name: &str, before: &Value, after: &Value, found: &mut Vec<String>) {
     match (before, after) {
         (Value::Object(a), Value::Object(b)) if !b.is_empty() => {

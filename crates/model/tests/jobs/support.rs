@@ -1,4 +1,4 @@
-//! Refusals.
+//! Rejection of unsupported fields.
 
 use crate::generate::{self, canonical, changed, set};
 use floe_model::{JobType, canonical::canonicalize, support::unsupported};
@@ -9,7 +9,7 @@ fn refusals(changes: &[(&str, Value)]) -> Vec<String> {
     unsupported(&changed(changes)).into_iter().map(|l| l.strip_prefix("not supported yet: ").unwrap().to_owned()).collect()
 }
 
-/// Fields with a value, where that is, and how the one line begins that refuses it.
+/// A JSON pointer, its value, and the expected location and start of the single error line.
 type Refused<'a> = (&'a str, Value, &'a str, &'a str);
 
 fn refuses_each(table: &[Refused<'_>]) {
@@ -17,7 +17,7 @@ fn refuses_each(table: &[Refused<'_>]) {
         let lines = refusals(&[(pointer, value.clone())]);
         let [line] = lines.as_slice() else { panic!("{pointer}: {lines:#?}") };
         let rest = line.strip_prefix(place).unwrap_or_else(|| panic!("{pointer}: {line}"));
-        // A reason follows wherever the table ends with a colon, and nothing follows elsewhere.
+        // A reason must follow if the expected text ends with a colon; otherwise nothing may follow.
         let named = if want.ends_with(": ") { rest.len() > want.len() && rest.starts_with(want) } else { rest == *want };
         assert!(named, "{pointer}: {line}");
     }
@@ -308,7 +308,7 @@ fn what_is_acted_on_is_accepted() {
         ("/TaskGroups/0/Tasks/0/After", json!([{"Task": "db", "State": "started"}])),
         ("/TaskGroups/0/Tasks/0/Leader", json!(true)),
         ("/TaskGroups/0/Tasks/0/ShutdownDelay", json!("1s")),
-        // What clients write that fill in defaults by themselves.
+        // Values sent by clients that fill in defaults themselves.
         ("/TaskGroups/0/Consul", json!({})),
         ("/TaskGroups/0/Tasks/0/Consul", json!({"Cluster": "default"})),
         ("/TaskGroups/0/PreventRescheduleOnLost", json!(false)),

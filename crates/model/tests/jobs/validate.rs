@@ -1,4 +1,4 @@
-//! Problems.
+//! Job validation.
 
 mod bounds;
 mod constraints;
@@ -16,7 +16,7 @@ fn problems(job: &Job) -> Vec<String> {
     validate(job).err().map(|e| e.0).unwrap_or_default()
 }
 
-/// Each row is one change to an ordinary job and the one problem that it makes.
+/// Each row is one change to an ordinary job and the single error that it causes.
 fn expect(rows: &[(&str, Value, &str)]) {
     for (pointer, value, want) in rows {
         let found = problems(&changed(&[(pointer, value.clone())]));

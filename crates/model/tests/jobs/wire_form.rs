@@ -1,14 +1,14 @@
-//! The wire form loses nothing.
+//! Serialization round trips are lossless.
 
 use crate::generate;
 use floe_model::{Job, wire};
 use proptest::prelude::*;
 use serde_json::Value;
 
-/// Blocks that have no settings at all.
+/// Blocks without any fields.
 const WITHOUT_FIELDS: &[&str] = &["Mesh"];
 
-/// Paths of values that say nothing: a field could be lost there and no test would see it.
+/// Collects the paths of zero or empty values, where a lost field would go unnoticed.
 fn silent(path: &str, key: &str, value: &Value, found: &mut Vec<String>) {
     let says_nothing = match value {
         Value::Null | Value::Bool(false) => true,
@@ -36,14 +36,14 @@ fn a_job_with_every_field_comes_back_as_it_was() {
     assert_eq!(found, Vec::<String>::new(), "the fixture must set every field to something");
     let decoded = wire::from_value::<Job>(full.clone()).unwrap();
     assert_eq!(decoded.unknown, Vec::<String>::new());
-    // Equal values mean that the fixture has every field: an encoded job writes all of them.
+    // Equality shows that the fixture has every field, because encoding writes all of them.
     assert_eq!(serde_json::to_value(&decoded.value).unwrap(), full);
 }
 
 #[test]
 fn every_leaf_of_the_full_job_is_read() {
-    // Were a field dropped on reading and another's default written in its place, equality above could still hold by chance.
-    // So each leaf is removed in turn, and the job must change.
+    // If decoding dropped a field and encoding wrote a default in its place, the round trip above could still pass by chance. So remove
+    // each leaf in turn, and require that the job changes.
     let full = generate::full();
     let whole = wire::from_value::<Job>(full.clone()).unwrap().value;
     let mut leaves = Vec::new();

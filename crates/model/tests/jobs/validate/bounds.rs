@@ -1,4 +1,4 @@
-//! Bounds, at the limit and one past it.
+//! Size limits, at the limit and one past it.
 
 use super::problems;
 use crate::generate::{self, canonical, changed, set};
@@ -13,7 +13,7 @@ use floe_model::{
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-/// Whether `make(n)` is accepted at the bound and refused one past it.
+/// Asserts that `build(n)` is accepted at the limit and rejected one past it.
 fn bound(limit: usize, word: &str, make: impl Fn(usize) -> Vec<(&'static str, Value)>) {
     let at = problems(&changed(&make(limit)));
     assert!(!at.iter().any(|l| l.contains(word)), "at {limit}: {at:#?}");

@@ -74,7 +74,7 @@ fn rules_of_constraints_affinities_and_spreads() {
     );
 }
 
-/// A line without its guess, which is `nearest`'s business.
+/// Strips the "did you mean" suggestion, which is not under test here.
 fn without_guess(line: &str) -> String {
     match (line.find("did you mean"), line.find("? use one of")) {
         (Some(a), Some(b)) => format!("{}{}", &line[..a], &line[b + 2..]),

@@ -1,4 +1,4 @@
-//! What is wrong with a job as a whole.
+//! Job-level validation.
 
 use super::{accept, expect, problems};
 use crate::generate::{self, canonical, changed, set};
@@ -121,7 +121,7 @@ fn rules_of_blocks_that_are_refused_anyway() {
     assert_eq!(batch("/ParameterizedJob", twice), ["parameterized: metadata key \"a\" is defined more than once; use unique names"]);
 }
 
-/// Names, counts and constraints of devices, each at its bound and past it.
+/// Device names, counts and constraints, at and past their limits.
 #[test]
 fn rules_of_devices() {
     let row = |changes: &[(&str, Value)], want: &[&str]| assert_eq!(problems(&changed(changes)), want, "{changes:?}");

@@ -1,11 +1,12 @@
-//! The order of a group's tasks.
+//! Task ordering within a group.
 
 use super::problems;
 use crate::generate::{self, canonical, set};
 use floe_model::JobType;
 use serde_json::{Value, json};
 
-/// The problems of an ordinary job's group with these tasks besides `server`; each row sets a field of a task by its number, `server` being 0.
+/// Validates an ordinary job with `others` added as tasks after `server`. Each row of `fields` sets a field of a task by index; `server` is
+/// 0.
 fn group(job_type: JobType, others: &[&str], fields: &[(usize, &str, Value)]) -> Vec<String> {
     let mut job = generate::ordinary(job_type);
     let server = job["TaskGroups"][0]["Tasks"][0].clone();
@@ -88,7 +89,7 @@ fn tasks_that_wait_for_each_other_are_refused() {
     let hooked = [(1, "Lifecycle", hook("poststart", true)), (0, "After", wait("warm", "healthy"))];
     let found = one(JobType::Service, &["warm"], &hooked);
     assert!(found.contains("\"warm\" waits for \"server\" (poststart tasks come after the main tasks)"), "{found}");
-    // A ring that nobody of it begins: the way into it is not part of it.
+    // A chain that leads into a cycle is not reported as part of the cycle.
     let names: Vec<String> = (1..50).map(|i| format!("t{i:02}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let chain = (1..49).map(|i| (i, "After", wait(&format!("t{:02}", i + 1), "started")));

@@ -1,4 +1,4 @@
-//! Groups, restarts, and the policies of updates.
+//! Groups, and their restart, reschedule and update policies.
 
 use super::{accept, expect, problems};
 use crate::generate::{self, canonical, changed, set};
@@ -25,7 +25,7 @@ fn rules_of_groups_and_restarts() {
             "group \"front\": a group needs at least one main task; remove lifecycle from the task that does the work",
         ),
     ]);
-    // A group's restart policy is also its tasks', and is named once.
+    // Tasks inherit the group's restart policy, but its error is reported once.
     let once = |value: Value, message: &str| {
         let found = problems(&changed(&[("/TaskGroups/0/RestartPolicy", value)]));
         assert_eq!(found, [format!("group \"front\" -> restart: {message}")]);
