@@ -1,4 +1,4 @@
-//! Who may ask an agent, on its machine and from others.
+//! API access control, for local and remote callers.
 
 use crate::{
     api::id,
@@ -10,7 +10,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-/// A token that a command printed as JSON.
+/// The secret ID of a token that a command printed as JSON.
 fn secret(token: &Value) -> String {
     token["SecretID"].as_str().unwrap().to_owned()
 }
@@ -29,7 +29,7 @@ fn root_needs_no_token_and_everybody_else_does() {
         nobody(&["job", "status"])
             .fails(1, &["Permission denied: this needs list-jobs in namespace \"default\"; no token was given (-token"]);
 
-        // What they may is said by policies.
+        // Policies grant permissions to other users.
         let policy = world.file("dev.hcl", "namespace \"default\" {\n  policy = \"read\"\n}\n");
         world.floe(&["acl", "policy", "apply", "-description", "Developers", "dev", policy.to_str().unwrap()]).ok();
         assert!(world.floe(&["acl", "policy", "list"]).ok().contains("Developers"));
@@ -49,7 +49,7 @@ fn root_needs_no_token_and_everybody_else_does() {
         world.floe(&["acl", "token", "delete", &accessor]).ok();
         nobody(&["-token", &ann, "job", "status"]).fails(1, &["ACL token not found"]);
 
-        // Who took the port between two agents, and was shown the token, has nothing by it.
+        // A process that binds the port while the agent is down and captures the local token cannot use it after the restart.
         let token = world.file("token", format!("{}\n", fs::read_to_string(file).unwrap()));
         let with_file = ["-address", "127.0.0.1:4646", "-token-file", token.to_str().unwrap(), "job", "status"];
         world.floe(&with_file).ok();
@@ -81,7 +81,7 @@ fn other_machines_reach_the_api_by_https_alone() {
         world
             .outside(|| world.floe(&["-address", &https, "-ca-cert", authority.to_str().unwrap(), "job", "status"]))
             .fails(1, &["Permission denied"]);
-        // Other programs, and by whatever name the machine has.
+        // Third-party clients work too, with any host name that resolves to the machine.
         let asked = format!("floe.example:4646:{HOST}");
         let header = format!("X-Nomad-Token: {token}");
         let curl =
@@ -92,7 +92,7 @@ fn other_machines_reach_the_api_by_https_alone() {
     });
 }
 
-/// A certificate of its own making, by the name `floe.test`.
+/// Creates a self-signed certificate for `floe.test` with the common name `name`. Returns the certificate and key paths.
 fn certify(world: &World, name: &str) -> [String; 2] {
     let paths = ["crt", "key"].map(|end| world.dir().join(format!("site.{end}")).to_str().unwrap().to_owned());
     let subject = format!("/CN={name}");

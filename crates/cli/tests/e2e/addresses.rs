@@ -1,4 +1,4 @@
-//! Servers get other IP addresses: one after the other while the others go on, and all at once.
+//! Server IP address changes: one server at a time while the cluster stays up, and all servers at once.
 
 use crate::{
     agent::Agent,
@@ -10,27 +10,27 @@ use crate::{
 use serde_json::{Value, json};
 use std::{cell::Cell, collections::BTreeMap, path::PathBuf, sync::Arc, thread, time::Duration};
 
-/// The longest time between two heartbeats of a client: half of the lease that a new leader gives it.
+/// Maximum interval between client heartbeats: half of the lease that a new leader grants.
 const HEARTBEAT: Duration = Duration::from_millis(6_500);
 
-/// Three servers, each on a host of its own.
+/// Starts three servers, each on its own host.
 fn three(world: &World) -> (Vec<Arc<Agent>>, Vec<Host>) {
     let hosts: Vec<Host> = (0..3).map(|_| world.host()).collect();
     let next = Cell::new(0);
     let servers = three_of(world, |builder| {
         let host = hosts[next.replace(next.get() + 1)];
-        // An election takes longer on a busy machine, and so comes only when somebody is gone.
+        // Longer election timeouts, so that a busy machine holds an election only when a server is really down.
         builder.on(host).set(|c| c["server"]["raft_multiplier"] = json!(3))
     });
     (servers, hosts)
 }
 
-/// The ids of all members, by name.
+/// Raft member IDs by node name.
 fn ids(server: &Agent) -> BTreeMap<String, String> {
     members(server).unwrap().iter().map(|m| (text(&m["Node"]).to_owned(), text(&m["ID"]).to_owned())).collect()
 }
 
-/// Gives a server that is off another address, for its next start.
+/// Assigns a stopped server a new IP address, effective at its next start.
 fn renumber(server: &Agent, host: &mut Host) {
     let old = server.rpc();
     host.renumber();
@@ -38,12 +38,12 @@ fn renumber(server: &Agent, host: &mut Host) {
     assert_ne!(server.rpc(), old);
 }
 
-/// Where it listens for others.
+/// The server's RPC port.
 fn port(server: &Agent) -> u16 {
     server.rpc().rsplit_once(':').unwrap().1.parse().unwrap()
 }
 
-/// Waits until each of them says that all vote, where they are now.
+/// Waits until every server lists all servers as voters at their current addresses.
 fn wait_addresses(servers: &[Arc<Agent>]) {
     let expected: BTreeMap<&str, String> = servers.iter().map(|s| (s.name(), s.rpc())).collect();
     for server in servers {
@@ -64,7 +64,7 @@ fn servers_that_get_other_addresses_one_after_the_other_go_on() {
         let (pid, before) = (client.task_pid(&alloc, "t"), ids(&servers[0]));
         for (n, server) in servers.iter().enumerate() {
             if n == 2 {
-                // The client hears of the new addresses with its heartbeats, and must have before the last one that it knows is gone.
+                // The client learns new addresses from heartbeat responses, and must do so before the last address it knows goes away.
                 thread::sleep(2 * HEARTBEAT);
             }
             assert!(server.terminate().success());
@@ -78,14 +78,14 @@ fn servers_that_get_other_addresses_one_after_the_other_go_on() {
             assert_eq!(ids(server), before, "they are the same ones");
             assert_eq!(jobs(server), ["by-s1", "by-s2", "by-s3", "web", "without-s1", "without-s2", "without-s3"]);
         }
-        // No server is any more where the client knew it when it joined.
+        // By now, none of the server addresses that the client knew when it joined is valid.
         let grown = servers[2].api().run(&web("web").copies(2));
         assert!(grown.iter().any(|a| a["ID"] == alloc.as_str()), "its node never counted as dead");
         assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");
     });
 }
 
-/// A file that says where the servers are now, by name.
+/// Writes a hosts file that maps server names to their current addresses.
 fn name_hosts(world: &World, servers: &[Arc<Agent>], hosts: &[Host]) -> PathBuf {
     let lines: String = servers.iter().zip(hosts).map(|(server, host)| format!("{} {}.test\n", host.ip(), server.name())).collect();
     world.file("hosts", format!("127.0.0.1 localhost\n{lines}"))
@@ -97,7 +97,7 @@ fn servers_that_all_get_other_addresses_find_each_other_by_their_names() {
         let (servers, mut hosts) = three(world);
         let _names = Shown::new(&name_hosts(world, &servers, &hosts), "/etc/hosts");
         let names: Vec<String> = servers.iter().map(|s| format!("{}.test:{}", s.name(), port(s))).collect();
-        // From the next start on, and never changed again.
+        // Takes effect at the next start and is never changed again.
         servers.iter().for_each(|s| s.reconfigure(|c| c["server"]["retry_join"] = json!(names)));
         written(&servers[0], "before");
         let before = ids(&servers[0]);

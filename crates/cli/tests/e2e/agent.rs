@@ -1,4 +1,4 @@
-//! An agent as a process: configured, started, killed, started again.
+//! Agent processes under test: configuring, starting, killing and restarting them.
 
 use crate::{
     api::Api,
@@ -19,48 +19,48 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// The port of the first agent's HTTP API; each further one has the next but one, and its RPC port in between.
+/// HTTP port of the first agent. Each agent takes two consecutive ports: HTTP, then RPC.
 const FIRST_PORT: u16 = 4646;
 
-/// How an agent is to be: an editor of its configuration file.
+/// Builds an agent's configuration file and process settings.
 pub(crate) struct AgentBuilder<'w> {
     world: &'w World,
     name: String,
     number: u16,
     host: Option<Host>,
-    /// The shell's umask for it; `None`: that of the test.
+    /// The agent's umask; `None` inherits the test's.
     umask: Option<&'static str>,
     program: PathBuf,
     env: Vec<(&'static str, String)>,
     config: Value,
 }
 
-/// An agent of a world. It lives as long as the world, and runs from time to time.
+/// Handle to an agent. It lives as long as its world, across restarts of the process.
 pub(crate) struct Agent {
     name: String,
     config: PathBuf,
     data: PathBuf,
     log: PathBuf,
     http: SocketAddr,
-    /// Where it runs, if not on the world's host.
+    /// The host that the agent runs on; `None` for the world's main host.
     host: Option<Host>,
-    /// The shell's umask for it; `None`: that of the test.
+    /// The agent's umask; `None` inherits the test's.
     umask: Option<&'static str>,
     program: Mutex<PathBuf>,
     env: Vec<(&'static str, String)>,
     bridge: String,
     server: bool,
-    /// Where its RPC port is, as its configuration says.
+    /// RPC address from the current configuration.
     rpc: Mutex<SocketAddr>,
     tag: String,
     tmp: PathBuf,
     child: Mutex<Option<Child>>,
-    /// The point at which it dies in its next life.
+    /// Crash point to arm at the next start.
     dies_at: Mutex<Option<String>>,
 }
 
 impl World {
-    /// An agent, server and client in one, with names and numbers that no other of this world has. Nothing is started yet.
+    /// Returns a builder for a combined server and client, with names, ports and a subnet that are unique in this world.
     pub(crate) fn agent(&self, name: &str) -> AgentBuilder<'_> {
         let number = u16::try_from(self.count_agents()).unwrap();
         let port = FIRST_PORT + 2 * number;
@@ -81,57 +81,57 @@ impl World {
         AgentBuilder { world: self, name: name.to_owned(), number, host: None, umask: None, program: FLOE.into(), env: Vec::new(), config }
     }
 
-    /// An agent with the settings of [`World::agent`], started and ready.
+    /// Starts an agent with the defaults of [`World::agent`] and waits until it is ready.
     pub(crate) fn start_agent(&self, name: &str) -> Arc<Agent> {
         self.agent(name).start()
     }
 }
 
-/// Where a configuration has the RPC port.
+/// The RPC address in a configuration.
 fn rpc(config: &Value) -> SocketAddr {
     let ip = config["bind_addr"].as_str().map_or(Ipv4Addr::LOCALHOST.into(), |ip| ip.parse().unwrap());
     SocketAddr::new(ip, config["ports"]["rpc"].as_u64().unwrap().try_into().unwrap())
 }
 
 impl AgentBuilder<'_> {
-    /// Changes the configuration.
+    /// Edits the configuration.
     pub(crate) fn set(mut self, change: impl FnOnce(&mut Value)) -> Self {
         change(&mut self.config);
         self
     }
 
-    /// On a host of its own.
+    /// Runs the agent on a separate host.
     pub(crate) fn on(mut self, host: Host) -> Self {
         self.host = Some(host);
         self.set(|c| c["bind_addr"] = json!(host.ip()))
     }
 
-    /// With another umask than most processes have.
+    /// Runs the agent with this umask.
     pub(crate) fn umask(self, umask: &'static str) -> Self {
         Self { umask: Some(umask), ..self }
     }
 
-    /// With more in its environment.
+    /// Sets additional environment variables.
     pub(crate) fn env(self, env: &[(&'static str, String)]) -> Self {
         Self { env: env.to_vec(), ..self }
     }
 
-    /// Of the build from which `./dev upgrade` upgrades. Every other run of the tests upgrades from the present build to itself.
+    /// Runs the older build that `./dev upgrade` upgrades from. Other test runs use the current build, upgrading it to itself.
     pub(crate) fn of_older_build(self) -> Self {
         Self { program: env::var_os("FLOE_OLDER_BUILD").map_or_else(|| FLOE.into(), PathBuf::from), ..self }
     }
 
-    /// Started by a program that becomes it.
+    /// Starts the agent through a wrapper executable that execs it.
     pub(crate) fn through(self, program: PathBuf) -> Self {
         Self { program, ..self }
     }
 
-    /// Only a server.
+    /// Disables the client.
     pub(crate) fn server_only(self) -> Self {
         self.set(|c| c["client"]["enabled"] = json!(false))
     }
 
-    /// Only a client, of `server`, which runs and lets it in.
+    /// Makes the agent a client only, which joins through the running `server`.
     pub(crate) fn client_of(self, server: &Agent) -> Self {
         let token = self.token(server, "client");
         self.set(|c| {
@@ -141,7 +141,7 @@ impl AgentBuilder<'_> {
         })
     }
 
-    /// Only a server, of the cluster of `server`, which runs and lets it in.
+    /// Makes the agent a server only, which joins the cluster of the running `server`.
     pub(crate) fn joins(self, server: &Agent) -> Self {
         let token = self.token(server, "server");
         self.server_only().set(|c| {
@@ -150,13 +150,13 @@ impl AgentBuilder<'_> {
         })
     }
 
-    /// A file with a token that `server` made.
+    /// Creates a join token on `server` and writes it to a file.
     fn token(&self, server: &Agent, role: &str) -> PathBuf {
         let answer = server.api().put("/v1/operator/join-token", &json!({ "Role": role }));
         self.world.file(&format!("{}.token", self.name), answer["Token"].as_str().unwrap())
     }
 
-    /// Writes the configuration; nothing is started yet.
+    /// Writes the configuration without starting the agent.
     pub(crate) fn build(self) -> Arc<Agent> {
         let (world, name) = (self.world, self.name);
         let agent = Arc::new(Agent {
@@ -181,7 +181,7 @@ impl AgentBuilder<'_> {
         agent
     }
 
-    /// Starts the agent and waits until it answers and its node is ready.
+    /// Starts the agent and waits until it responds and its node is ready.
     pub(crate) fn start(self) -> Arc<Agent> {
         let agent = self.build();
         agent.start();
@@ -199,52 +199,52 @@ impl Agent {
     pub(crate) fn is_server(&self) -> bool {
         self.server
     }
-    /// Its data folder.
+    /// The data directory.
     pub(crate) fn data(&self) -> &Path {
         &self.data
     }
-    /// Its configuration file.
+    /// The configuration file.
     pub(crate) fn config(&self) -> &Path {
         &self.config
     }
-    /// Where its HTTP API is.
+    /// The HTTP API address.
     pub(crate) fn http(&self) -> SocketAddr {
         self.http
     }
-    /// Where its RPC port is.
+    /// The RPC address.
     pub(crate) fn rpc(&self) -> String {
         self.rpc.lock().unwrap().to_string()
     }
-    /// Changes its configuration file, for its next start.
+    /// Edits the configuration file, effective at the next start.
     pub(crate) fn reconfigure(&self, change: impl FnOnce(&mut Value)) {
         let mut config: Value = serde_json::from_slice(&fs::read(&self.config).unwrap()).unwrap();
         change(&mut config);
         *self.rpc.lock().unwrap() = rpc(&config);
         fs::write(&self.config, config.to_string()).unwrap();
     }
-    /// It runs the present build from its next start on.
+    /// Switches to the current build, effective at the next start.
     pub(crate) fn upgrade(&self) {
         *self.program.lock().unwrap() = FLOE.into();
     }
-    /// From its next start on it dies when it comes to this point.
+    /// Sets or clears the crash point, effective at the next start.
     pub(crate) fn dies_at(&self, point: Option<&str>) {
         *self.dies_at.lock().unwrap() = point.map(str::to_owned);
     }
-    /// Everything that it has written to standard error, in all its lives.
+    /// The agent's standard error, across all restarts.
     pub(crate) fn log(&self) -> String {
         fs::read(&self.log).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default()
     }
-    /// Its API.
+    /// An API client for this agent.
     pub(crate) fn api(&self) -> Api {
         Api::new(self.http, self.host)
     }
 
-    /// The command that runs it, for tests in which it ends by itself.
+    /// The agent's command without output redirection, for tests that expect it to exit by itself.
     pub(crate) fn command_for_reading(&self) -> Command {
         let program = self.program.lock().unwrap();
         let mut command = match self.umask {
             None => Command::new(&*program),
-            // The shell becomes the agent, under the same process id.
+            // The shell execs the agent, so the PID stays the same.
             Some(umask) => {
                 let mut shell = Command::new("/bin/sh");
                 shell.args(["-c", "umask \"$0\" && exec \"$@\"", umask]).arg(&*program);
@@ -265,7 +265,7 @@ impl Agent {
         command
     }
 
-    /// Starts the process and does not wait for anything.
+    /// Spawns the process without waiting for readiness.
     pub(crate) fn launch(&self) {
         let mut child = self.lock();
         assert!(child.is_none(), "agent {} runs already", self.name);
@@ -273,13 +273,13 @@ impl Agent {
         *child = Some(self.host.map_or_else(spawn, |host| host.run(spawn)));
     }
 
-    /// Starts it and waits until it answers and its node is ready.
+    /// Starts the agent and waits until it responds and its node is ready.
     pub(crate) fn start(&self) {
         self.launch();
         self.wait_ready();
     }
 
-    /// Waits until it answers and its node, if it has one, is ready.
+    /// Waits until the agent responds and its node, if any, is ready.
     pub(crate) fn wait_ready(&self) {
         eventually(&format!("agent {} is healthy", self.name), || {
             if let Some(status) = self.try_wait() {
@@ -289,12 +289,12 @@ impl Agent {
         });
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits for the process to exit.
     pub(crate) fn wait(&self) -> ExitStatus {
         eventually(&format!("agent {} ends", self.name), || self.ended())
     }
 
-    /// How it ended, once it has.
+    /// The exit status, if the process has exited.
     pub(crate) fn ended(&self) -> Option<ExitStatus> {
         let status = self.try_wait()?;
         *self.lock() = None;
@@ -305,13 +305,13 @@ impl Agent {
         self.lock().as_mut().expect("the agent was started").try_wait().unwrap()
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub(crate) fn terminate(&self) -> ExitStatus {
         self.signal(Signal::SIGTERM);
         self.wait()
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&self) {
         self.signal(Signal::SIGKILL);
         self.wait();
@@ -337,12 +337,12 @@ impl Agent {
         }
     }
 
-    /// What the shim of a task wrote about its process.
+    /// The PID that the task's shim recorded.
     pub(crate) fn task_pid(&self, alloc: &str, task: &str) -> i32 {
         self.try_task_pid(alloc, task).unwrap_or_else(|| panic!("task {task} of {alloc} has not started"))
     }
 
-    /// As [`Agent::task_pid`], of a task that may not have started.
+    /// Like [`Agent::task_pid`], but returns `None` if the task has not started.
     pub(crate) fn try_task_pid(&self, alloc: &str, task: &str) -> Option<i32> {
         let text = fs::read_to_string(self.data.join(format!("client/shims/{alloc}.{task}/started.json"))).ok()?;
         let started: Value = serde_json::from_str(&text).ok()?;

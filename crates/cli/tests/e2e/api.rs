@@ -1,4 +1,4 @@
-//! What tests ask of an agent, and how they wait for it.
+//! HTTP API client for tests, with functions that wait for a state.
 
 use crate::{
     http::{Request, Response, TOKEN},
@@ -8,18 +8,18 @@ use crate::{
 use serde_json::{Value, json};
 use std::{io, net::SocketAddr, thread, time::Duration, time::Instant};
 
-/// How long one blocking query waits.
+/// Wait time of one blocking query.
 const WAIT: &str = "2s";
-/// The pause after a request that could not be sent: the agent is starting.
+/// Delay before retrying a failed request, for example while the agent is starting.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The API of one agent.
+/// API client for one agent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Api {
     to: SocketAddr,
-    /// Where it is, if not on the world's host.
+    /// The host that the agent runs on; `None` for the world's main host.
     host: Option<Host>,
-    /// The token of who asks; root's where there is none.
+    /// The ACL token to send; `None` uses root's local token.
     token: Option<&'static str>,
 }
 
@@ -28,37 +28,37 @@ impl Api {
         Api { to, host, token: None }
     }
 
-    /// As somebody who may do everything by a token that `server` makes.
+    /// Returns a client that uses a new management token, created through `server`.
     pub(crate) fn with_token_of(self, server: &Api) -> Self {
         let token = server.put("/v1/acl/token", &json!({ "Name": "test", "Type": "management" }));
         Api { token: Some(text(&token["SecretID"]).to_owned().leak()), ..self }
     }
 
-    /// Sends a request to an agent that may not be there.
+    /// Sends a request to an agent that may be down.
     pub(crate) fn try_send(&self, request: &Request) -> io::Result<Response> {
         let request = self.token.map_or_else(|| request.clone(), |token| request.clone().header(TOKEN, token));
         let send = || request.send(self.to);
         self.host.map_or_else(send, |host| host.run(send))
     }
 
-    /// Sends a request; only a broken connection is a failure.
+    /// Sends a request. Panics on a connection error, but not on an error status.
     pub(crate) fn send(&self, request: Request) -> Response {
         self.try_send(&request).unwrap_or_else(|e| panic!("{request:?}: {e}"))
     }
 
-    /// Reads what must be there.
+    /// Sends a GET request and asserts that it succeeds.
     pub(crate) fn get(&self, path: &str) -> Value {
         let response = self.send(Request::get(path));
         assert_eq!(response.status(), 200, "GET {path}: {}", response.text());
         response.json()
     }
 
-    /// Reads what may not be there, from an agent that may not be there.
+    /// Sends a GET request. Returns `None` if the agent is down or the status is not 200.
     pub(crate) fn try_get(&self, path: &str) -> Option<Value> {
         self.try_send(&Request::get(path)).ok().filter(|r| r.status() == 200).map(|r| r.json())
     }
 
-    /// Writes what must be taken.
+    /// Sends a PUT request and asserts that it succeeds.
     pub(crate) fn put(&self, path: &str, body: &Value) -> Value {
         let response = self.send(Request::new("PUT", path).body(body.to_string()));
         assert_eq!(response.status(), 200, "PUT {path}: {}", response.text());
@@ -71,7 +71,7 @@ impl Api {
         response.json()
     }
 
-    /// Waits with blocking queries until `look` finds something in what `path` answers; `Null` when that does not exist (yet).
+    /// Runs blocking queries on `path` until `check` returns a value. `check` receives `Null` while the resource does not exist.
     pub(crate) fn wait<T>(&self, what: &str, path: &str, mut look: impl FnMut(&Value) -> Option<T>) -> T {
         let deadline = Instant::now() + PATIENCE;
         let joint = if path.contains('?') { '&' } else { '?' };
@@ -97,7 +97,7 @@ impl Api {
         }
     }
 
-    /// Waits until what `path` answers has not changed for a second; returns its index. Fails when it never rests.
+    /// Waits until the index of `path` is stable for a second and returns it. Panics if it never settles.
     pub(crate) fn wait_quiet(&self, path: &str) -> u64 {
         let mut last = self.send(Request::get(path)).index();
         crate::world::eventually(&format!("{path} changes no more"), || {
@@ -108,13 +108,13 @@ impl Api {
         })
     }
 
-    /// Submits a job; returns the id of its evaluation.
+    /// Submits a job and returns the evaluation ID.
     pub(crate) fn submit(&self, job: &Job) -> String {
         let answer = self.put("/v1/jobs", &json!({ "Job": job.json() }));
         answer["EvalID"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// Submits a job and waits until all of its allocations run (or, of a batch job, have run); returns them.
+    /// Submits a job, waits until all of its allocations are running (or complete, for a batch job) and returns them.
     pub(crate) fn run(&self, job: &Job) -> Vec<Value> {
         self.evaluate(job);
         let (count, version) = (job.count(), self.get(&job.path(""))["Version"].clone());
@@ -126,14 +126,14 @@ impl Api {
         })
     }
 
-    /// As [`Api::run`], for a job with one allocation; returns its id.
+    /// Like [`Api::run`], for a job with one allocation. Returns the allocation ID.
     pub(crate) fn run_one(&self, job: &Job) -> String {
         let allocs = self.run(job);
         assert_eq!(allocs.len(), 1);
         id(&allocs[0])
     }
 
-    /// Submits a job and waits until the scheduler has answered; returns the evaluation.
+    /// Submits a job, waits until the scheduler has processed it and returns the evaluation.
     pub(crate) fn evaluate(&self, job: &Job) -> Value {
         let eval = self.submit(job);
         self.wait("the evaluation is over", &format!("/v1/evaluation/{eval}"), |e| {
@@ -141,7 +141,7 @@ impl Api {
         })
     }
 
-    /// The allocations of a job, the oldest first.
+    /// The job's allocations, oldest first.
     pub(crate) fn allocs(&self, job: &Job) -> Vec<Value> {
         let mut allocs = self.get(&job.path("/allocations")).as_array().unwrap().clone();
         allocs.sort_by_key(|a| a["CreateIndex"].as_u64());
@@ -152,7 +152,7 @@ impl Api {
         self.get(&format!("/v1/allocation/{id}"))
     }
 
-    /// Waits until an allocation is as it should be; returns it.
+    /// Waits until an allocation satisfies `predicate` and returns it.
     pub(crate) fn wait_alloc(&self, id: &str, what: &str, is: impl Fn(&Value) -> bool) -> Value {
         self.wait(&format!("allocation {id}: {what}"), &format!("/v1/allocation/{id}"), |a| is(a).then(|| a.clone()))
     }
@@ -162,13 +162,13 @@ impl Api {
         self.wait_alloc(id, status, |a| a["ClientStatus"] == status)
     }
 
-    /// Stops a job and waits until nothing of it runs.
+    /// Stops a job and waits until all of its allocations are terminal.
     pub(crate) fn stop(&self, job: &Job) {
         self.delete(&job.path(""));
         self.wait_stopped(&job.path("/allocations"));
     }
 
-    /// Stops all jobs of all namespaces, and waits until nothing runs.
+    /// Stops all jobs in all namespaces and waits until all allocations are terminal.
     pub(crate) fn stop_all_jobs(&self) {
         for job in self.get("/v1/jobs?namespace=*").as_array().unwrap() {
             let id = text(&job["ID"]).replace('/', "%2F");
@@ -189,7 +189,7 @@ impl Api {
         if response.status() == 200 { response.text() } else { String::new() }
     }
 
-    /// Waits until a task's standard output has these words.
+    /// Waits until a task's standard output contains `expected`, and returns the output.
     pub(crate) fn wait_output(&self, alloc: &str, task: &str, words: &str) -> String {
         let mut seen = String::new();
         crate::world::eventually(&format!("task {task} prints {words:?}"), || {
@@ -199,23 +199,23 @@ impl Api {
     }
 }
 
-/// A JSON text; empty for anything else.
+/// The value as a string; empty if it is not a JSON string.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The id of something.
+/// The `ID` field of an API object.
 pub(crate) fn id(value: &Value) -> String {
     text(&value["ID"]).to_owned()
 }
 
-/// The types of a task's events, the oldest first.
+/// The types of a task's events, oldest first.
 pub(crate) fn events(alloc: &Value, task: &str) -> Vec<String> {
     let events = alloc["TaskStates"][task]["Events"].as_array().cloned().unwrap_or_default();
     events.iter().map(|e| text(&e["Type"]).to_owned()).collect()
 }
 
-/// A task's newest event of a type.
+/// A task's most recent event of the given type.
 pub(crate) fn event(alloc: &Value, task: &str, kind: &str) -> Value {
     let events = alloc["TaskStates"][task]["Events"].as_array().cloned().unwrap_or_default();
     events.iter().rev().find(|e| e["Type"] == kind).cloned().unwrap_or_else(|| panic!("no event {kind:?} in {events:#?}"))

@@ -1,4 +1,4 @@
-//! Artifacts: what tasks find when they start, what becomes of servers that err, lie or hang, and what stays behind.
+//! Artifact downloads: the files that tasks receive, servers that fail, hang or send bad content, and cleanup.
 
 use crate::{
     agent::Agent,
@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
 };
 
-/// Runs a script in a folder of the world.
+/// Runs a shell script in `dir`, creating the directory first.
 fn script(folder: &Path, script: &str) {
     fs::create_dir_all(folder).unwrap();
     let status = Command::new("sh").args(["-ec", script]).current_dir(folder).status().unwrap();
@@ -36,7 +36,7 @@ fn url(server: &Registry, path: &str) -> String {
     format!("http://{}/{path}", server.address)
 }
 
-/// What came of an allocation that failed: the last thing that its task was told about its artifacts.
+/// Waits for an allocation of the job to fail and returns its task's last download error.
 fn failure(agent: &Agent, job: &Job) -> String {
     let failed = agent
         .api()
@@ -44,7 +44,7 @@ fn failure(agent: &Agent, job: &Job) -> String {
     text(&event(&agent.api().alloc(&failed), "t", "Failed Artifact Download")["DownloadError"]).to_owned()
 }
 
-/// The processes of this world that download.
+/// Counts this world's artifact download processes.
 fn helpers(world: &World) -> usize {
     let is_one = |process: &Path| {
         let of = |name: &str| fs::read(process.join(name)).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
@@ -90,7 +90,7 @@ fn tasks_find_what_was_downloaded() {
         assert_eq!(told, ["Received", "Task Setup", "Downloading Artifacts", "Started"]);
         let authorizations: Vec<String> = server.asked("/page.tmpl").into_iter().filter_map(|r| r.authorization).collect();
         assert!(authorizations[0] == "Bearer g" && authorizations[1].starts_with("AWS4-HMAC-SHA256 Credential=AK/"), "{authorizations:?}");
-        // What is there is not fetched again, by the next agent neither.
+        // Downloaded artifacts are not fetched again, even after an agent restart.
         server.forget();
         agent.kill();
         agent.start();
@@ -141,7 +141,7 @@ fn what_cannot_be_fetched_is_told_and_nothing_is_written_elsewhere() {
         cases.iter().for_each(|(job, _)| drop(agent.api().submit(job)));
         for (job, words) in &cases {
             let why = failure(&agent, job);
-            // A query may hold keys.
+            // The query string may contain credentials, so the error must omit it.
             assert!(why.contains(words) && why.contains("artifact \"") && !why.contains('?'), "{}: {why}", job.id());
             let task = agent.data().join("alloc").join(id(&agent.api().allocs(job)[0])).join("t");
             assert_eq!(fs::read_dir(task.join("local")).unwrap().count(), 0, "{}", job.id());
@@ -162,7 +162,7 @@ fn a_download_follows_the_restart_policy_and_ends_with_its_allocation_and_its_ag
         server.put("/late", "late");
         let (gate, serving) = (Arc::new(Gate::default()), server.clone());
         let held = gate.clone();
-        // Not there at first, and then it hangs.
+        // The first request gets a 404, and the next two hang.
         server.rule(move |r, before| match before {
             0 => Some(Answer::status(404)),
             1 | 2 => Some(Answer { gate: Some(held.clone()), ..serving.content(r) }),
@@ -200,7 +200,7 @@ fn an_update_interrupts_nothing_before_its_artifacts_are_there() {
         let job = |path: &str| artifact(service("app", "cat /local/*; exec sleep 10000"), json!({ "GetterSource": url(&server, path) }));
         let old = agent.api().run_one(&job("one"));
         agent.api().wait_output(&old, "t", "one");
-        // Something else than the first, once it is told these words.
+        // Submits the job and waits for a new allocation whose task states contain `expected`.
         let told = |job: &Job, words: &str| {
             agent.api().submit(job);
             agent.api().wait(words, &job.path("/allocations"), |all| {
@@ -233,7 +233,7 @@ fn repositories_and_files_of_the_node_are_fetched() {
                          && git clone -q . ../library && git -c protocol.file.allow=always submodule -q add ../library \
                          && echo two >sub/file && git commit -qam two",
         );
-        // Not by `git daemon`, which starts it as a process of its own.
+        // Runs `git-daemon` directly, because `git daemon` would start it as a child process.
         let serve = "exec $(git --exec-path)/git-daemon --export-all --listen=127.0.0.1 --reuseaddr --base-path=.";
         let mut daemon = world.program("sh", &["-c", serve]);
         daemon.env("GIT_CONFIG_COUNT", "1").env("GIT_CONFIG_KEY_0", "safe.directory").env("GIT_CONFIG_VALUE_0", "*");
@@ -255,7 +255,7 @@ fn repositories_and_files_of_the_node_are_fetched() {
 #[test]
 fn what_fetches_runs_nothing_that_it_fetched_and_writes_only_where_it_must() {
     world(|world| {
-        // A git that was taken over. Its container alone would allow all four.
+        // A compromised git. The container alone would allow all four operations.
         let tries = "#!/bin/sh\ntry() { \"$@\" 2>/dev/null && printf 'yes ' >&2 || printf 'no ' >&2; }\n\
                      try cp /bin/true /local/true; try /local/true; try touch /dev/shm/file; try touch /secrets/file; exit 1";
         let git = world.file("programs/git", tries);
@@ -303,7 +303,7 @@ fn a_repository_is_fetched_over_ssh_with_the_key_of_the_job() {
 fn an_object_of_google_cloud_storage_is_fetched() {
     world(|world| {
         let folder = world.dir().join("files");
-        // In this world the store's name is this machine's, and its certificate is the only one that is trusted.
+        // In this world the GCS host name resolves to this machine, and only this certificate is trusted.
         let certificate = "printf '[req]\\ndistinguished_name=d\\nx509_extensions=x\\n[d]\\n[x]\\nbasicConstraints=CA:FALSE\\n\
                            subjectAltName=DNS:storage.googleapis.com\\n' >conf && mkdir certs bucket && openssl req -x509 -config conf -subj /CN=store \
                            -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -keyout key -out certs/ca-certificates.crt && echo afar >bucket/notes";

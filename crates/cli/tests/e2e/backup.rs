@@ -1,4 +1,4 @@
-//! Backups: saved under load, checked, and restored: on a machine that lost everything, and into a cluster that runs.
+//! Snapshots: saving under load, verifying, and restoring onto a wiped machine or into a running cluster.
 
 #[path = "../../../s3/tests/support/mod.rs"]
 mod s3;
@@ -22,7 +22,7 @@ use std::{
     thread,
 };
 
-/// `floe operator snapshot` with these words, asked of this agent.
+/// Runs `floe operator snapshot` with `args` against `agent`.
 fn snapshot(world: &World, agent: &Agent, words: &[&str]) -> Outcome {
     let address = format!("http://{}", agent.http());
     world.floe(&[&["operator", "snapshot"], words, &["-address", &address]].concat())
@@ -32,19 +32,19 @@ fn name(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// What is in a file.
+/// The metadata of a snapshot file.
 fn inspect(world: &World, file: &Path) -> Value {
     world.floe(&["operator", "snapshot", "inspect", "-json", name(file)]).json()
 }
 
-/// What this server knows, by its digest.
+/// The digest of this server's local state.
 fn digest(world: &World, agent: &Agent) -> String {
     let file = world.dir().join("digest.snap");
     snapshot(world, agent, &["save", "-stale", "-overwrite", name(&file)]).ok();
     text(&inspect(world, &file)["ContentDigest"]).to_owned()
 }
 
-/// Saves while jobs are registered one after the other; returns the file.
+/// Saves a snapshot while jobs are continuously registered. Returns the file path.
 fn save_under_load(world: &World, agent: &Agent) -> PathBuf {
     let file = world.dir().join("backup.snap");
     let is_over = AtomicBool::new(false);
@@ -81,7 +81,7 @@ fn a_machine_that_lost_everything_gets_its_cluster_back() {
         world.floe(&["operator", "snapshot", "redact", name(&file), name(&redacted)]).ok();
         assert_eq!(inspect(world, &redacted)["Redacted"], true);
         snapshot(world, &agent, &["restore", name(&redacted)]).fails(1, &["it is redacted", "-force"]);
-        // Everything is gone: the jobs, then the machine.
+        // Simulate total loss: stop the jobs, then wipe the data directory.
         agent.api().stop_all_jobs();
         assert!(agent.terminate().success());
         fs::remove_dir_all(agent.data()).unwrap();
@@ -98,7 +98,7 @@ fn a_machine_that_lost_everything_gets_its_cluster_back() {
         assert!(out.contains(text(&said["ContentDigest"])), "the content is what was saved: {out}, {said:#}");
         assert!(agent.api().send(Request::get("/v1/jobs")).index() > before.max(said["Index"].as_u64().unwrap()));
         assert!(jobs(&agent).len() > 20);
-        // The node of the snapshot is no more; what ran there runs on the new one.
+        // The node in the snapshot no longer exists, so its allocations move to the new node.
         let node = id(&agent.api().get("/v1/nodes?filter=Status==ready")[0]);
         agent.api().wait("the job runs again", "/v1/job/web/allocations", |allocs| {
             let up = |a: &&Value| a["ClientStatus"] == "running" && a["DesiredStatus"] == "run" && text(&a["NodeID"]) == node;
@@ -120,7 +120,7 @@ fn a_running_cluster_goes_back_to_what_it_was() {
         let said = inspect(world, &file);
         let kept = id(&servers[0].api().get("/v1/job/kept/allocations")[0]);
         let pid = client.task_pid(&kept, "t");
-        // A mistake: one job is gone, and another one came.
+        // Simulate an operator mistake: one job is purged and another is added.
         servers[0].api().delete("/v1/job/web?purge=true");
         servers[1].api().run(&web("mistake"));
         servers[1].api().wait_quiet("/v1/jobs");
@@ -138,7 +138,7 @@ fn a_running_cluster_goes_back_to_what_it_was() {
         }
         servers[0].api().wait("the job that was gone runs again", "/v1/job/web/allocations", |allocs| {
             let up = allocs.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && a["DesiredStatus"] == "run")?;
-            // The row came back with the snapshot; that it is true shows the process.
+            // The snapshot restores the allocation as running, so check that its process really exists.
             let pid = client.try_task_pid(&id(up), "t")?;
             Path::new(&format!("/proc/{pid}")).exists().then_some(())
         });
@@ -151,7 +151,7 @@ fn a_running_cluster_goes_back_to_what_it_was() {
             let all: Vec<String> = servers.iter().map(|s| digest(world, s)).collect();
             all.iter().all(|d| *d == all[0]).then_some(())
         });
-        // It is a cluster as before: servers come back, and leaders change.
+        // The restored cluster still tolerates a server restart.
         servers[0].kill();
         eventually("the others take writes", || write(&servers[1], "after").then_some(()));
         servers[0].start();
@@ -159,19 +159,19 @@ fn a_running_cluster_goes_back_to_what_it_was() {
     });
 }
 
-/// A figure of an agent's metrics, of the snapshots in its folder.
+/// Reads a snapshot metric for the `local_storage` target.
 fn metric(agent: &Agent, name: &str) -> Option<f64> {
     metric_of(agent, "local_storage", name)
 }
 
-/// The same of another target.
+/// Reads a snapshot metric for `target`.
 fn metric_of(agent: &Agent, target: &str, name: &str) -> Option<f64> {
     let text = Request::get("/v1/metrics?format=prometheus").send(agent.http()).ok()?.text();
     let name = format!("{name}{{target=\"{target}\"}} ");
     text.lines().find_map(|line| line.strip_prefix(&name)?.trim().parse().ok())
 }
 
-/// The snapshots in a folder, by name; the oldest first.
+/// The snapshot files in a directory, sorted by name and thus oldest first.
 fn kept(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten();
     let mut files: Vec<PathBuf> = entries.map(|e| e.unwrap().path()).filter(|p| name(p).contains("/night-")).collect();
@@ -224,13 +224,13 @@ fn a_snapshot_that_cannot_be_kept_is_told() {
         assert!(agent.log().contains("failed to save a snapshot"), "{}", agent.log());
         assert_eq!(metric(&agent, "floe_snapshot_made_total"), Some(0.0));
         assert_eq!(metric(&agent, "floe_snapshot_age_seconds"), None);
-        // As soon as it can be done it is.
+        // Snapshots resume as soon as the directory can be created.
         fs::remove_file(&file).unwrap();
         eventually("it works", || metric(&agent, "floe_snapshot_made_total").filter(|n| *n >= 1.0));
     });
 }
 
-/// What is in the store, the oldest first: names and contents.
+/// The keys and contents of the stored objects, oldest first.
 fn in_store(store: &Fake) -> Vec<(String, Vec<u8>)> {
     store.state().objects.iter().map(|(key, stored)| (key.clone(), stored.bytes.to_vec())).collect()
 }
@@ -261,7 +261,7 @@ fn a_bucket_is_kept_beside_the_folder_and_the_next_leader_goes_on() {
             assert_eq!(metric_of(server, "aws_storage", "floe_snapshot_made_total").unwrap() > 0.0, leads, "only the leader makes them");
             assert_eq!(metric_of(server, "aws_storage", "floe_snapshot_age_seconds").is_some(), leads);
         }
-        // The store has had enough: the folder goes on, and the log says why and not with which key.
+        // The store starts refusing requests. Local snapshots continue, and the log gives the reason but no credentials.
         let before = metric_of(&first, "aws_storage", "floe_snapshot_failures_total").unwrap();
         store.fail("list", Fault::Refuse(403, "AccessDenied"));
         eventually("it fails", || metric_of(&first, "aws_storage", "floe_snapshot_failures_total").filter(|n| *n > before));

@@ -1,4 +1,4 @@
-//! Images that cannot be had: the task is told why, and nobody else on the node notices.
+//! Image pull failures: the task reports the reason, and other tasks on the node are unaffected.
 
 use crate::{
     api::{event, events, id, text},
@@ -70,7 +70,7 @@ fn a_bomb_is_refused_by_what_it_claims_and_leaves_nothing() {
         let neighbour = serve(&agent, &web("neighbour"));
         let file = world.file("bomb", "");
         fs::File::options().write(true).open(&file).unwrap().set_len(floe_images::MAX_UNPACKED_BYTES + 1).unwrap();
-        // The beginning is enough: nobody may wait for the rest.
+        // The archive header is enough: the image must be rejected without waiting for the rest.
         let archive =
             Command::new("sh").args(["-c", "tar -cf - bomb 2>/dev/null | head -c 1024"]).current_dir(world.dir()).output().unwrap();
         fs::remove_file(file).unwrap();

@@ -1,4 +1,4 @@
-//! Bad input of every kind: a clear error that says what to do, nothing lost, no panic.
+//! Bad input must produce a clear, actionable error, without data loss or a panic.
 
 use crate::{
     agent::Agent,
@@ -25,7 +25,7 @@ fn validate(world: &World, name: &str, text: &str) -> Outcome {
     world.floe(&["job", "validate", path.to_str().unwrap()])
 }
 
-/// At how many places a file is damaged.
+/// Number of file offsets at which a bit is flipped.
 const FLIPS: usize = 16;
 const TASK: &str = "task \"t\" {\n driver = \"exec\"\n config { command = \"/bin/true\" }\n }";
 
@@ -152,7 +152,7 @@ fn a_second_agent_on_the_same_folder_or_ports_is_refused() {
         let same_bridge = world.agent("n4").set(|c| c["client"]["bridge_network_name"] = json!(first.bridge())).build();
         run(same_bridge.command_for_reading()).fails(1, &["belongs to another floe agent", first.bridge()]);
         let same_subnet = world.agent("n5").set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();
-        // Its node says why it cannot connect allocations; the first one is not touched.
+        // The second node logs why bridge networking is unavailable. The first node is unaffected.
         world.expect_errors(&["bridge networking is unavailable"]);
         assert!(same_subnet.log().contains("172.26.64.0/20"), "{}", same_subnet.log());
         first.api().run_one(&crate::job::web("web"));
@@ -163,7 +163,7 @@ fn a_second_agent_on_the_same_folder_or_ports_is_refused() {
 fn without_root_the_reason_is_given() {
     world(|world| {
         open_folder(&world.tmp());
-        // The build folder may be closed to others.
+        // Other users may have no access to the build directory.
         let binary = world.file("floe", "");
         let none: Option<&str> = None;
         mount(Some(crate::command::FLOE), &binary, none, MsFlags::MS_BIND, none).unwrap();
@@ -176,9 +176,9 @@ fn without_root_the_reason_is_given() {
         world.file("hello/index.html.tmpl", "x");
         nobody(&["up", example.to_str().unwrap()]).fails(1, &["root"]);
         nobody(&["agent", "-dev"]).fails(1, &["root"]);
-        // A job file can be checked by anybody.
+        // Any user can validate a job file.
         assert!(nobody(&["job", "validate", example.to_str().unwrap()]).ok().contains("successful"));
-        // A server needs no root.
+        // A server does not need root.
         let server = world.agent("s").server_only().build();
         fs::create_dir(server.data()).unwrap();
         chown(server.data(), Some(Uid::from_raw(65534)), Some(Gid::from_raw(65534))).unwrap();
@@ -206,7 +206,7 @@ fn without_root_the_reason_is_given() {
 #[test]
 fn a_machine_without_cgroups_is_told_what_it_lacks() {
     world(|world| {
-        // Of this world only: its mounts are its own.
+        // This affects only the world's own mount namespace.
         umount2("/sys/fs/cgroup", MntFlags::MNT_DETACH).unwrap();
         let example = format!("{}/../../examples/hello.hcl", env!("CARGO_MANIFEST_DIR"));
         let outcomes = [world.floe(&["up", &example, "--once"]), world.floe(&["agent", "-dev"])];
@@ -260,7 +260,7 @@ fn flip(path: &Path, at: u64) {
     file.write_all(&[byte[0] ^ 0x10]).unwrap();
 }
 
-/// Flips one bit at many places of a file. Each time the agent says so, or has lost nothing.
+/// Flips one bit at a time at several offsets of a file. Each time, the agent must report the corruption or lose nothing.
 fn flips(world: &World, file: &str) {
     let agent = world.start_agent("n1");
     let mut jobs = submit_some(&agent, 0, 20);
@@ -330,7 +330,7 @@ fn a_full_disk_is_reported_and_costs_nothing_acknowledged() {
         let agent = world.start_agent("n1");
         let mut jobs = submit_some(&agent, 0, 10);
         let filler = data.join("filler");
-        // Whatever is left, down to the last page.
+        // Fill the remaining space, down to the last page.
         let mut file = fs::File::create(&filler).unwrap();
         while file.write_all(&[7; 4096]).is_ok() {}
         drop(file);

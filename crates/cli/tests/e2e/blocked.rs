@@ -1,4 +1,4 @@
-//! What cannot be placed: why, and what happens when it can.
+//! Blocked evaluations: the reported placement failures, and unblocking when capacity frees up.
 
 use crate::{
     api::{id, text},
@@ -7,7 +7,7 @@ use crate::{
 };
 use serde_json::json;
 
-/// Memory of the node in MiB.
+/// The node's memory in MiB.
 const MEMORY: u64 = 200;
 
 fn small_node(world: &World) -> std::sync::Arc<crate::agent::Agent> {
@@ -112,7 +112,7 @@ fn every_reason_why_nothing_fits_is_told() {
         agent.api().evaluate(&several);
         assert_eq!(agent.api().get(&several.path("/summary"))["Summary"]["g"]["Queued"], 1);
         assert!(world.floe(&["job", "status", "apart"]).ok().contains("distinct_hosts"));
-        // All of them wait, and waiting costs nothing: nobody looks at them again and again.
+        // All of these jobs stay blocked, without being re-evaluated in a loop.
         agent.api().wait_quiet("/v1/evaluations");
     });
 }
@@ -157,7 +157,7 @@ fn jobs_that_still_do_not_fit_cost_no_writes() {
         let evaluations = || huge.iter().map(|job| api.get(&job.path("/evaluations"))).collect::<Vec<_>>();
         let before = evaluations();
         api.wait_status(&api.run_one(&with_memory("small", 20).kind("batch").script("true")), "complete");
-        // The last one was blocked again without a write, and must still wake.
+        // The last job was re-blocked without a write, and must still be unblocked.
         api.stop(&holder);
         api.wait("it is placed", &waiting.path("/allocations"), |all| all.as_array()?.first().map(id));
         assert_eq!(evaluations(), before);

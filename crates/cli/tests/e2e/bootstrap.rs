@@ -1,4 +1,4 @@
-//! Several servers begin a cluster together: in any order, killed on the way, and never as two clusters.
+//! Multi-server bootstrap: any start order and any crash along the way must yield exactly one cluster.
 
 use crate::{
     agent::Agent,
@@ -19,14 +19,14 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// A secret that the command line made, in a file as it must be.
+/// Generates a bootstrap secret with the CLI and writes it to a file with mode 0600.
 fn secret(world: &World, name: &str) -> PathBuf {
     let path = world.file(name, world.floe(&["server", "bootstrap-secret"]).ok());
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     path
 }
 
-/// Servers that are to begin a cluster together; none is started.
+/// Configures `count` servers to bootstrap a cluster together, without starting them.
 fn founders(world: &World, count: usize) -> Vec<Arc<Agent>> {
     let secret = secret(world, "secret");
     let built: Vec<Arc<Agent>> = (1..=count).map(|n| world.agent(&format!("s{n}")).server_only().build()).collect();
@@ -45,7 +45,7 @@ fn founders(world: &World, count: usize) -> Vec<Arc<Agent>> {
     built
 }
 
-/// Waits until all of these are the voters of one cluster, as each of them says.
+/// Waits until every server reports exactly `servers` as the cluster's voters.
 fn wait_one_cluster(servers: &[Arc<Agent>]) {
     let names: BTreeSet<String> = servers.iter().map(|s| s.name().to_owned()).collect();
     for server in servers {
@@ -58,7 +58,7 @@ fn wait_one_cluster(servers: &[Arc<Agent>]) {
         });
     }
     let begun: usize = servers.iter().map(|s| s.log().matches("bootstrapping a new cluster").count()).sum();
-    // It is said after it is on disk, so who is killed in between never says it.
+    // The message is logged after the state is persisted, so a server killed in between never logs it.
     assert!(begun <= 1, "two clusters were made");
 }
 
@@ -81,7 +81,7 @@ fn three_servers_begin_one_cluster_in_whatever_order_they_start() {
                 servers[n].launch();
                 wait_log(&servers[n], "waiting to bootstrap a cluster of 3 servers");
                 if n != order[2] {
-                    // Long enough to be at it when the next one comes.
+                    // Make sure that this server is already probing its peers when the next one starts.
                     wait_log(&servers[n], "does not respond");
                 }
             }
@@ -110,7 +110,7 @@ fn five_servers_begin_a_cluster() {
     });
 }
 
-/// `FLOE_ORDERS=7` starts them as the seed 7 says; without that it is another one each time.
+/// `FLOE_ORDERS=7` derives the start order from seed 7. Without it, each run uses a different seed.
 #[test]
 fn five_servers_begin_one_cluster_in_whatever_order_they_start() {
     let now = || u64::from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_micros());
@@ -119,7 +119,7 @@ fn five_servers_begin_one_cluster_in_whatever_order_they_start() {
         let drawn = |turn| mix(seed + round, turn);
         let mut order: Vec<u64> = (0..5).collect();
         order.sort_by_key(|n| drawn(*n));
-        // These sleeps are the test: some are over before a server listens, others long after it found nobody.
+        // The sleeps are part of the test: some end before a server listens, others long after it has found no peers.
         let pauses: Vec<Duration> = (5..10).map(|turn| Duration::from_millis(drawn(turn) % 2_000)).collect();
         eprintln!("FLOE_ORDERS={seed}, round {round}: {order:?} with {pauses:?}");
         world(|world| {
@@ -158,7 +158,7 @@ fn servers_that_are_killed_again_and_again_begin_one_cluster_all_the_same() {
     world(|world| {
         let servers = founders(world, 3);
         servers.iter().for_each(|s| s.launch());
-        // The pauses spread the kills over all that happens within the first second.
+        // The pauses spread the kills over all the phases of a server's first second.
         for round in 0..24 {
             thread::sleep(Duration::from_millis(13 * (round * 7 % 24)));
             let victim = &servers[usize::try_from(round % 3).unwrap()];
@@ -233,7 +233,7 @@ fn the_secret_lets_in_only_those_who_began_the_cluster() {
             });
         });
         run(late.build().command_for_reading()).fails(1, &["not one of this cluster's initial servers", "floe server token -server"]);
-        // A founder with an empty disk is another server; and one without the secret cannot even ask.
+        // An initial server with a wiped disk counts as a different server. Without the secret, it cannot even try to join.
         servers[2].kill();
         fs::remove_dir_all(servers[2].data()).unwrap();
         run(servers[2].command_for_reading()).fails(1, &["not one of this cluster's initial servers"]);

@@ -1,4 +1,4 @@
-//! Checks of services, with real servers that answer well, badly and not at all.
+//! Service health checks against real servers that succeed, fail or do not respond.
 
 use crate::{
     api::{event, id, text},
@@ -14,7 +14,7 @@ use std::{
     net::{TcpListener, TcpStream},
 };
 
-/// A page on port `http` whose service is checked, with what `edit` says of the check.
+/// A web job on port `http` with an HTTP check. `overrides` replaces fields of the check.
 fn checked(edit: Value) -> Job {
     let mut check = json!({ "Name": "page", "Type": "http", "Path": "/index.html", "Interval": seconds(1), "Timeout": seconds(5) });
     check.as_object_mut().unwrap().extend(edit.as_object().unwrap().clone());

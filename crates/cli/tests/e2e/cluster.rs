@@ -1,4 +1,4 @@
-//! Several servers: they join, agree, die, come back under other addresses, lose their disks, and go.
+//! Multi-server clusters: joining, failover, address changes, disk loss and removal.
 
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -12,17 +12,17 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fs, sync::Arc, thread, time::Duration};
 
-/// A server that gives others their votes soon.
+/// Shortens the autopilot thresholds so that new servers are promoted to voters quickly.
 pub(crate) fn quick(builder: AgentBuilder<'_>) -> AgentBuilder<'_> {
     builder.set(|c| c["autopilot"] = json!({ "server_stabilization_time": "1s", "last_contact_threshold": "1s" }))
 }
 
-/// Three servers, all of them voters; the first one made the cluster.
+/// Starts three voting servers. The first one bootstraps the cluster.
 pub(crate) fn three(world: &World) -> Vec<Arc<Agent>> {
     three_with(world, |_| {})
 }
 
-/// As [`three`], with more settings.
+/// Like [`three_servers`], with additional settings.
 pub(crate) fn three_with(world: &World, set: impl Fn(&mut Value)) -> Vec<Arc<Agent>> {
     three_of(world, |builder| builder.set(&set))
 }
@@ -40,7 +40,7 @@ pub(crate) fn members(server: &Agent) -> Option<Vec<Value>> {
     server.api().try_get("/v1/operator/raft/configuration")?["Servers"].as_array().cloned()
 }
 
-/// Waits until exactly these are members, and vote.
+/// Waits until the members are exactly `names` and all of them are voters.
 pub(crate) fn wait_voters(server: &Agent, names: &[&str]) {
     eventually(&format!("{names:?} vote"), || {
         let mut voters: Vec<String> =
@@ -50,7 +50,7 @@ pub(crate) fn wait_voters(server: &Agent, names: &[&str]) {
     });
 }
 
-/// The server that leads, as `server` sees it.
+/// The current leader, according to `server`.
 pub(crate) fn leader<'a>(servers: &'a [Arc<Agent>], server: &Agent) -> &'a Arc<Agent> {
     let name = eventually("there is a leader", || {
         let all = members(server)?;
@@ -60,14 +60,14 @@ pub(crate) fn leader<'a>(servers: &'a [Arc<Agent>], server: &Agent) -> &'a Arc<A
     servers.iter().find(|s| s.name() == name).unwrap()
 }
 
-/// Registers a job that places nothing; true when that was acknowledged.
+/// Registers a job with no allocations. Returns whether the write was acknowledged.
 pub(crate) fn write(server: &Agent, id: &str) -> bool {
     let job = service(id, "true").copies(0);
     let request = Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string());
     server.api().try_send(&request).is_ok_and(|response| response.status() == 200)
 }
 
-/// Registers it until that was acknowledged: on a busy machine a leader may be lost on the way.
+/// Retries [`write`] until it is acknowledged, because a busy machine can lose its leader at any time.
 pub(crate) fn written(server: &Agent, id: &str) {
     eventually("a write", || write(server, id).then_some(()));
 }
@@ -112,7 +112,7 @@ fn three_servers_survive_each_of_them_and_shrink_back_to_one() {
             eventually("it is gone", || members(&servers[0])?.iter().all(|m| m["Node"] != gone).then_some(()));
             eventually("it knows", || server.log().contains("this server was removed from the cluster").then_some(()));
             server.terminate();
-            // It has its identity and its log, and is let in no more.
+            // The server still has its identity and log, but is not admitted again.
             server.launch();
             eventually("it knows again", || (server.log().matches("this server was removed").count() > 1).then_some(()));
             assert!(members(&servers[0]).unwrap().iter().all(|m| m["Node"] != gone));
@@ -153,7 +153,7 @@ fn a_token_lets_one_machine_in() {
             c["server"] = json!({ "enabled": true, "retry_join": [first.rpc()] });
         });
         run(as_client.build().command_for_reading()).fails(1, &["is for a client", "-server"]);
-        // A machine that is in needs no token, nor its file, any more.
+        // A member no longer needs its token or the token file.
         second.terminate();
         fs::remove_file(world.dir().join("s2.token")).unwrap();
         second.start();
@@ -214,7 +214,7 @@ fn without_a_majority_writes_name_who_is_missing_and_work_goes_on() {
         let pid = client.task_pid(&alloc, "t");
         servers[1].kill();
         servers[2].kill();
-        // The first one may still be in the log of a leader that does not know yet that it is alone.
+        // The first write may still reach the log of a leader that has not yet noticed the loss of quorum.
         let refused = eventually("writes are refused", || {
             let body = json!({ "Job": service("lost", "true").copies(0).json() }).to_string();
             let response = Request::new("PUT", "/v1/jobs").body(body).send(servers[0].http()).ok()?;
@@ -249,7 +249,7 @@ fn a_server_that_lost_its_disk_joins_as_a_new_one() {
         let lost = &servers[2];
         let old = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
         lost.kill();
-        // Without its log alone it must not come back at all.
+        // A server that lost only its log must refuse to start.
         fs::rename(lost.data().join("server"), world.dir().join("server.gone")).unwrap();
         let out = run(lost.command_for_reading()).fails(1, &["log is gone", "join again with a token"]);
         assert!(!out.contains("panicked"));
@@ -257,7 +257,7 @@ fn a_server_that_lost_its_disk_joins_as_a_new_one() {
         let token = servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "server" }));
         world.file("s3.token", text(&token["Token"]));
         lost.start();
-        // The old one goes by itself: a new one is in its place.
+        // The old member is removed automatically, because the new one replaces it.
         wait_voters(&servers[0], &["s1", "s2", "s3"]);
         let new = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
         assert_ne!(new["ID"], old["ID"]);
@@ -279,7 +279,7 @@ fn nobody_is_removed_whom_a_majority_needs_and_what_is_in_doubt_is_said_to_be() 
             let health = first.api().try_send(&Request::new("GET", "/v1/operator/autopilot/health")).ok()?.json();
             health["Servers"].as_array()?.iter().any(|s| s["Name"] == others[0].name() && s["Healthy"] == false).then_some(())
         });
-        // Asked at the leader, and at the one that is to go.
+        // Send the request to the leader and to the server being removed.
         for asked in [&first, others[1]] {
             floe(asked, &["operator", "raft", "remove-peer", "-peer-id", &id(others[1])])
                 .fails(1, &["1 of the resulting 2 voters are reachable"]);
@@ -312,7 +312,7 @@ fn a_server_that_was_removed_is_taken_in_again_under_its_id() {
         written(&servers[0], "meanwhile");
         add(id, "nowhere").fails(1, &["is not an RPC address"]);
         for round in 0..2 {
-            // Once while it runs, and once while it is off and comes back elsewhere.
+            // First while the server is running, then while it is stopped and returns at another address.
             if round == 1 {
                 operator(&["remove-peer", "-peer-id", id]).ok();
                 servers[2].terminate();
@@ -331,7 +331,7 @@ fn a_server_that_was_removed_is_taken_in_again_under_its_id() {
     });
 }
 
-/// It remembers who was refused when it was itself.
+/// The removed server still has the list of removed members from the time of its own removal.
 #[test]
 fn a_removed_server_that_starts_again_removes_nobody() {
     world(|world| {
@@ -358,9 +358,9 @@ fn a_removed_server_that_starts_again_removes_nobody() {
             operator(&["add-peer", "-peer-id", &ids[server.name()], "-peer-address", &server.rpc()]).ok();
         }
         wait_voters(&servers[0], &["s1", "s2", "s3"]);
-        // It never becomes healthy.
+        // This server never becomes healthy.
         fourth.launch();
-        // Each server tells all others where it is every ten seconds; they must have told this one.
+        // Servers announce their address to all peers every ten seconds. Wait until they have contacted this one.
         thread::sleep(Duration::from_secs(12));
         for server in &servers {
             assert!(write(server, &format!("by-{}", server.name())), "{}", server.log());
@@ -387,13 +387,13 @@ fn a_server_that_autopilot_removed_comes_back_by_itself() {
         servers[2].kill();
         eventually("autopilot removes it", || members(&servers[0])?.iter().all(|m| m["Node"] != "s3").then_some(()));
         written(&servers[0], "meanwhile");
-        // Nobody lets it in again: it was dead, and is not any more.
+        // No operator action is needed: the server was removed only for being dead.
         servers[2].start();
         wait_voters(&servers[0], &["s1", "s2", "s3"]);
         assert_eq!(id(&servers[1]).as_deref(), Some(old.as_str()), "it is the same one");
         written(&servers[2], "again");
         assert_eq!(jobs(&servers[2]), ["again", "meanwhile"]);
-        // It counts: with it, one of the others may fail.
+        // The server counts towards quorum again, so one of the others may fail.
         servers[1].kill();
         eventually("writes go on", || write(&servers[2], "without-s2").then_some(()));
     });
@@ -423,7 +423,7 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
             let status = |name: &str| nodes.as_array().unwrap().iter().find(|n| n["Name"] == name).unwrap()["Status"].clone();
             assert_eq!((status("x1"), status("x2")), (json!("down"), json!("ready")));
         }
-        // Nothing that it asks is answered, by no server.
+        // Every server rejects the revoked client's requests.
         let refused = |asked: &str| {
             lost.reconfigure(|c| c["client"]["servers"] = json!([asked]));
             lost.terminate();
@@ -437,11 +437,11 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
             assert!(refused(&server.rpc()).contains("was removed from the cluster for good"));
         }
         assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "what ran there runs on: nobody can tell it to stop");
-        // Switched off and emptied it is welcome as a new one.
+        // Once stopped and wiped, the machine can join as a new node.
         lost.terminate();
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
         eventually("its task ends", || (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
-        // As a restart of the machine does.
+        // Simulate a reboot.
         world.unmount_all();
         fs::remove_dir_all(lost.data()).unwrap();
         let token = servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "client" }));
@@ -450,7 +450,7 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
         lost.start();
         let nodes = servers[0].api().get("/v1/nodes").as_array().unwrap().clone();
         assert_eq!(nodes.len(), 3);
-        // A name counts more than the beginning of somebody's id.
+        // A node name takes precedence over an ID prefix.
         let other = text(&nodes.iter().find(|n| n["Name"] == "x2").unwrap()["ID"]).to_owned();
         let namesake = &other[..4];
         world.agent(namesake).client_of(&servers[0]).start();

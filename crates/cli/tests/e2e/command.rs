@@ -1,4 +1,4 @@
-//! Commands: the binary under test, called as users call it.
+//! Runs the binary under test as a user would.
 
 use crate::world::{PATIENCE, World};
 use nix::{
@@ -18,7 +18,7 @@ use std::{
 /// The binary under test.
 pub(crate) const FLOE: &str = env!("CARGO_BIN_EXE_floe");
 
-/// Makes a process known as the world's, and keeps what the caller's environment says out of it.
+/// Tags a process as belonging to the world, and removes inherited address, token, logging and proxy variables.
 pub(crate) fn marked(command: &mut Command, tag: &str, tmp: &Path) {
     for name in ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_NAMESPACE", "NOMAD_NAMESPACE", "FLOE_TOKEN", "NOMAD_TOKEN", "FLOE_LOG"] {
         command.env_remove(name);
@@ -29,7 +29,7 @@ pub(crate) fn marked(command: &mut Command, tag: &str, tmp: &Path) {
     command.env("FLOE_E2E", tag).env("TMPDIR", tmp);
 }
 
-/// What a command came to.
+/// Exit code and output of a finished command.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) code: Option<i32>,
@@ -38,12 +38,12 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// Standard output of a command that must have done what it should.
+    /// Asserts that the command succeeded and returns its standard output.
     pub(crate) fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "{self:#?}");
         self.stdout
     }
-    /// Standard error of a command that must have failed with `code` and these words.
+    /// Asserts that the command exited with `code` and that its standard error contains all of `expected`. Returns standard error.
     pub(crate) fn fails(self, code: i32, words: &[&str]) -> String {
         assert_eq!(self.code, Some(code), "{self:#?}");
         for word in words {
@@ -59,12 +59,12 @@ impl Outcome {
 }
 
 impl World {
-    /// The binary with the given arguments, not run yet.
+    /// Builds a command for the binary under test.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         self.program(FLOE, arguments)
     }
 
-    /// Any program of this world.
+    /// Builds a command for any executable, tagged as part of this world.
     pub(crate) fn program(&self, program: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::null());
@@ -72,13 +72,13 @@ impl World {
         command
     }
 
-    /// Runs the binary to its end.
+    /// Runs the binary under test to completion.
     pub(crate) fn floe(&self, arguments: &[&str]) -> Outcome {
         run(self.command(arguments))
     }
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub(crate) fn run(mut command: Command) -> Outcome {
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let running = Running::start(command);
@@ -93,7 +93,7 @@ impl Outcome {
     }
 }
 
-/// A command that runs beside the test. It is killed when the test forgets it.
+/// A command running in the background. It is killed on drop.
 pub(crate) struct Running {
     child: Mutex<Child>,
     out: Arc<Output>,
@@ -126,7 +126,7 @@ impl Output {
         output
     }
 
-    /// Waits until the text has `words`, or is complete.
+    /// Waits until `is_enough` accepts the output or the stream ends.
     fn wait_for(&self, enough: impl Fn(&[u8]) -> bool) -> String {
         let deadline = Instant::now() + PATIENCE;
         let mut text = self.text.lock().unwrap();
@@ -151,7 +151,7 @@ impl Running {
         Running { child: Mutex::new(child), out, err }
     }
 
-    /// Standard output so far, or all of it once the command has ended.
+    /// Standard output so far; complete once the command has exited.
     pub(crate) fn stdout(&self) -> String {
         String::from_utf8_lossy(&self.out.text.lock().unwrap().0).into_owned()
     }
@@ -159,7 +159,7 @@ impl Running {
         self.err.wait_for(|_| false)
     }
 
-    /// Waits until standard output has `words`.
+    /// Waits until standard output contains `expected`.
     pub(crate) fn wait_for(&self, words: &str) -> String {
         let text = self.out.wait_for(|t| String::from_utf8_lossy(t).contains(words));
         assert!(text.contains(words), "the command ended without {words:?}:\n{text}\n{}", self.stderr());
@@ -171,7 +171,7 @@ impl Running {
         kill(Pid::from_raw(i32::try_from(id).unwrap()), signal).expect("signal a command");
     }
 
-    /// Waits for the end, and for the last of the output.
+    /// Waits for the command to exit and for its standard output to end.
     pub(crate) fn wait(&self) -> ExitStatus {
         self.out.wait_for(|_| false);
         crate::world::eventually("a command ends", || self.child.lock().unwrap().try_wait().unwrap())

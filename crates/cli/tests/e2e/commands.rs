@@ -1,4 +1,4 @@
-//! Every command against a running agent, as people and scripts use it.
+//! CLI commands against a running agent, as operators and scripts use them.
 
 use crate::{
     api::{id, text},
@@ -25,7 +25,7 @@ fn a_job_from_its_file_to_its_end() {
         }
         let listed = world.floe(&["job", "status"]).ok();
         assert!(listed.contains("hello") && listed.contains("running"), "{listed}");
-        // The beginning of an id is enough when it is clear.
+        // An unambiguous ID prefix is enough.
         let status = world.floe(&["job", "status", "hel"]).ok();
         for words in ["ID          = hello", "Status      = running", "Latest Deployment", "successful", "Allocations"] {
             assert!(status.contains(words), "{words:?} is not in:\n{status}");
@@ -75,7 +75,7 @@ fn ids_may_be_short_and_unknown_ones_are_named() {
         world.floe(&["job", "status", "nothing"]).fails(1, &["nothing"]);
         world.floe(&["job", "inspect", "nothing"]).fails(1, &["nothing"]);
         world.floe(&["job", "stop", "nothing"]).fails(1, &["nothing"]);
-        // A stop of something that was not spelt out wants a yes.
+        // An ambiguous prefix is rejected, with the matching jobs listed.
         world.floe(&["job", "stop", "web-"]).fails(1, &["web-1", "web-2"]);
         for command in [["alloc", "status"], ["alloc", "logs"], ["alloc", "stop"]] {
             world.floe(&[command[0], command[1], "00000000"]).fails(1, &["00000000"]);
@@ -111,7 +111,7 @@ fn output_of_a_task() {
         std::fs::write(local.join("go"), "").unwrap();
         following.wait_for("after\n");
         std::fs::write(local.join("end"), "").unwrap();
-        // It ends by itself when the task has ended.
+        // `logs -f` exits by itself once the task has exited.
         assert!(following.wait().success());
         assert_eq!(following.stdout(), format!("{whole}after\nlast\n"));
         let following = Running::start(world.command(&["alloc", "logs", "-f", "-tail", "-n", "1", &alloc]));
@@ -150,14 +150,14 @@ fn the_name_nomad_does_the_same() {
         assert!(nomad(&["run", "-detach", file.to_str().unwrap()]).ok().contains("submitted"));
         assert!(nomad(&["status", "web"]).ok().contains("ID          = web"));
         assert_eq!(nomad(&["version"]).ok(), world.floe(&["version"]).ok());
-        // What scripts set for the other one counts; what is set for this one wins.
+        // `NOMAD_ADDR` is honoured, but `FLOE_ADDR` takes precedence.
         let mut command = world.program(link.to_str().unwrap(), &["job", "status", "-json"]);
         command.env("NOMAD_ADDR", format!("http://{}", agent.http()));
         assert_eq!(run(command).json()[0]["ID"], "web");
         let mut command = world.command(&["job", "status"]);
         command.env("NOMAD_ADDR", format!("http://{}", agent.http())).env("FLOE_ADDR", "http://127.0.0.1:9");
         run(command).fails(1, &["127.0.0.1:9"]);
-        // As an agent, too: a task's shim is started by the same name.
+        // The job submitted through the symlink runs.
         let alloc = agent.api().run_one(&service("web", "exec sleep 1000"));
         assert_eq!(text(&agent.api().alloc(&alloc)["ClientStatus"]), "running");
     });
@@ -173,7 +173,7 @@ fn a_submission_that_does_not_come_up_says_so_with_its_exit_code() {
         let running = Running::start(world.command(&["job", "run", file_of(world, &big).to_str().unwrap()]));
         running.wait_for("memory");
         drop(running);
-        // The deployment of a service is given up when its deadline has passed.
+        // A service's deployment fails once its deadline has passed.
         let bad = service("bad", "exec sleep 1000").task(|t| t["Config"]["command"] = json!("/no/such/program")).set(|j| {
             j["Update"]["HealthyDeadline"] = json!(seconds(2));
             j["Update"]["ProgressDeadline"] = json!(seconds(3));
@@ -193,7 +193,7 @@ fn without_an_agent_commands_say_how_to_get_one() {
     world(|world| {
         world.floe(&["job", "status"]).fails(1, &["127.0.0.1:4646", "is it running?"]);
         let file = file_of(world, &service("web", "true"));
-        // A job can be checked without any.
+        // Validating a job needs no agent.
         assert!(world.floe(&["job", "validate", file.to_str().unwrap()]).ok().contains("successful"));
     });
 }

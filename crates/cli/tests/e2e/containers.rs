@@ -1,4 +1,4 @@
-//! What images and programs expect of their container.
+//! Container behaviour that images and programs rely on.
 
 use crate::{
     agent::Agent,
@@ -9,7 +9,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// A job that runs a script in a busybox image, whose configuration is `run`.
+/// A batch job that runs a script in a busybox image with the runtime configuration `run`.
 pub(crate) fn docker(world: &World, registry: &Registry, name: &str, run: Value, script: &str) -> Job {
     let mut image = images::image(world, name);
     image.run = run;
@@ -17,7 +17,7 @@ pub(crate) fn docker(world: &World, registry: &Registry, name: &str, run: Value,
     batch(name, script).driver("docker").task(|t| t["Config"]["image"] = json!(registry.name(&format!("{name}:v1"))))
 }
 
-/// Runs a batch job to its successful end, and returns its output.
+/// Runs a batch job, asserts that it succeeds and returns its output.
 pub(crate) fn output(agent: &Agent, job: &Job) -> String {
     agent.api().submit(job);
     let ended = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "complete" || a["ClientStatus"] == "failed").cloned();

@@ -1,4 +1,4 @@
-//! What programs and job files count on, because other engines have it so.
+//! Conventions of other container engines that programs and job files rely on.
 
 use crate::{
     agent::Agent,
@@ -9,7 +9,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// A service that runs a script in a container of an image, with more in its `config`; and the registry that has the image.
+/// A service that runs a script in an image, with `extra_config` merged into its `config`. Also returns the image's registry.
 fn boxed(world: &World, script: &str, more: Value) -> (Job, Registry) {
     let registry = Registry::start();
     registry.push("app", "v1", &image(world, "app"));
@@ -24,7 +24,7 @@ fn and_stay(script: &str) -> String {
     format!("exec 2>&1; {script}; echo END; exec sleep 10000")
 }
 
-/// What a script of [`and_stay`] prints.
+/// Runs a job whose script was wrapped by [`then_sleep`], and returns the script's output.
 fn said(agent: &Agent, job: &Job) -> String {
     agent.api().wait_output(&agent.api().run_one(job), "t", "END").replace("END\n", "")
 }

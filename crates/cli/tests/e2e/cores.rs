@@ -1,4 +1,4 @@
-//! Processors that a task has for itself: it runs there, and everybody else somewhere else.
+//! Reserved CPU cores: the task runs on them, and all other tasks run elsewhere.
 
 use crate::{
     agent::Agent,
@@ -9,14 +9,14 @@ use crate::{
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// How long it may take until a task is told to run somewhere else.
+/// Maximum time for a task's CPU set to be updated.
 const SOON: Duration = Duration::from_secs(20);
 
 fn asking(job: Job, cores: usize) -> Job {
     job.task(|t| t["Resources"] = json!({ "Cores": cores, "MemoryMB": 32 }))
 }
 
-/// Where a task may run, as the kernel says.
+/// The CPUs that the kernel allows the task to run on.
 fn place(agent: &Agent, alloc: &str) -> String {
     let status = std::fs::read_to_string(format!("/proc/{}/status", agent.task_pid(alloc, "t"))).unwrap();
     status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap().trim().to_owned()
@@ -34,7 +34,7 @@ fn wait_place(agent: &Agent, alloc: &str, wanted: &str) {
     }
 }
 
-/// The node's processors. Tests need two at least.
+/// The node's reservable cores. The tests need at least two.
 fn reservable(agent: &Agent) -> Vec<Value> {
     let node = agent.api().get(&format!("/v1/node/{}", id(&agent.api().get("/v1/nodes")[0])));
     let all = node["NodeResources"]["Cpu"]["ReservableCpuCores"].as_array().unwrap().clone();
@@ -69,7 +69,7 @@ fn who_reserves_cores_has_them_alone_and_the_others_move() {
         assert_eq!(eval["FailedTGAllocs"]["g"]["DimensionExhausted"]["cores"], 1, "{eval:#}");
         agent.api().delete("/v1/job/all?purge=true");
 
-        // Another agent knows who has what, and gives back what is over.
+        // A restarted agent still knows the reservations, and releases cores when their allocation stops.
         agent.kill();
         agent.start();
         agent.api().wait_status(&alloc, "running");

@@ -1,4 +1,4 @@
-//! Crashes in the middle of something, and machines that lost part of what the agent had made.
+//! Recovery from crashes in mid-operation, and from the loss of host state that the agent had set up.
 
 use crate::{
     agent::Agent,
@@ -21,7 +21,7 @@ pub(crate) fn shims(agent: &Agent) -> BTreeSet<String> {
     entries.map(|e| e.file_name().into_string().unwrap()).collect()
 }
 
-/// Runs a command on the world's host that must succeed.
+/// Runs a command on the world's host and asserts that it succeeds.
 fn host(world: &World, program: &str, arguments: &[&str]) {
     run(world.program(program, arguments)).ok();
 }
@@ -71,7 +71,7 @@ fn a_task_whose_supervisor_is_killed_is_started_again() {
         let full = again(1);
         assert_eq!(wait_page(HOST, port(&full, "http")).trim(), alloc);
         assert!(!Path::new(&format!("/proc/{first}")).exists());
-        // The same while the agent is dead.
+        // Repeat while the agent is down.
         let second = agent.task_pid(&alloc, "t");
         agent.kill();
         kill(shim_pid(&agent, &alloc), Signal::SIGKILL).unwrap();
@@ -101,7 +101,7 @@ fn a_host_that_lost_its_rules_and_bridge_gets_them_back() {
         host(world, "ip", &["link", "delete", agent.bridge()]);
         agent.start();
         assert_eq!(world.outside(|| wait_page(HOST, http)).trim(), alloc);
-        // An allocation whose whole namespace is gone cannot go on where it was: its task starts anew.
+        // If the allocation's network namespace is gone, its task has to be restarted.
         agent.kill();
         let netns = format!("/run/n1/netns/{alloc}");
         nix::mount::umount(netns.as_str()).unwrap();
@@ -120,7 +120,7 @@ fn a_machine_that_was_rebooted_starts_its_work_again() {
         let alloc = agent.api().run_one(&job);
         let pid = agent.task_pid(&alloc, "t");
         agent.kill();
-        // What a reboot takes: processes, namespaces, links, rules, and everything in /run.
+        // Simulate a reboot, which removes processes, namespaces, links, firewall rules and everything in /run.
         let shim = shim_pid(&agent, &alloc);
         kill(shim, Signal::SIGKILL).unwrap();
         eventually("the task is gone", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
@@ -154,7 +154,7 @@ fn a_node_whose_memory_was_moved_away_runs_its_work_anew() {
         fs::rename(agent.data().join("client/state.redb"), world.dir().join("moved.redb")).unwrap();
         agent.start();
         eventually("the task that nobody remembers ends", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
-        // Its key says that it is the same node, so it is told again what it should run.
+        // The node's key still identifies it as the same node, so the server sends it its allocations again.
         eventually("it runs anew", || agent.try_task_pid(&alloc, "t").filter(|new| *new != pid));
         let again = agent.api().wait_status(&alloc, "running");
         assert_eq!(again["NodeID"], node);
@@ -201,7 +201,7 @@ fn an_agent_that_stops_does_not_wait_for_its_tasks() {
         assert!(agent.terminate().success());
         assert!(began.elapsed() < Duration::from_secs(5), "it took {:?}", began.elapsed());
         agent.start();
-        // A stop is remembered over a restart.
+        // A pending stop survives an agent restart.
         agent.api().delete(&stubborn.path(""));
         agent.api().wait_alloc(&alloc, "is being killed", |a| events(a, "t").contains(&"Killing".to_owned()));
         assert!(agent.terminate().success());

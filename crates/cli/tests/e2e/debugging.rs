@@ -1,4 +1,4 @@
-//! docs/guide/debugging.md: every command in it works.
+//! Checks that every command in docs/guide/debugging.md works.
 
 use crate::{
     files::floe,

@@ -1,4 +1,4 @@
-//! The agent's own command line: `-dev`, configurations in pieces, and `floe up` where not all is as usual.
+//! The agent's command line: `-dev`, multi-file configuration, and `floe up` under unusual conditions.
 
 use crate::{
     api::Api,
@@ -36,11 +36,11 @@ fn a_dev_agent_is_ready_in_seconds_and_leaves_nothing() {
     world_with_defaults(|world| {
         let began = Instant::now();
         let agent = dev(world, &[]);
-        // A second when the machine is idle; tests share theirs.
+        // Startup takes about a second on an idle machine, but tests share the CPU.
         assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
         api().run_one(&web("web").group(|g| g["Networks"][0]["DynamicPorts"] = json!(null)).static_port("http", 8080, 0));
         wait_page(HOST, 8080);
-        // Nobody else can reach the API.
+        // The API is not reachable from other machines.
         assert!(world.outside(|| page(HOST, 4646)).is_none());
         agent.signal(Signal::SIGTERM);
         assert!(agent.wait().success());
@@ -78,7 +78,7 @@ fn a_dev_agent_with_a_folder_keeps_its_work() {
         api().stop(&job);
         second.signal(Signal::SIGTERM);
         assert!(second.wait().success());
-        // What stays is what the next start wants.
+        // The agent leaves these in place for its next start, so remove them by hand.
         run(world.program("ip", &["link", "delete", "floe"])).ok();
         run(world.program("nft", &["delete", "table", "ip", "floe"])).ok();
         run(world.program("nft", &["delete", "table", "ip", "floe-services"])).ok();
@@ -145,7 +145,7 @@ fn up_beside_an_agent_that_runs_as_a_service_disturbs_nobody() {
         let alloc = agent.api().run_one(&web("web"));
         let http = crate::restart::port(&agent.api().alloc(&alloc), "http");
         let example = format!("{}/../../examples/hello.nix", env!("CARGO_MANIFEST_DIR"));
-        // The service's network overlaps with what this command takes; it says so, or comes up beside it.
+        // The running agent's subnet overlaps the one that `floe up` uses by default. `floe up` must still start.
         let running = Running::start(world.command(&["up", &example, "--once"]));
         let status = running.wait();
         assert!(status.success(), "{}", running.stdout());

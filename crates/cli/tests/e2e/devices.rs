@@ -1,4 +1,4 @@
-//! Devices: shown by nodes, given to one task at a time, seen by nobody else.
+//! Devices: nodes advertise them, and each is assigned and visible to one task at a time.
 
 use crate::{
     agent::Agent,
@@ -9,7 +9,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt, path::PathBuf, process::Command, sync::Arc};
 
-/// Two devices, which are in truth such as every machine has.
+/// A CDI specification of two fake GPUs, backed by `/dev/null` and `/dev/zero`.
 fn two_devices(world: &World) -> Value {
     let device = |name: &str, host: &str| {
         let nodes = json!([{ "path": format!("/dev/acme{name}"), "hostPath": host }]);
@@ -28,7 +28,7 @@ fn two_devices(world: &World) -> Value {
     })
 }
 
-/// An agent that looks for devices in a folder of the test.
+/// Starts an agent whose CDI directory contains `files`. Also returns the directory.
 fn agent_with(world: &World, files: &[(&str, String)]) -> (Arc<Agent>, PathBuf) {
     let folder = world.dir().join("cdi");
     fs::create_dir(&folder).unwrap();
@@ -39,7 +39,7 @@ fn agent_with(world: &World, files: &[(&str, String)]) -> (Arc<Agent>, PathBuf) 
 }
 
 fn write(path: &std::path::Path, text: &str) {
-    // Not half a file, whenever the agent looks.
+    // Write and rename, so that the agent never reads a partial file.
     let fresh = path.with_extension("new");
     fs::write(&fresh, text).unwrap();
     fs::set_permissions(&fresh, PermissionsExt::from_mode(0o644)).unwrap();
@@ -139,7 +139,7 @@ fn devices_come_and_go_while_the_agent_runs_and_tasks_keep_theirs() {
     });
 }
 
-/// Without a GPU: a library of the test's own says what that of the driver would.
+/// Needs no GPU: a stub library stands in for NVML.
 #[test]
 fn the_vendors_library_tells_models_health_and_figures() {
     world(|world| {

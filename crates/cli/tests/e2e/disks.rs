@@ -1,4 +1,4 @@
-//! Allocations' disks: their size holds, and what becomes of what is on them.
+//! Ephemeral disks: size enforcement, garbage collection, sticky data and migration.
 
 use crate::{
     agent::Agent,
@@ -13,7 +13,7 @@ use std::sync::Arc;
 fn an_allocation_that_takes_more_than_it_asked_for_fails_and_says_how_much() {
     world(|world| {
         let agent = world.start_agent("n1");
-        // Logs have bounds of their own: the group's disk is 10 MiB, and two tasks may log 2 MiB on each of two outputs.
+        // Logs have their own limits: the group's disk is 10 MiB, and two tasks may log 2 MiB on each of two streams.
         let talks = "echo up; head -c 4000000 /dev/zero | tr '\\0' x; \
                      head -c 4000000 /dev/zero | tr '\\0' y >&2; head -c 9000000 /dev/urandom > /local/data; echo; echo written; exec sleep 10000";
         let within = agent.api().run_one(&service("within", talks));
@@ -33,7 +33,7 @@ fn an_allocation_that_takes_more_than_it_asked_for_fails_and_says_how_much() {
 #[test]
 fn a_disk_that_is_nearly_full_loses_what_has_ended() {
     world(|world| {
-        // Every disk is fuller than that.
+        // A threshold of 0% is always exceeded.
         let agent = world.agent("n1").set(|c| c["client"]["gc_disk_usage_threshold"] = json!(0)).start();
         let runs = agent.api().run_one(&service("runs", "echo here > /local/data; echo up; exec sleep 10000"));
         agent.api().wait_output(&runs, "t", "up");
@@ -86,21 +86,21 @@ fn a_sticky_disk_goes_to_whoever_takes_the_place() {
         let all = full["TaskStates"]["t"]["Events"].as_array().unwrap();
         assert!(all.iter().any(|e| e["Type"] == "Task Setup" && e["DisplayMessage"] == told), "{full:#}");
         assert_eq!(full["PreviousAllocation"], first.as_str());
-        // It is moved, so it is there once; and an agent that starts again changes nothing of it.
+        // The data is moved, not copied, and an agent restart does not affect it.
         assert!(!agent.data().join("alloc").join(&first).join("alloc/data").exists());
         agent.kill();
         agent.start();
         agent.api().wait_status(&second, "running");
         let third = agent.api().run_one(&version("3", true));
         assert_eq!(agent.api().wait_output(&third, "t", "wrote"), "1\n2\nown2\nwrote\n");
-        // Without it the next one begins with nothing.
+        // Without `sticky`, the replacement starts empty.
         let fourth = agent.api().run_one(&version("4", false));
         assert_eq!(agent.api().wait_output(&fourth, "t", "wrote"), "wrote\n");
         assert_ne!(id(&agent.api().alloc(&fourth)), third);
     });
 }
 
-/// A server, and two clients on machines of their own kind: `left` and `right`.
+/// Starts a server and two clients, `left` and `right`, each with its name as its node class.
 fn two_nodes(world: &World) -> (Arc<Agent>, Arc<Agent>, Arc<Agent>) {
     let server = world.agent("s").server_only().start();
     let client = |name: &str| world.agent(name).client_of(&server).set(|c| c["client"]["node_class"] = json!(name)).start();
@@ -108,7 +108,7 @@ fn two_nodes(world: &World) -> (Arc<Agent>, Arc<Agent>, Arc<Agent>) {
     (server, left, right)
 }
 
-/// Keeps what it finds, and adds a line; on the nodes of this class.
+/// A job on nodes of `class` that prints the data it inherited and then appends a line.
 fn keeper(class: &str, size_mb: u64) -> Job {
     let script = "cat /alloc/data/lines /local/own 2>/dev/null; readlink /alloc/data/link; stat -c %u /alloc/data/lines 2>/dev/null; \
                   echo $NOMAD_META_v >> /alloc/data/lines; ln -sf /etc/passwd /alloc/data/link; echo own > /local/own; mkfifo /local/pipe; \
@@ -132,14 +132,14 @@ fn data_follows_to_another_node_when_what_wrote_it_has_ended() {
         let first = server.api().run_one(&keeper("left", 20));
         assert_eq!(left.api().wait_output(&first, "t", "wrote"), "wrote\n");
         let second = server.api().run_one(&keeper("right", 20));
-        // The last line was written while the successor waited.
+        // The line `last` was written during shutdown, while the replacement was waiting.
         assert_eq!(right.api().wait_output(&second, "t", "wrote"), "left\nlast\nown\n/etc/passwd\n65534\nwrote\n");
         let full = server.api().alloc(&second);
         assert!(setups(&full).contains(&format!("Inherited alloc/data, t/local of allocation {first} from another node")), "{full:#}");
         let folder = |agent: &Agent, alloc: &str| agent.data().join("alloc").join(alloc);
         assert!(!folder(&right, &second).join(".incoming").exists() && folder(&left, &first).join("alloc/data/lines").exists());
 
-        // What has no room is not taken, and nothing of it is left.
+        // Data that exceeds the new disk size is not migrated, and no partial copy remains.
         let third = server.api().run_one(&keeper("left", 10));
         assert_eq!(left.api().wait_output(&third, "t", "wrote"), "wrote\n");
         let full = server.api().alloc(&third);

@@ -1,4 +1,4 @@
-//! Nodes whose work goes elsewhere, and nodes that take none.
+//! Node drains and scheduling eligibility.
 
 use crate::{
     api::text,
@@ -10,7 +10,7 @@ use crate::{
 };
 use serde_json::json;
 
-/// The node's drain as a user sees it.
+/// Runs `floe node drain` against `agent`.
 fn drain(world: &World, agent: &crate::agent::Agent, arguments: &[&str]) -> Outcome {
     floe(world, agent, &[&["node", "drain"], arguments].concat())
 }
@@ -31,13 +31,13 @@ fn a_service_moves_and_the_node_is_used_again_later() {
         assert_eq!(other.name(), text(&second["NodeName"]));
         let shown = floe(world, &server, &["node", "status", &node]).ok();
         assert!(shown.contains("ineligible") && shown.contains("complete") && shown.contains("message: a new kernel"), "{shown}");
-        // A restart of the agent changes nothing of that.
+        // The drain state survives an agent restart.
         assert!(owner.terminate().success());
         owner.start();
         let after = api.get(&format!("/v1/node/{node}"));
         assert_eq!((&after["SchedulingEligibility"], &after["LastDrain"]["Status"]), (&json!("ineligible"), &json!("complete")));
         floe(world, owner, &["node", "eligibility", "-enable", "-self"]).ok();
-        // And back again.
+        // Drain the second node to move the service back.
         drain(world, &server, &["-enable", "-force", "-detach", text(&second["NodeID"])]).ok();
         api.wait("it came back", "/v1/job/web/allocations", |allocs| {
             allocs.as_array()?.iter().any(|a| a["ClientStatus"] == "running" && a["NodeID"] == *node).then_some(())

@@ -1,4 +1,4 @@
-//! Drivers of the operator's: the example that everybody can start from, as a service that comes and goes.
+//! External task drivers, tested with the example driver running as a separate, restartable service.
 
 use crate::{
     agent::Agent,
@@ -20,10 +20,10 @@ use std::{
 };
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/driver/plain.py");
-/// Says its name when it is asked to, and ends when it is to stop.
+/// A script that prints `here` on SIGHUP and exits on SIGINT.
 const STAYS: &str = "trap 'echo here' HUP; trap 'echo bye; exit 0' INT; echo on; while :; do sleep 0.1; done";
 
-/// The example, which runs from time to time.
+/// The example driver's process, which tests start and kill.
 struct Driver<'w> {
     world: &'w World,
     child: Mutex<Option<Child>>,
@@ -38,7 +38,7 @@ impl<'w> Driver<'w> {
     fn socket(&self) -> PathBuf {
         self.world.dir().join("plain.sock")
     }
-    /// What it remembers: a folder for each task.
+    /// The driver's state directory, with one subdirectory per task.
     fn folder(&self) -> PathBuf {
         self.world.dir().join("plain")
     }
@@ -48,7 +48,7 @@ impl<'w> Driver<'w> {
     fn start(&self) {
         let _ = fs::remove_file(self.socket());
         let (socket, folder) = (self.socket(), self.folder());
-        // As under nohup in the background; its tasks must still get these signals.
+        // Ignore signals as a background `nohup` would. The driver's tasks must still receive them.
         let mut command = self
             .world
             .program("env", &["--ignore-signal=HUP,INT,QUIT", "python3", EXAMPLE, socket.to_str().unwrap(), folder.to_str().unwrap()]);
@@ -79,7 +79,7 @@ fn plain(job: Job, script: &str) -> Job {
     })
 }
 
-/// Asks the task for its name, until it has said it `times`.
+/// Sends SIGHUP to the task and waits until it has printed `here` a total of `times` times.
 fn call(agent: &Agent, alloc: &str, times: usize) {
     agent.api().put(&format!("/v1/client/allocation/{alloc}/signal"), &json!({ "Task": "t", "Signal": "SIGHUP" }));
     agent.api().wait_output(alloc, "t", &"here\n".repeat(times));
@@ -119,7 +119,7 @@ fn a_task_of_an_external_driver_outlives_agent_and_driver() {
         call(&agent, &alloc, 3);
         assert_eq!(events(&agent.api().alloc(&alloc), "t").iter().filter(|kind| *kind == "Started").count(), 1);
 
-        // Who is away hears of the end of its tasks when it is back.
+        // A stop requested while the driver is down takes effect when the driver returns.
         driver.kill();
         agent.api().delete(&job.path(""));
         agent.api().wait_alloc(&alloc, "it is to stop", |a| events(a, "t").iter().any(|kind| kind == "Killing"));
@@ -145,7 +145,7 @@ fn what_a_driver_refuses_forgets_or_loses_is_told() {
         let missing = failure(&agent, &plain(service("missing", ""), "").task(|t| t["Config"]["command"] = json!(["/no/such"])));
         assert!(text(&event(&missing, "t", "Driver Failure")["DisplayMessage"]).contains("No such file"), "{missing:#}");
 
-        // The task begins anew, and what ran before is gone.
+        // When the shim is killed, the task restarts and the driver's old task is removed.
         let job = plain(service("s", ""), STAYS).restarts(5, 10);
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "on\n");

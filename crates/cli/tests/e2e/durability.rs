@@ -1,4 +1,4 @@
-//! What was acknowledged is there after any crash.
+//! Acknowledged writes survive any crash.
 
 use crate::{
     agent::Agent,
@@ -21,21 +21,21 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// How often the agent is killed.
+/// Number of times the agent is killed.
 const ROUNDS: usize = 12;
-/// How many clients submit jobs meanwhile.
+/// Number of concurrent job submitters.
 const CLIENTS: usize = 3;
-/// Every how many jobs one has a task.
+/// One in this many jobs has a task.
 const WITH_TASK: usize = 8;
 
-/// How often the leader of several servers is killed at least. FLOE_LEADER_KILLS has it killed more often.
+/// Minimum number of leader kills. `FLOE_LEADER_KILLS` overrides it.
 fn leader_kills() -> usize {
     std::env::var("FLOE_LEADER_KILLS").map_or(25, |count| count.parse().expect("FLOE_LEADER_KILLS is a number"))
 }
-/// How long leaders are killed at least.
+/// Minimum duration of the leader-kill loop.
 const KILLING: Duration = Duration::from_secs(60);
 
-/// What was acknowledged: each job with the highest number that its description must have.
+/// The highest acknowledged edition of each job, by job ID.
 type Acknowledged = Mutex<BTreeMap<String, u64>>;
 
 fn job(number: usize, edition: u64) -> Job {
@@ -43,7 +43,7 @@ fn job(number: usize, edition: u64) -> Job {
     service(&format!("j{number}"), "exec sleep 10000").copies(count).set(|j| j["Meta"] = json!({ "edition": edition.to_string() }))
 }
 
-/// Registers new jobs, and every other one again with a change that needs no new task.
+/// Registers new jobs, alternating with updates of earlier ones that need no new task.
 fn submit(agent: &Agent, next: &AtomicUsize, acknowledged: &Acknowledged, stop: &AtomicBool) {
     let mut sent = Vec::new();
     while !stop.load(Ordering::Relaxed) {
@@ -61,14 +61,14 @@ fn submit(agent: &Agent, next: &AtomicUsize, acknowledged: &Acknowledged, stop: 
                     *known = edition.max(*known);
                 }
                 Ok(answer) => assert!(answer.status() >= 500, "{}: {}", answer.status(), answer.text()),
-                // Cut off by the kill: it may have been taken or not.
+                // Interrupted by the kill: the write may or may not have been applied.
                 Err(_) => return,
             }
         }
     }
 }
 
-/// A moment that differs from round to round: a few milliseconds to most of a second.
+/// A pseudo-random delay between 2 ms and about 600 ms.
 fn some_time() -> Duration {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     Duration::from_micros(u64::from(now.subsec_nanos()) / 7 % 600_000 + 2_000)
@@ -85,7 +85,7 @@ fn kills_at_random_moments_lose_nothing_acknowledged() {
                 for _ in 0..CLIENTS {
                     scope.spawn(|| submit(&agent, &next, &acknowledged, &stop));
                 }
-                // This sleep chooses the moment; nothing waits for anything with it.
+                // This sleep picks the time of the kill. It does not wait for a condition.
                 thread::sleep(some_time());
                 agent.kill();
                 stop.store(true, Ordering::Relaxed);
@@ -107,7 +107,7 @@ fn known(job: &serde_json::Value) -> (String, u64) {
     (id(job), text(&job["Meta"]["edition"]).parse().unwrap_or_else(|_| panic!("no edition in {job}")))
 }
 
-/// Every job that wants a task has one, under one allocation, and no task runs that no job wants.
+/// Checks that each job with a task has exactly one running allocation, and that no other task is running.
 fn each_task_runs_once(agent: &Agent) {
     let api = agent.api();
     let wanted = api
@@ -121,7 +121,7 @@ fn each_task_runs_once(agent: &Agent) {
         let entries = std::fs::read_dir(agent.data().join("client/shims")).unwrap();
         entries.flatten().map(|e| e.file_name().into_string().unwrap()).collect()
     };
-    // The last updates may still be on their way, so both are looked at together, again and again.
+    // The last status updates may still be in flight, so poll until allocations and shims match.
     let running = || -> BTreeSet<String> {
         let allocs = api.get("/v1/allocations");
         allocs.as_array().unwrap().iter().filter(|a| a["ClientStatus"] == "running").map(|a| format!("{}.t", id(a))).collect()
@@ -139,7 +139,7 @@ fn each_task_runs_once(agent: &Agent) {
 #[test]
 fn nothing_acknowledged_is_lost_however_often_the_leader_is_killed() {
     world(|world| {
-        // An election takes longer on a busy machine, and so comes only when somebody is gone.
+        // Longer election timeouts, so that a busy machine holds an election only when a server is really down.
         let servers = three_with(world, |c| c["server"]["raft_multiplier"] = json!(3));
         let load = Load::default();
         servers.iter().for_each(|server| load.add(server));
@@ -150,7 +150,7 @@ fn nothing_acknowledged_is_lost_however_often_the_leader_is_killed() {
                 let victim = leader(&servers, &servers[kills % servers.len()]);
                 victim.kill();
                 kills += 1;
-                // Every other one is back only when another one leads; the rest may lead again.
+                // Every second victim restarts only after another server leads. The others may be re-elected.
                 if kills.is_multiple_of(2) {
                     load.wait_written(&format!("without {}", victim.name()));
                 }

@@ -1,4 +1,4 @@
-//! Commands that users run in tasks, through any server, on any node; and what becomes of them.
+//! `alloc exec`: running commands in tasks through any server and on any node, and how sessions end.
 
 use crate::{
     agent::Agent,
@@ -20,7 +20,7 @@ use std::{
 };
 use tokio_tungstenite::tungstenite::{self, Message};
 
-/// `floe alloc exec` by a user of this agent.
+/// Builds a `floe alloc exec` command against `agent`.
 fn command(world: &World, agent: &Agent, arguments: &[&str]) -> Command {
     let address = format!("http://{}", agent.http());
     world.command(&[&["-address", &address, "alloc", "exec"], arguments].concat())
@@ -30,14 +30,14 @@ fn exec(world: &World, agent: &Agent, arguments: &[&str]) -> Outcome {
     run(command(world, agent, arguments))
 }
 
-/// Runs it with something on its standard input.
+/// Runs `floe alloc exec` with `input` on standard input and returns its output.
 fn exec_with(world: &World, agent: &Agent, arguments: &[&str], input: &str) -> String {
     let mut command = command(world, agent, arguments);
     command.stdin(File::open(world.file("input", input)).unwrap());
     run(command).ok()
 }
 
-/// How many processes the task has.
+/// The allocation's process count.
 fn processes(agent: &Agent, alloc: &str) -> u64 {
     agent.api().get(&format!("/v1/client/allocation/{alloc}/stats"))["ResourceUsage"]["PidCount"].as_u64().unwrap()
 }
@@ -77,9 +77,9 @@ fn a_command_runs_in_a_task_through_any_server() {
             let page = Request::get(&format!("{path}?command=%5B%22ls%22%5D")).header("Origin", "http://evil.example");
             assert_eq!(agent.api().send(page).status(), 403);
         }
-        // Who is root on another node has nothing to do with it.
+        // Root on another client has no access to the allocation.
         exec(world, other, &[&alloc, "true"]).fails(1, &["no allocation with id"]);
-        // Who and what, but not with which arguments: they may be secrets.
+        // The log records the caller and the command, but not the arguments, which may be secrets.
         exec(world, &server, &[&alloc, "echo", "a-secret-word"]).ok();
         let log = owner.log();
         assert!(log.contains("exec session started") && log.contains("command=echo") && log.contains("via a server"), "{log}");
@@ -129,7 +129,7 @@ fn a_command_ends_with_its_user_its_task_and_its_agent() {
             drop(running);
             eventually("nothing of it is left", || (processes(&server, &alloc) == before).then_some(()));
         }
-        // An agent that dies takes the commands along, and leaves the task alone.
+        // When the agent dies, its exec sessions end but the task keeps running.
         let running = started(&server);
         let pid = owner.task_pid(&alloc, "t");
         owner.kill();
@@ -146,7 +146,7 @@ fn a_command_ends_with_its_user_its_task_and_its_agent() {
     });
 }
 
-/// Both ways are full then, and what is typed must not wait for what is printed.
+/// The buffers fill up in both directions, and input must not block on output.
 #[test]
 fn a_command_says_much_more_than_it_is_told() {
     world(|world| {
@@ -168,7 +168,7 @@ fn a_slow_reader_gets_the_last_word() {
         let words = "head -c 2000000 /dev/zero | tr '\\0' x; echo; echo the last word";
         let mut command = command(world, &agent, &[&alloc, "sh", "-c", words]);
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        // Longer than between two signs of life of the command, which tell the agent that somebody is there.
+        // Longer than the interval of the CLI's keepalives, which tell the agent that the caller is still connected.
         thread::sleep(Duration::from_secs(22));
         let mut text = String::new();
         child.stdout.take().unwrap().read_to_string(&mut text).unwrap();
@@ -204,7 +204,7 @@ fn other_clients_shake_hands_and_speak_in_frames() {
         }
         assert!(frames.contains(&json!({ "stdout": { "data": "aGk=" } })), "{frames:?}");
         assert_eq!(frames.last(), Some(&json!({ "exited": true, "result": { "exit_code": 0 } })), "{frames:?}");
-        // Without a first frame that is one, or without a token, nothing runs.
+        // An invalid handshake frame or a missing or wrong token is rejected.
         for (frame, why) in [
             (json!({ "stdin": { "close": true } }), "first frame"),
             (json!({ "version": 1, "auth_token": "" }), "Permission denied"),

@@ -1,4 +1,4 @@
-//! Files of allocations, read through any server, whatever node has them.
+//! Reading allocation files through any server, from any node.
 
 use crate::{
     agent::Agent,
@@ -11,20 +11,20 @@ use crate::{
 use serde_json::Value;
 use std::{io::Write, sync::Arc};
 
-/// A server, and two machines that are clients only.
+/// Starts one server and two client-only agents.
 pub(crate) fn cluster(world: &World) -> (Arc<Agent>, [Arc<Agent>; 2]) {
     let server = world.agent("s").server_only().start();
     let clients = ["c1", "c2"].map(|name| world.agent(name).client_of(&server).start());
     (server, clients)
 }
 
-/// The agent that has an allocation, and the other one.
+/// Returns the client that runs `alloc`, then the other client.
 pub(crate) fn parties<'a>(clients: &'a [Arc<Agent>; 2], alloc: &Value) -> (&'a Agent, &'a Agent) {
     let [first, second] = clients;
     if alloc["NodeName"] == first.name() { (first, second) } else { (second, first) }
 }
 
-/// A command of a user of this agent.
+/// Runs a CLI command against `agent`.
 pub(crate) fn floe(world: &World, agent: &Agent, arguments: &[&str]) -> crate::command::Outcome {
     let address = format!("http://{}", agent.http());
     world.floe(&[&["-address", &address], arguments].concat())
@@ -61,7 +61,7 @@ fn files_are_read_through_any_server_and_never_beyond_the_allocation() {
             let read = agent.api().send(Request::get(&format!("/v1/client/fs/readat/{alloc_id}?path=t/local/numbers&offset=2&limit=3")));
             assert_eq!((read.status(), read.text().as_str()), (200, "2\n3"));
         }
-        // A machine that runs tasks is no way into those of another one.
+        // A client gives no access to the allocations of another client.
         let refused = other.api().send(Request::get(&format!("/v1/client/fs/ls/{alloc_id}?path=/")));
         assert_eq!(refused.status(), 403, "{}", refused.text());
         assert!(refused.text().contains("use a server agent"), "{}", refused.text());
@@ -89,7 +89,7 @@ fn a_file_that_is_followed_may_grow_be_cut_and_go() {
         std::fs::write(local.join("go"), "").unwrap();
         assert!(follower.wait().success(), "the follower failed");
         assert_eq!(follower.stdout(), "one\ntwo\n3\n");
-        // Frames say what happened.
+        // A stream frame carries the file name, offset and data.
         std::fs::write(local.join("f"), "x").unwrap();
         let one = agent.api().send(Request::get(&format!("/v1/client/fs/stream/{alloc}?path=t/local/f&follow=false"))).json();
         assert_eq!((text(&one["File"]), &one["Offset"], text(&one["Data"])), ("t/local/f", &1.into(), "eA=="));
@@ -116,7 +116,7 @@ fn folders_of_what_has_ended_are_removed_when_asked() {
         assert!(!folder.exists());
         floe(world, &server, &["alloc", "fs", &alloc]).fails(1, &["no such file"]);
         assert_eq!(gc(&server).status(), 200, "there is nothing left to do");
-        // It has ended for good, also for an agent that starts anew.
+        // The allocation stays terminal and collected after an agent restart.
         owner.kill();
         owner.start();
         assert_eq!(server.api().alloc(&alloc)["ClientStatus"], "complete");

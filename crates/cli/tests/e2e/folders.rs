@@ -1,10 +1,10 @@
-//! Data folders of earlier builds, which every later one must read; and of later ones, which this one must leave alone.
+//! Data directory compatibility: every build must read the directories of earlier builds, and must not modify those of later ones.
 //!
-//! `crates/cli/tests/fixtures/VERSION/folder.tar.gz` is what an agent of that cluster version left behind. The test makes one anew each time and reads
-//! it, too, so that what makes them is known to work:
+//! `crates/cli/tests/fixtures/VERSION/folder.tar.gz` is the data directory that an agent of that cluster version left behind. Each run also
+//! creates and reads a fresh one, which keeps the fixture generator tested:
 //!
 //! ```text
-//! FLOE_SAVE_FOLDER=1 cargo test -p floe --test e2e folders::     also puts it where those of all versions are
+//! FLOE_SAVE_FOLDER=1 cargo test -p floe --test e2e folders::     also saves it as the current version's fixture
 //! ```
 
 use crate::{
@@ -29,14 +29,14 @@ use std::{
     sync::Arc,
 };
 
-/// Where the folders of all versions are.
+/// Directory with one data directory fixture per cluster version.
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
-/// The most bytes of one that is kept with the source.
+/// Maximum size of a fixture in the repository.
 const KEPT_BYTES: u64 = 100 << 10;
 /// Longer than any fixture will be kept.
 const NEVER: &str = "876000h";
 
-/// A server and client that forgets nothing because of its age, and waits for no node.
+/// A combined server and client that never garbage-collects by age and whose nodes do not time out.
 fn lasting<'w>(world: &'w World, name: &str, kek: &Path) -> AgentBuilder<'w> {
     quick(world.agent(name)).set(|c| {
         c["keyring"] = json!({ "file": { "path": kek } });
@@ -49,7 +49,8 @@ fn lasting<'w>(world: &'w World, name: &str, kek: &Path) -> AgentBuilder<'w> {
     })
 }
 
-/// What the folder's server says, without a node that could change it: what a later build must find, and the digest of all of it.
+/// A summary of the server's state that later builds must reproduce, with the state digest. The client must be off, so that nothing
+/// changes.
 fn told(world: &World, agent: &Agent) -> Value {
     let pick = |row: &Value, fields: &[&str]| -> Value { fields.iter().map(|f| ((*f).to_owned(), row[*f].clone())).collect() };
     let rows =
@@ -77,7 +78,7 @@ fn told(world: &World, agent: &Agent) -> Value {
     })
 }
 
-/// The agent without its client, which changes nothing; what it tells. It is stopped again.
+/// Starts the agent with its client disabled, returns its [`state_summary`] and stops it again.
 fn tell_alone(world: &World, agent: &Agent) -> Value {
     let client = |enabled: bool| agent.reconfigure(|c| c["client"]["enabled"] = json!(enabled));
     client(false);
@@ -90,7 +91,7 @@ fn tell_alone(world: &World, agent: &Agent) -> Value {
     told
 }
 
-/// Lives through some of everything, and packs what is on the disk then: the data folder, the key-encryption key, and what is in it.
+/// Exercises many features, then archives the data directory, the key-encryption key and the state summary.
 fn make(world: &World) -> PathBuf {
     let parts = world.dir().join("parts");
     fs::create_dir(&parts).unwrap();
@@ -113,7 +114,7 @@ fn make(world: &World) -> PathBuf {
     api.put("/v1/volume/host/create", &json!({ "Volume": { "Name": "data" } }));
     let alloc = api.run_one(&web("web").announced("web", &["a"]).restarts(10, 10));
     api.wait("web is deployed", "/v1/job/web/deployment", |d| (d["Status"] == "successful").then_some(()));
-    // A membership of one, and a snapshot, which a recovered server makes when it starts.
+    // Recovery leaves a single-member cluster, and the recovered server takes a snapshot at startup.
     other.kill();
     agent.kill();
     let data = agent.data().to_str().unwrap();
@@ -125,7 +126,7 @@ fn make(world: &World) -> PathBuf {
     let pid = agent.task_pid(&alloc, "t");
     agent.api().wait_quiet("/v1/evaluations");
     assert!(agent.terminate().success());
-    // As on a machine that was switched off: nothing runs any more.
+    // Simulate a power-off: no task keeps running.
     kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
     eventually("the task ends", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
     fs::write(parts.join("told.json"), format!("{:#}", tell_alone(world, &agent))).unwrap();
@@ -136,7 +137,7 @@ fn make(world: &World) -> PathBuf {
     packed
 }
 
-/// Unpacks a folder; an agent on it, not started, and what it must tell.
+/// Unpacks a fixture. Returns an unstarted agent on its data directory and the expected state summary.
 fn unpack(world: &World, packed: &Path) -> (Arc<Agent>, Value) {
     let parts = world.dir().join("unpacked");
     fs::create_dir(&parts).unwrap();
@@ -145,17 +146,17 @@ fn unpack(world: &World, packed: &Path) -> (Arc<Agent>, Value) {
     (lasting(world, "a", &parts.join("a.kek")).set(|c| c["data_dir"] = json!(parts.join("data"))).build(), told)
 }
 
-/// This build reads the folder whole, and goes on with it.
+/// Checks that this build reads the whole fixture and keeps operating on it.
 fn goes_on(packed: &Path) {
     world(|world| {
         let (agent, mut expected) = unpack(world, packed);
         let mut found = tell_alone(world, &agent);
-        // There were none of the first before version 5, and none of the second before version 8.
+        // Variables did not exist before version 5, nor volumes before version 8.
         for table in ["variables", "volumes"].into_iter().filter(|table| expected.get(*table).is_none()).collect::<Vec<_>>() {
             expected[table] = json!([]);
         }
         if expected["version"] != CLUSTER_VERSION {
-            // Rows may have come to hold more since; all else must be as it was.
+            // Rows may have gained fields since then, which changes the digest. Everything else must match.
             for told in [&mut expected, &mut found] {
                 ["version", "digest"].iter().for_each(|field| told[*field] = Value::Null);
             }
@@ -212,8 +213,8 @@ fn a_data_folder_of_any_version_is_read_whole_and_goes_on() {
     }
 }
 
-/// The content of all files of a folder, but for the lock, in which each agent that tries writes its pid, and the log, in which redb notes that it was
-/// opened: what is in that one is compared by what a server tells.
+/// The contents of all files under a directory, with two exceptions: the lock file, where every starting agent writes its PID, and the Raft
+/// log, where redb records each open. The log is compared through the server's state summary instead.
 fn content(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(folder).unwrap().map(|e| e.unwrap()) {
@@ -235,7 +236,7 @@ fn a_data_folder_of_a_newer_version_is_refused_and_left_as_it_is() {
         let snapshot = fs::read_dir(snapshots).unwrap().map(|e| e.unwrap().path()).find(|p| p.extension().is_some_and(|e| e == "snap"));
         let snapshot = snapshot.expect("the folder has a snapshot");
         let bytes = fs::read(&snapshot).unwrap();
-        // The version of the file's form stands behind eight bytes that say what it is.
+        // The format version follows an eight-byte magic number.
         let mut newer = bytes.clone();
         let form = u32::from_be_bytes(newer[8..12].try_into().unwrap());
         newer[8..12].copy_from_slice(&(form + 1).to_be_bytes());
@@ -247,7 +248,7 @@ fn a_data_folder_of_a_newer_version_is_refused_and_left_as_it_is() {
         let after = content(agent.data());
         let changed: Vec<_> = before.keys().chain(after.keys()).filter(|path| before.get(*path) != after.get(*path)).collect();
         assert!(changed.is_empty(), "changed by an agent that refused to start: {changed:?}");
-        // With the newer build (here: as it was) nothing is missing.
+        // A build that supports the format (simulated by restoring the original bytes) finds nothing missing.
         fs::write(&snapshot, bytes).unwrap();
         assert_eq!(tell_alone(world, &agent), expected);
     });

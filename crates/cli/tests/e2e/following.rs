@@ -1,4 +1,4 @@
-//! Templates that read the cluster and follow it.
+//! Templates that read cluster state and re-render when it changes.
 
 use crate::{
     agent::Agent,
@@ -12,11 +12,11 @@ use crate::{
 use serde_json::{Value, json};
 use std::{fs, path::PathBuf, sync::Arc};
 
-/// Follows a file and shows each line that it is given; ends with SIGTERM, as without it.
+/// A script that prints `/local/conf` at startup and on every SIGHUP. SIGTERM terminates it as usual.
 pub(crate) const READER: &str =
     "trap 'echo hup:$(cat /local/conf)' HUP; echo begin:$(cat /local/conf); while :; do sleep 10000 & wait $!; done";
 
-/// An agent that seals.
+/// Starts an agent with a keyring, so that it can store variables.
 fn sealing(world: &World, name: &str) -> Arc<Agent> {
     let keyring = json!({ "file": { "path": kek(world, "a.kek") } });
     world.agent(name).set(|c| c["keyring"] = keyring).start()
@@ -24,7 +24,7 @@ fn sealing(world: &World, name: &str) -> Arc<Agent> {
 
 fn put(agent: &Agent, path: &str, value: &str) {
     let name = path.replace('/', "%2F");
-    // The first root key comes a moment after the leader.
+    // The first root key is created shortly after the leader is elected.
     eventually("the variable is written", || {
         let body = json!({ "Items": { "value": value } });
         let request = crate::http::Request::new("PUT", &format!("/v1/var/{name}")).body(body.to_string());
@@ -37,7 +37,7 @@ fn purge(agent: &Agent, path: &str) {
     assert_eq!(agent.api().send(request).status(), 204);
 }
 
-/// A template that is rendered again without any wait.
+/// Adds a template that re-renders without splay or wait. `set` edits the template.
 pub(crate) fn following(job: Job, source: &str, destination: &str, set: impl FnOnce(&mut Value)) -> Job {
     job.template(source, destination).task(|t| {
         let template = t["Templates"].as_array_mut().unwrap().last_mut().unwrap();
@@ -69,7 +69,7 @@ fn wait_file(agent: &Agent, alloc: &str, name: &str, is: &str) {
     eventually(&format!("{name} says {is:?}"), || (fs::read_to_string(&path).ok()? == is).then_some(()));
 }
 
-/// The one allocation of a job whose task may not have started.
+/// Submits a job and returns its only allocation, whose task may not have started yet.
 pub(crate) fn placed(agent: &Agent, job: &Job) -> String {
     agent.api().submit(job);
     agent.api().wait("it is placed", &job.path("/allocations"), |all| all.as_array()?.first().map(id))
@@ -109,12 +109,12 @@ fn a_task_waits_for_its_variable_and_is_restarted_when_that_changes() {
             agent.api().wait_alloc(&alloc, "runs again", |a| a["TaskStates"]["t"]["Restarts"] == 2 && a["ClientStatus"] == "running");
         let why = event(&state, "t", "Restart Signaled");
         assert!(text(&why["DisplayMessage"]).contains("templates changed: secrets/env"), "{why:#}");
-        // Neither the events nor the log has what a variable holds.
+        // Variable values appear neither in the events nor in the log.
         assert!(!state.to_string().contains("second") && !agent.log().contains("second"));
     });
 }
 
-/// What none of them can live with ends one of three, and the others go on with what they have.
+/// A change that would break every task fails only one of three. The others keep running with the old value.
 #[test]
 fn a_change_goes_through_a_group_one_by_one_and_stops_at_the_first_that_fails() {
     world(|world| {
@@ -156,7 +156,7 @@ fn a_change_goes_through_a_group_one_by_one_and_stops_at_the_first_that_fails() 
     });
 }
 
-/// The servers still call it healthy, and only its node knows better.
+/// The servers still consider the failed allocation healthy. Only its node knows otherwise.
 #[test]
 fn one_that_is_not_well_holds_up_the_others_though_the_agent_dies() {
     world(|world| {
@@ -169,14 +169,14 @@ fn one_that_is_not_well_holds_up_the_others_though_the_agent_dies() {
         let all = || allocs.iter().map(|id| agent.api().alloc(id)).collect::<Vec<_>>();
         let others = eventually("two wait for the one that failed", || {
             let others: Vec<String> = all().iter().filter(|a| waits(a) == 1).map(id).collect();
-            // Until the third has acted, any of them may be the one that takes the value.
+            // Until the third allocation has restarted, any of them may be the one that applies the value.
             (others.len() == 2 && all().iter().any(|a| a["TaskStates"]["t"]["Restarts"] != 0)).then_some(others)
         });
         kill_agent_and_see_them_wait_again(&agent, &others);
     });
 }
 
-/// How often the allocation was told to wait for another.
+/// How many times the allocation had to wait for another one to apply a change.
 fn waits(alloc: &Value) -> usize {
     messages(alloc, "Template")
         .iter()
@@ -185,7 +185,7 @@ fn waits(alloc: &Value) -> usize {
 }
 
 fn kill_agent_and_see_them_wait_again(agent: &Agent, others: &[String]) {
-    // The events that are counted must be on the node's disk.
+    // Force a client state write, so that the counted events are on disk.
     agent.api().put("/v1/client/metadata", &json!({ "Meta": { "flushed": "yes" } }));
     agent.kill();
     agent.start();
@@ -245,7 +245,7 @@ fn a_signal_tells_of_a_change_and_what_is_gone_leaves_the_last_good_file() {
         };
         agent.api().wait_alloc(&alloc, "was told", |a| kept(a) > 0);
         wait_file(&agent, &alloc, "conf", "two");
-        // It comes back as it was, and then in another way.
+        // The variable returns with its previous value, and then changes.
         put(&agent, "nomad/jobs", "two");
         put(&agent, "nomad/jobs", "three");
         agent.api().wait_output(&alloc, "t", "hup:three");
@@ -286,7 +286,7 @@ fn a_script_may_run_after_the_first_rendering_too_and_does_once() {
     world(|world| {
         let agent = sealing(world, "n1");
         put(&agent, "nomad/jobs/s", "one");
-        // Ends once, when it is told to.
+        // The task fails once, when the test creates `/local/again`.
         let script = "test -e /local/again || { while ! test -e /local/again; do sleep 0.05; done; exit 1; }; ";
         let job = following(service("s", &format!("{script}{READER}")), &reads("nomad/jobs/s"), "local/conf", |t| {
             t["ChangeMode"] = json!("script");
@@ -382,7 +382,7 @@ fn an_agent_that_starts_anew_restarts_nothing_and_sees_what_changed_meanwhile() 
         for round in ["1", "2"] {
             node.kill();
             node.start();
-            // A template that acts on nothing tells that the agent has looked at all of them.
+            // A re-render of the `noop` template shows that the agent has processed all templates.
             put(&server, "nomad/jobs", round);
             wait_file(&node, &alloc, "seen", round);
         }
@@ -398,7 +398,7 @@ fn an_agent_that_starts_anew_restarts_nothing_and_sees_what_changed_meanwhile() 
     });
 }
 
-/// The file is written, and the agent dies before it restarts the task: that must not be forgotten.
+/// The agent dies after writing the file but before restarting the task. The restart must still happen.
 #[test]
 fn a_change_is_acted_on_though_the_agent_dies_in_between() {
     world(|world| {
@@ -425,7 +425,7 @@ fn a_script_that_ended_with_its_agent_is_run_again() {
     world(|world| {
         let agent = sealing(world, "n1");
         put(&agent, "nomad/jobs/s", "0");
-        // The first time it waits for ever.
+        // The first run hangs forever.
         let script = "test -e /local/begun && { echo again >/local/ended; exit; }; touch /local/begun; sleep 10000";
         let job = following(service("s", READER), &reads("nomad/jobs/s"), "local/conf", |t| {
             t["ChangeMode"] = json!("script");

@@ -1,4 +1,4 @@
-//! A disk that is full while something is written to it: the task is told, nothing that was half written is used, and it goes on when there is room again.
+//! Writes to a full disk: the task reports the error, partial files are never used, and work resumes once space is free.
 
 mod clock;
 
@@ -15,7 +15,7 @@ use nix::mount::{MsFlags, mount, umount};
 use serde_json::json;
 use std::{fs, io::Write, path::PathBuf};
 
-/// A disk, by default of 16 MiB, for a folder of an agent that is not there yet.
+/// A tmpfs (16 MiB by default), mounted on one of an agent's directories before the agent starts.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -30,7 +30,7 @@ impl SmallDisk {
         Self(folder)
     }
 
-    /// Takes all room but so much.
+    /// Fills the disk until only `bytes` are free.
     fn leave(&self, bytes: u64) {
         let mut filler = fs::File::create(self.0.join("filler")).unwrap();
         let free = || nix::sys::statvfs::statvfs(&self.0).map(|disk| disk.blocks_free() * disk.fragment_size()).unwrap();
@@ -42,7 +42,7 @@ impl SmallDisk {
     }
 }
 
-/// Waits until the job's task is told something with all of these words; returns its allocation.
+/// Waits for a task event whose message contains all of `expected`. Returns the allocation ID.
 fn told(agent: &Agent, job: &Job, words: &[&str]) -> String {
     agent.api().wait(&format!("{words:?}"), &job.path("/allocations"), |all| {
         let says = |e: &serde_json::Value| words.iter().all(|word| text(&e["DisplayMessage"]).contains(word));
@@ -62,7 +62,7 @@ fn an_image_comes_when_there_is_room() {
         let job = job("whole", &registry.name("whole:v1")).restarts(1000, 100);
         disk.leave(100 << 10);
         agent.api().submit(&job);
-        // Its layer does not fit, and then not what is in it.
+        // First the layer blob does not fit, then its unpacked contents do not.
         let alloc = told(&agent, &job, &["write ", "/blobs/", "No space left on device"]);
         disk.leave(2 << 20);
         told(&agent, &job, &["unpack image ", "No space left on device"]);
@@ -88,7 +88,7 @@ fn artifacts_and_templates_come_when_there_is_room() {
         let shows = |id: &str| service(id, "wc -c /local/large; exec sleep 10000").restarts(1000, 100);
         let artifact = shows("artifact").task(|t| t["Artifacts"] = json!([{ "GetterSource": format!("http://{}/large", server.address) }]));
         let template = shows("template").template(&"x".repeat(500_000), "local/large");
-        // Above the point at which the node would take no placements.
+        // Leave enough space that the node still accepts placements.
         disk.leave(300 << 10);
         let mut allocs = Vec::new();
         for (job, words) in [(&artifact, "artifact \"http"), (&template, "template \"local/large\"")] {
@@ -125,7 +125,7 @@ fn a_node_with_a_full_disk_is_unhealthy_until_there_is_room_and_runs_no_task_twi
 
         let why = "the disk of data_dir is full";
         let node = api.wait("the node is unhealthy", "/v1/nodes", |all| (all[0]["StatusDescription"] == why).then(|| id(&all[0])));
-        // Makes the client state fail, if the task's end has not.
+        // Force a client state write to fail, in case the task's exit has not done so already.
         let mut value = "x".repeat(60_000);
         eventually("a write fails", || {
             value.push('x');
@@ -149,7 +149,7 @@ fn a_node_with_a_full_disk_is_unhealthy_until_there_is_room_and_runs_no_task_twi
         disk.clear();
         api.wait("it runs without a restart", &later.path("/allocations"), |all| (all[0]["ClientStatus"] == "complete").then_some(()));
         assert_eq!(agent.api().send(Request::get("/readyz")).status(), 200);
-        // An agent that starts with little space offers more once it is free.
+        // An agent that starts with little free space advertises more once space is freed.
         agent.kill();
         disk.leave(3 << 20);
         agent.start();

@@ -1,4 +1,4 @@
-//! The `os.nixos.*` attributes, from the links of a NixOS machine.
+//! The `os.nixos.*` attributes, derived from the system symlinks of a NixOS machine.
 
 use crate::world::world;
 use floe_api::nixos::{GENERATION, REBOOT_REQUIRED, Systems, VERSION};

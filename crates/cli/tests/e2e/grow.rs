@@ -1,4 +1,4 @@
-//! From one server to three, to five, and back to one, while clients write on all of them and a task runs.
+//! Scales from one server to five and back to one, while clients write through all servers and a task runs.
 
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -12,17 +12,17 @@ use crate::{
 use serde_json::json;
 use std::{collections::BTreeSet, fs, sync::Arc};
 
-/// Up to five servers on a busy machine: an election takes longer, and so comes only when somebody is gone.
+/// Longer election timeouts, so that five servers on a busy machine hold an election only when one is really down.
 fn patient(builder: AgentBuilder<'_>) -> AgentBuilder<'_> {
     quick(builder).set(|c| c["server"]["raft_multiplier"] = json!(3))
 }
 
-/// A command of an operator, asked of this server.
+/// Runs a CLI command against `server`.
 fn operator(world: &World, server: &Agent, words: &[&str]) -> Outcome {
     world.floe(&[words, &["-address", &format!("http://{}", server.http())]].concat())
 }
 
-/// Brings in a server as the guide says: a token from any server, and its first start.
+/// Adds a server as the guide describes: create a token on any member, then start the new server.
 fn join(world: &World, name: &str, by: &Agent) -> Arc<Agent> {
     let token = world.file(&format!("{name}.token"), operator(world, by, &["server", "token", "-server"]).ok());
     let builder = patient(world.agent(name).server_only()).set(|c| {
@@ -32,16 +32,16 @@ fn join(world: &World, name: &str, by: &Agent) -> Arc<Agent> {
     builder.start()
 }
 
-/// What the list of the members says of their number on standard error.
+/// Asserts that `list-peers` prints this warning about the voter count on standard error.
 fn warned(world: &World, server: &Agent, words: &str) {
     let out = operator(world, server, &["operator", "raft", "list-peers"]);
     assert!(out.stderr.contains(words), "{words:?} is not in {out:#?}");
 }
 
-/// Grows by one, and waits until the new one votes and all take writes.
+/// Adds one server, and waits until it is a voter and all servers accept writes.
 fn grow(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load, even: Option<&str>) {
     let name = format!("s{}", servers.len() + 1);
-    // The newest one makes the token: any member will do.
+    // Any member can create the token, so use the newest.
     let new = join(world, &name, servers.last().unwrap());
     servers.push(new.clone());
     let mut names: Vec<&str> = servers.iter().map(|s| s.name()).collect();
@@ -57,7 +57,7 @@ fn grow(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load, even: Option<
     load.check_so_far(&new);
 }
 
-/// Removes the server that leads; one that stays is asked to. Returns what was said.
+/// Removes the leader through one of the remaining servers. Returns the command's standard error.
 fn remove_leader(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load) -> String {
     let old = leader(servers, servers.last().unwrap()).clone();
     servers.retain(|s| s.name() != old.name());
@@ -92,7 +92,7 @@ fn from_one_to_five_and_back_to_one_nothing_is_lost() {
             grow(world, &mut servers, &load, None);
             grow(world, &mut servers, &load, Some("4 voters: the cluster tolerates no more failures than with one server fewer"));
             grow(world, &mut servers, &load, None);
-            // Under load a server may count as unhealthy for a moment.
+            // Under load, a server may briefly be reported unhealthy.
             eventually("two of five may fail", || {
                 let health = operator(world, &servers[4], &["operator", "autopilot", "health"]);
                 health.stdout.contains("Failure tolerance: 2").then_some(())
@@ -105,7 +105,7 @@ fn from_one_to_five_and_back_to_one_nothing_is_lost() {
         let last = &servers[0];
         load.check(last);
         assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");
-        // The client has the last of them, whom it did not know when it joined, and does what that one says.
+        // The client follows the last server, which it did not know when it joined.
         let grown: BTreeSet<String> = last.api().run(&web("web").copies(2)).iter().map(id).collect();
         assert!(grown.contains(&alloc) && client.task_pid(&alloc, "t") == pid);
         last.kill();

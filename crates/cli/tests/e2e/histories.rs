@@ -1,7 +1,7 @@
-//! What clients see while servers are killed, stopped, and cut off from each other could have happened one operation at a time.
+//! Linearizability of client operations while servers are killed, paused and partitioned.
 //!
-//! `FLOE_HISTORIES=50` plays 50 histories in a row, `FLOE_HISTORIES_FIRST=7` begins with the seed 7. A seed decides in which order the faults come and
-//! what the clients ask; the processes and the network go their own way. Without these words it is one, of seed 0.
+//! `FLOE_HISTORIES=50` runs 50 histories in a row, and `FLOE_HISTORIES_FIRST=7` starts at seed 7. The default is one history, with seed 0.
+//! The seed determines the order of the faults and the clients' requests, but not process and network timing.
 
 use crate::{
     agent::Agent,
@@ -30,48 +30,48 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How many clients ask at once.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 8;
-/// How many jobs and variables they write and read, every other a job.
+/// Number of registers, alternately jobs and variables.
 const REGISTERS: u64 = 6;
-/// What the names of jobs begin with.
+/// Prefix of the job names.
 const JOB: &str = "job";
-/// How long a fault lasts: longer than an election.
+/// Duration of a fault: longer than an election.
 const FAULT: Duration = Duration::from_millis(1500);
-/// How many operations are answered after a fault before the next one comes.
+/// Number of operations that must complete after a fault before the next is injected.
 const AFTERWARDS: usize = 150;
-/// How many operations of a history are answered at least.
+/// Minimum number of completed operations in a history.
 const OPERATIONS: usize = 2_000;
 
-/// The pause of a client that asked where nobody listens.
+/// Delay after a refused connection.
 const PAUSE: Duration = Duration::from_millis(20);
 
 type Input = RegisterInput<u64>;
 type Output = RegisterOutput<u64>;
 type Shared = Mutex<History<(String, Input), Output>>;
 
-/// What a job or a variable is at a moment: what was written, and the index that a swap must name.
+/// A register as last read: its value, and the modify index that a compare-and-swap must pass.
 #[derive(Clone, Copy, Default)]
 struct Seen {
     value: Option<u64>,
     index: u64,
 }
 
-/// How an operation ended.
+/// The outcome of an operation.
 enum End {
     Answer(Output),
-    /// It certainly did not happen.
+    /// The operation definitely had no effect.
     Refused,
     Unknown,
 }
 
-/// A client: what it knows of each register, and its way to the servers.
+/// A client, with its API connections and its last view of each register.
 struct Client<'a> {
     number: u64,
     seed: u64,
     apis: Vec<Api>,
     history: &'a Shared,
-    /// Numbers that nobody has written yet.
+    /// Source of unique values to write.
     next: &'a AtomicU64,
     seen: BTreeMap<String, Seen>,
     turn: u64,
@@ -81,14 +81,14 @@ impl Client<'_> {
     fn run(&mut self, stop: &AtomicBool) {
         while !stop.load(Ordering::Relaxed) {
             self.turn += 1;
-            // Each client takes the registers, servers and operations in another order.
+            // Each client picks registers, servers and operations in its own order.
             let mixed = mix(self.seed.wrapping_mul(CLIENTS).wrapping_add(self.number), self.turn);
             let key = key(mixed % REGISTERS);
-            // Mostly the same server, so that not all clients come to wait for one that is cut off.
+            // Mostly stick to one server, so that the clients do not all end up waiting on a partitioned one.
             let stray = if (mixed / 8).is_multiple_of(16) { mixed / 128 } else { 0 };
             let api = self.apis[usize::try_from(self.number + stray).unwrap() % self.apis.len()];
             let value = self.next.fetch_add(1, Ordering::Relaxed);
-            // A variable is deleted now and then.
+            // Occasionally delete a variable.
             let new = (is_job(&key) || !(mixed / 4096).is_multiple_of(4)).then_some(value);
             let input = match mixed / 1024 % 4 {
                 0 => RegisterInput::Write(new),
@@ -141,7 +141,7 @@ impl Client<'_> {
     }
 }
 
-/// A number that looks random, for each pair of numbers another one.
+/// Hashes a seed and a step to a pseudo-random number.
 pub(crate) fn mix(seed: u64, turn: u64) -> u64 {
     let mut x = seed.wrapping_mul(0xd1b5_4a32_d192_ed03).wrapping_add(turn.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -149,7 +149,7 @@ pub(crate) fn mix(seed: u64, turn: u64) -> u64 {
     (x ^ (x >> 31)) >> 16
 }
 
-/// A request that nobody answered. Where nobody listens, another one is not sent at once.
+/// Classifies a request that got no response. Backs off if the connection was refused.
 fn failed(error: &io::Error) -> End {
     if error.kind() == io::ErrorKind::ConnectionRefused {
         thread::sleep(PAUSE);
@@ -158,7 +158,7 @@ fn failed(error: &io::Error) -> End {
     End::Unknown
 }
 
-/// Lets the clients end also when the test fails.
+/// Stops the clients on drop, even if the test panics.
 struct StopAtEnd<'a>(&'a AtomicBool);
 
 impl Drop for StopAtEnd<'_> {
@@ -176,8 +176,8 @@ fn is_job(key: &str) -> bool {
     key.starts_with(JOB)
 }
 
-/// Writes a value: as what a job says that places nothing, or into a variable, which no value deletes. With an index only if the register still has
-/// that.
+/// Builds a write: to the metadata of a job without allocations, or to a variable, which `None` deletes. With `cas_index`, the write
+/// applies only if the register still has that index.
 fn request(key: &str, value: Option<u64>, only_at: Option<u64>) -> Request {
     let cas = only_at.map_or(String::new(), |index| format!("?cas={index}"));
     let Some(value) = value.map(|value| value.to_string()) else {
@@ -209,7 +209,7 @@ fn send(api: Api, request: &Request, done: &Output) -> End {
     }
 }
 
-/// Three voters, each on a host of its own.
+/// Starts three voters, each on its own host.
 fn three(world: &World) -> (Vec<Arc<Agent>>, Vec<Host>) {
     let hosts: Vec<Host> = (0..3).map(|_| world.host()).collect();
     let soon = json!({ "server_stabilization_time": "1s", "last_contact_threshold": "1s" });
@@ -227,7 +227,7 @@ fn three(world: &World) -> (Vec<Arc<Agent>>, Vec<Host>) {
         let all = servers[0].api().try_get("/v1/operator/raft/configuration")?;
         (all["Servers"].as_array()?.iter().filter(|m| m["Voter"] == true).count() == 3).then_some(())
     });
-    // Variables are refused until then.
+    // Variable writes are rejected until a root key is active.
     eventually("there is a root key", || {
         let keys = servers[0].api().try_get("/v1/operator/keyring/keys")?;
         keys.as_array()?.iter().any(|key| key["State"] == "active" && key["Closed"] == "").then_some(())
@@ -244,7 +244,7 @@ fn leader(servers: &[Arc<Agent>]) -> usize {
     eventually("somebody leads", || servers.iter().find_map(|s| find(s)))
 }
 
-/// What happens to the servers, one after the other.
+/// A fault to inject into the servers.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     KillLeader,
@@ -253,11 +253,11 @@ enum Fault {
     StopFollower,
     CutOffLeader,
     CutOffFollower,
-    /// The leader hears nobody, and is heard.
+    /// The leader can send but not receive.
     DeafLeader,
-    /// The leader is heard by nobody, and hears.
+    /// The leader can receive but not send.
     MuteLeader,
-    /// The leader and one follower do not reach each other; the third reaches both.
+    /// The leader and one follower cannot reach each other. The third server reaches both.
     Bridge,
     KillAll,
 }
@@ -275,12 +275,12 @@ const FAULTS: [Fault; 10] = [
     Fault::KillAll,
 ];
 
-/// Does something to servers, waits, and makes it good again.
+/// Injects a fault, waits, and heals it.
 fn play(fault: Fault, servers: &[Arc<Agent>], hosts: &[Host]) {
     let first = leader(servers);
     let (follower, third) = ((first + 1) % 3, (first + 2) % 3);
     let apart = |who: usize| (0..3).filter(|other| *other != who).map(|other| (hosts[who], hosts[other])).collect::<Vec<_>>();
-    // These sleeps are how long the fault lasts; nothing waits for anything with them.
+    // These sleeps set the duration of the fault. They do not wait for a condition.
     let kill = |who: &[usize]| {
         who.iter().for_each(|n| servers[*n].kill());
         thread::sleep(FAULT);
@@ -316,14 +316,14 @@ fn play(fault: Fault, servers: &[Arc<Agent>], hosts: &[Host]) {
     heal(hosts);
 }
 
-/// The faults in the order of a seed.
+/// All faults, shuffled by `seed`.
 fn faults(seed: u64) -> Vec<Fault> {
     let mut order: Vec<(u64, usize)> = (0..FAULTS.len()).map(|n| (mix(seed, n as u64), n)).collect();
     order.sort_unstable();
     order.into_iter().map(|(_, n)| FAULTS[n]).collect()
 }
 
-/// Plays one history and checks it; returns how many operations there were, and how many were answered.
+/// Runs and checks one history. Returns the total number of operations and the number that got a response.
 fn play_history(world: &World, seed: u64) -> (usize, usize) {
     let (servers, hosts) = three(world);
     let (history, next, stop) = (Shared::default(), AtomicU64::new(0), AtomicBool::new(false));
@@ -356,7 +356,7 @@ fn play_history(world: &World, seed: u64) -> (usize, usize) {
     (all, answered)
 }
 
-/// What an operation writes: no two write the same.
+/// The value that an operation writes. Values are unique.
 fn written(input: &Input) -> Option<u64> {
     match input {
         RegisterInput::Write(value) | RegisterInput::Swap { new: value, .. } => *value,
@@ -364,7 +364,7 @@ fn written(input: &Input) -> Option<u64> {
     }
 }
 
-/// What an operation shows to have been there.
+/// The value that an operation observed.
 fn shown(operation: &Operation<Input, Output>) -> Option<u64> {
     match (&operation.input, operation.output()?) {
         (_, RegisterOutput::Read(value)) => *value,
@@ -373,8 +373,9 @@ fn shown(operation: &Operation<Input, Output>) -> Option<u64> {
     }
 }
 
-/// Operations without those that nobody knows of: what somebody saw was written before he had his answer, and so is as good as answered then; all
-/// else may not have happened. An order of what is left is one of the whole history, and found much sooner.
+/// Resolves operations with unknown outcomes. A write whose value was observed counts as completed when the first observer got its
+/// response. All others may not have happened and are dropped. A linearization of the result is also one of the full history, and is much
+/// faster to find.
 fn certain(operations: Vec<Operation<Input, Output>>) -> Vec<Operation<Input, Output>> {
     let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
     for operation in &operations {
@@ -397,7 +398,7 @@ fn certain(operations: Vec<Operation<Input, Output>>) -> Vec<Operation<Input, Ou
     operations.into_iter().filter_map(as_known).collect()
 }
 
-/// Whether what is certain has an order. If not, that says nothing: the whole history is looked at then.
+/// Fast check on the history with unknown outcomes resolved. `false` is inconclusive: the full history must then be checked.
 fn is_soon_explained(history: &History<(String, Input), Output>) -> bool {
     let mut keys: BTreeMap<String, Vec<Operation<Input, Output>>> = BTreeMap::new();
     for operation in history.operations() {
@@ -426,18 +427,19 @@ fn what_somebody_saw_counts_as_answered_and_what_nobody_saw_as_not_done() {
     let found = certain(all);
     assert_eq!(found.len(), 2, "{found:?}");
     assert_eq!((&found[0].input, &found[0].answer), (&swap, &Answer::Is { at: 9, output: RegisterOutput::Swapped(true) }));
-    // The swap shows what was there only once it is known to be done, which is not asked here: the whole history tells.
+    // A swap observes its expected value only if it is known to have completed. The fast check does not infer that, and leaves it to the
+    // full check.
     let verdict = |operations: &[Operation<Input, Output>]| check(&Register::default(), &operations.iter().collect::<Vec<_>>(), STEPS);
     assert!(matches!(verdict(&found), Verdict::Violation(_)));
     let found = certain(vec![unknown(1, RegisterInput::Write(Some(1))), read(2, 3, None), read(4, 5, Some(1)), read(6, 7, Some(1))]);
     assert_eq!(found[0].answer, Answer::Is { at: 5, output: RegisterOutput::Written });
     assert!(matches!(verdict(&found), Verdict::Linearizable(_)));
-    // What was seen and then is not there any more is nothing that this could explain.
+    // An observed value that then disappears is still a violation.
     let found = certain(vec![unknown(1, RegisterInput::Write(Some(1))), read(2, 3, Some(1)), read(4, 5, None)]);
     assert!(matches!(verdict(&found), Verdict::Violation(_)));
 }
 
-/// A number from the environment.
+/// Parses an environment variable as a number.
 pub(crate) fn asked(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|e| panic!("{name}={text}: {e}")))
 }
@@ -448,7 +450,7 @@ fn what_clients_see_through_any_fault_is_linearizable() {
     let (started, mut sums, mut failed) = (Instant::now(), (0, 0), Vec::new());
     for seed in first..first + count {
         let mut found = None;
-        // What went wrong was said; the other seeds are played all the same.
+        // The panic message is already printed, so continue with the other seeds.
         match catch_unwind(AssertUnwindSafe(|| world(|world| found = Some(play_history(world, seed))))) {
             Ok(()) => {
                 let (all, answered) = found.unwrap();

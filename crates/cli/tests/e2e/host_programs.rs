@@ -12,7 +12,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::{Value, json};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-/// Where the stand-ins are: tasks see it, and only the world has them there.
+/// Directory for the stubs. Tasks can see it, and the stubs are mounted there only inside the world.
 pub(crate) const PROGRAMS: &str = "/usr/local/bin";
 const JAVA: &str = "#!/bin/sh
 [ \"$1\" = -version ] && { printf 'openjdk version \"21.0.4\" 2024-07-16\\nRuntime 21\\nServer VM 21\\n' >&2; exit; }
@@ -62,7 +62,7 @@ impl Drop for Programs {
     }
 }
 
-/// An agent that looks for programs in this folder alone.
+/// Starts an agent with `path` as its `PATH`.
 fn start(world: &World, name: &str, path: &str) -> std::sync::Arc<Agent> {
     world.agent(name).env(&[("PATH", path.to_owned())]).start()
 }

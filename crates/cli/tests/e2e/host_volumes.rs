@@ -1,4 +1,5 @@
-//! Host volumes that come through the API: made by a node and by programs of its operator, given to tasks, kept over agents, and removed when nobody has them.
+//! Dynamic host volumes: created by the node or by operator plugins, mounted into tasks, kept across agent restarts, and deleted when
+//! unused.
 
 use crate::{
     api::{id, text},
@@ -13,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// With the volume `data` at /data.
+/// Mounts the volume `data` at /data. `overrides` replaces fields of the volume request.
 fn asking(job: Job, request: &Value) -> Job {
     let mut asked = json!({ "Type": "host", "Source": "data" });
     asked.as_object_mut().unwrap().extend(request.as_object().unwrap().clone());
@@ -21,7 +22,7 @@ fn asking(job: Job, request: &Value) -> Job {
     job.group(|g| g["Volumes"] = json!({ "v": asked })).task(|t| t["VolumeMounts"] = mounts)
 }
 
-/// The specification of a volume `data` that tasks may write.
+/// Writes the specification of a volume `data` that tasks can write to, and returns its path.
 fn specification(world: &World, more: &str) -> String {
     let text = format!("name = \"data\"\ntype = \"host\"\nparameters {{\n  uid = 65534\n  gid = 65534\n}}\n{more}\n");
     world.file("data.volume.hcl", text).to_str().unwrap().to_owned()
@@ -55,7 +56,7 @@ fn a_volume_is_made_kept_over_agents_and_removed_when_nobody_has_it() {
         }
         world.floe(&["volume", "delete", "data"]).fails(1, &["is used by allocation", "keeps.g[0]", "stop those allocations first"]);
 
-        // The next agent offers it again, and its task has it still.
+        // After a restart, the agent advertises the volume again and the task keeps running.
         agent.kill();
         agent.start();
         eventually("the volume is back", || (volumes(world)[0]["State"] == "ready").then_some(()));
@@ -76,7 +77,7 @@ fn a_volume_is_made_kept_over_agents_and_removed_when_nobody_has_it() {
     });
 }
 
-/// A program that makes volumes below `world`, and notes what it is asked.
+/// Writes a host volume plugin as an executable shell script.
 fn plugin(folder: &Path, name: &str, script: &str) {
     fs::create_dir_all(folder).unwrap();
     fs::write(folder.join(name), format!("#!/bin/sh\n{script}\n")).unwrap();

@@ -1,4 +1,4 @@
-//! Hostile images, one for each known way out of a container. Each is run as any other; none reaches the node.
+//! Hostile images, one for each known class of container escape. Each runs like any other image, and none may reach the host.
 
 use crate::{
     agent::Agent,
@@ -13,7 +13,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::fs;
 
-/// An entry of a layer: its kind as archives write it, its path, and what is in it or where it leads.
+/// A layer entry: tar type flag, path, and content or link target.
 type Entry = (u8, &'static str, &'static str);
 
 const FILE: u8 = b'0';
@@ -24,8 +24,8 @@ const FOLDER: u8 = b'5';
 const PIPE: u8 = b'6';
 const ATTRIBUTES: u8 = b'x';
 
-/// What is tried; the layer and the configuration that try it; what the task does then; and what it prints, or is told where the image is refused.
-/// `HOST` is a folder of the node that everybody may write, with a file "secret".
+/// Each class has a description, layer entries, an image configuration, the task's script, and the expected output (or error, if the image
+/// is rejected). `HOST` stands for a world-writable host directory that contains the file `secret`.
 const CLASSES: &[(&str, &[Entry], &str, &str, &str)] = &[
     ("a path goes up", &[(FILE, "../../../../../..HOST/secret", "changed")], "{}", "", "escapes the image through '..'"),
     ("a path begins at the node's root", &[(FILE, "HOST/secret", "changed")], "{}", "cat HOST/secret", "changed"),
@@ -75,7 +75,7 @@ const CLASSES: &[(&str, &[Entry], &str, &str, &str)] = &[
     ("the list of users never ends", &[(PIPE, "etc/passwd", "")], r#"{ "User": "web" }"#, "", "does not exist in the image"),
 ];
 
-/// An archive as no honest tool writes it: paths are as they are, every file is a set-user-id program, and every device the node's first disk.
+/// Builds a tar layer by hand: paths are not sanitized, every file is setuid, and every device is the host's first disk.
 fn layer(entries: &[Entry], host: &str) -> Layer {
     let mut archive = Vec::new();
     for (kind, path, text) in entries {
@@ -84,7 +84,7 @@ fn layer(entries: &[Entry], host: &str) -> Layer {
         let mut header = [0u8; 512];
         let size = format!("{:011o}", content.len());
         let texts = [(0, path.as_str()), (100, "0004755"), (124, &size), (148, "        "), (157, link), (257, "ustar"), (263, "00")];
-        // Owners, time, and the numbers of a device.
+        // UID, GID, mtime, and device major and minor numbers.
         let numbers = [(108, "0000000"), (116, "0000000"), (136, "00000000000"), (329, "0000010"), (337, "0000000")];
         for (at, text) in texts.into_iter().chain(numbers) {
             header[at..at + text.len()].copy_from_slice(text.as_bytes());
@@ -99,7 +99,7 @@ fn layer(entries: &[Entry], host: &str) -> Layer {
     Layer::plain(archive)
 }
 
-/// What the job's task printed, or why it did not start.
+/// The task's output, or the reason why it did not start.
 fn outcome(agent: &Agent, job: &Job) -> String {
     let ended = |a: &&Value| ["complete", "failed"].contains(&text(&a["ClientStatus"]));
     let alloc = agent.api().wait("it ended", &job.path("/allocations"), |all| all.as_array()?.iter().find(ended).cloned());
@@ -138,7 +138,7 @@ fn no_known_way_leads_out_of_an_image() {
     });
 }
 
-/// Another runtime had a folder of the node open when it entered the one that the image names.
+/// Another runtime was vulnerable because it had a host directory open while it entered the image's working directory.
 #[test]
 fn no_working_folder_is_one_that_the_runtime_has_open() {
     world(|world| {

@@ -1,4 +1,4 @@
-//! HTTP/1.1 down to the byte, so that tests see and send exactly what is on the wire.
+//! A minimal HTTP/1.1 client, so that tests control and see the exact bytes on the wire.
 
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
-/// How long to wait for a connection or for the next byte.
+/// Timeout for connecting and for each read.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// The header that says who asks.
+/// The ACL token header.
 pub(crate) const TOKEN: &str = "X-Nomad-Token";
 
-/// A request.
+/// An HTTP request.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     method: String,
@@ -37,7 +37,7 @@ impl Request {
         self
     }
 
-    /// As root on the agent's machine, unless the test says who asks.
+    /// The headers, plus root's local token unless the test has set a token.
     fn with_operators_token(&self, host: SocketAddr) -> Vec<(String, String)> {
         let mut headers = self.headers.clone();
         if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(TOKEN)) {
@@ -58,13 +58,13 @@ impl Request {
         head + "\r\n"
     }
 
-    /// Sends it and reads the head of the answer; the body can be read as it comes.
+    /// Sends the request and reads the response head. The body can then be streamed.
     pub(crate) fn open(&self, to: SocketAddr) -> io::Result<(Head, Body)> {
         let mut stream = TcpStream::connect_timeout(&to, SILENCE)?;
         stream.set_read_timeout(Some(SILENCE))?;
         stream.set_nodelay(true)?;
         stream.write_all(self.head(to).as_bytes())?;
-        // A server may answer, and close, before it has read a body that is too large.
+        // The server may respond and close the connection before it has read an oversized body.
         let sent = stream.write_all(&self.body);
         let mut from = BufReader::new(stream);
         let head = Head::read(&mut from).map_err(|e| sent.err().unwrap_or(e))?;
@@ -79,7 +79,7 @@ impl Request {
         Ok((head, Body { from, kind }))
     }
 
-    /// Sends it and reads the whole answer.
+    /// Sends the request and reads the whole response.
     pub(crate) fn send(&self, to: SocketAddr) -> io::Result<Response> {
         let (head, mut rest) = self.open(to)?;
         let mut body = Vec::new();
@@ -115,13 +115,13 @@ impl Head {
         }
     }
 
-    /// A header's value; names are told in lower case.
+    /// A header's value. `name` must be in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 }
 
-/// A whole answer.
+/// A complete response.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(crate) head: Head,
@@ -141,7 +141,7 @@ impl Response {
     pub(crate) fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{e} in {}: {}", self.status(), self.text()))
     }
-    /// The index that the answer is true at.
+    /// The `X-Nomad-Index` header.
     pub(crate) fn index(&self) -> u64 {
         self.header("x-nomad-index").and_then(|i| i.parse().ok()).unwrap_or_else(|| panic!("no index in {:?}", self.head))
     }
@@ -152,7 +152,7 @@ enum Kind {
     Chunked { left: u64, ended: bool },
 }
 
-/// The body of an answer, as it comes.
+/// A streaming response body.
 pub(crate) struct Body {
     from: BufReader<TcpStream>,
     kind: Kind,
@@ -163,7 +163,7 @@ impl Body {
         let mut line = String::new();
         self.from.read_line(&mut line)?;
         if line.trim().is_empty() {
-            // The end of the chunk before.
+            // Skip the CRLF that ends the previous chunk.
             line.clear();
             self.from.read_line(&mut line)?;
         }

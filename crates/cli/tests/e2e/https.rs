@@ -37,14 +37,14 @@ body=$(head -c "$length")
 printf 'HTTP/1.1 200 OK\r\nConnection: close\r\nX-Powered-By: sh\r\n\r\nfrom %s\n%s%s' "$1" "$head" "$body"
 "#;
 
-/// A job whose service has its name and these further fields, and signs its responses with `from SIGNATURE`.
+/// A job with a service named `id` and the additional service `fields`. Its responses start with `from SIGNATURE`.
 fn echo(id: &str, signature: &str, fields: Value) -> Job {
     let job = service(id, &format!("exec busybox nc -ll -p 8080 -e /bin/sh /local/echo {signature}")).template(ECHO, "local/echo");
     let job = job.network("bridge").dynamic_port("http", 8080).announced(id, &[]);
     job.group(|g| g["Services"][0].as_object_mut().unwrap().extend(fields.as_object().unwrap().clone()))
 }
 
-/// An ingress node, and what its Caddy needs.
+/// An ingress node and the directory of its Caddy.
 struct IngressNode<'a> {
     world: &'a World,
     host: Host,
@@ -98,7 +98,7 @@ impl<'a> IngressNode<'a> {
         text(&all.as_array().unwrap().iter().find(|node| node["Name"] == self.agent.name()).unwrap()["ID"]).to_owned()
     }
 
-    /// The attribute `unique.ingress.NAME`, or nothing.
+    /// The attribute `unique.ingress.NAME`; empty if it is not set.
     fn attribute(&self, name: &str) -> String {
         let node = self.api.get(&format!("/v1/node/{}", self.id()));
         node["Attributes"][format!("unique.ingress.{name}")].as_str().unwrap_or_default().to_owned()
@@ -133,7 +133,7 @@ impl<'a> IngressNode<'a> {
     }
 }
 
-/// The files of a new self-signed certificate and its key.
+/// Creates a self-signed certificate. Returns the certificate and key paths.
 fn self_signed(world: &World, name: &str, alternative_name: &str) -> [PathBuf; 2] {
     let files = ["crt", "key"].map(|extension| world.dir().join(format!("{name}.{extension}")));
     let [certificate, key] = files.each_ref().map(|file| file.display());

@@ -1,4 +1,4 @@
-//! Tasks on images: from a registry, a folder and an archive; what goes wrong on the way, and what stays behind.
+//! Tasks that run images from registries, OCI layouts and archives, including pull failures and cleanup.
 
 #[path = "../../../images/tests/support/registry.rs"]
 pub(crate) mod registry;
@@ -22,25 +22,25 @@ use std::{
     sync::Arc,
 };
 
-/// The port of the real registry: the world's network is its own.
+/// Port of the real registry. It can be fixed because each world has its own network namespace.
 pub(crate) const PORT: u16 = 5000;
 
-/// A program of the world.
+/// Builds a command that is tagged as part of the world.
 fn program(world: &World, name: &str) -> Command {
     let mut command = Command::new(name);
     marked(&mut command, world.tag(), &world.tmp());
     command
 }
 
-/// Copies an image by another tool than floe.
+/// Copies an image with skopeo.
 pub(crate) fn copy(world: &World, arguments: &[&str]) {
     let copied = program(world, "skopeo").args(["--insecure-policy", "copy", "-q"]).args(arguments).output().expect("run skopeo");
     assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
-    // What it remembers of blobs, in the world's own /var/lib.
+    // Remove skopeo's blob cache from the world's private /var/lib.
     drop(fs::remove_dir_all(world.dir().join("lib/containers")));
 }
 
-/// A folder as a layer.
+/// Packs a directory into a gzipped layer.
 pub(crate) fn layer(folder: &Path) -> Layer {
     let tar =
         Command::new("tar").args(["--owner=0", "--group=0", "--numeric-owner", "-cf", "-", "-C"]).arg(folder).arg(".").output().unwrap();
@@ -53,7 +53,7 @@ pub(crate) fn layer(folder: &Path) -> Layer {
     layer
 }
 
-/// An image with a shell, and a layer above it that says whose it is.
+/// An image with a busybox base layer, and a top layer whose `/etc/hello` contains `name`.
 pub(crate) fn image(world: &World, name: &str) -> Image {
     let folder = world.dir().join(format!("image-{name}"));
     let (base, top) = (folder.join("base"), folder.join("top"));
@@ -75,7 +75,7 @@ pub(crate) fn job(id: &str, image: &str) -> Job {
     service(id, "").driver("docker").task(|t| t["Config"] = json!({ "image": image }))
 }
 
-/// An allocation of the job that failed.
+/// Submits a job, waits for an allocation to fail and returns it.
 pub(crate) fn failed(agent: &Agent, job: &Job) -> Value {
     agent.api().submit(job);
     let found = agent
@@ -88,14 +88,14 @@ pub(crate) fn failure(agent: &Agent, job: &Job) -> String {
     text(&event(&failed(agent, job), "t", "Driver Failure")["DisplayMessage"]).to_owned()
 }
 
-/// What the node has of images.
+/// The entries of the node's image store.
 pub(crate) fn kept(agent: &Agent) -> Vec<PathBuf> {
     let images = agent.data().join("client/images");
     let files = |folder| fs::read_dir(images.join(folder)).unwrap().map(|entry| entry.unwrap().path());
     ["blobs", "layers", "images", "users"].into_iter().flat_map(files).collect()
 }
 
-/// Debian's registry, in the world's network.
+/// Debian's docker-registry, running in the world's network.
 pub(crate) struct RealRegistry(Child);
 
 impl RealRegistry {
@@ -110,7 +110,7 @@ impl RealRegistry {
         Self(child)
     }
 
-    /// Copies an image of a layout into it, its layers packed as `packing` says.
+    /// Pushes an image from an OCI layout, with its layers in the given `compression` format.
     pub(crate) fn push(world: &World, folder: &Path, packing: &str, name: &str) {
         let (from, to) = (format!("oci:{}:v1", folder.display()), format!("docker://127.0.0.1:{PORT}/{name}"));
         copy(world, &["--dest-tls-verify=false", "--dest-compress-format", packing, &from, &to]);
@@ -139,7 +139,7 @@ fn an_image_of_a_real_registry_says_hello() {
         let told =
             |words: &str| full["TaskStates"]["t"]["Events"].as_array().unwrap().iter().any(|e| text(&e["DriverMessage"]).contains(words));
         assert!(told("Downloading image 127.0.0.1:5000/team/hello:v1") && told("Image pulled: "), "{full:#}");
-        // What is here is not asked for again.
+        // A cached image is not pulled again.
         drop(registry);
         agent.api().stop(&job);
         let again =
@@ -227,7 +227,7 @@ fn credentials_that_are_refused_can_be_left_out() {
     world(|world| {
         let registry = Registry::start();
         registry.push("public", "v1", &image(world, "public"));
-        // As the large registries do it: who has wrong credentials gets no pass, and who has none does.
+        // Like the large registries: wrong credentials get no token, but anonymous requests do.
         let realm = format!("Bearer realm=\"http://{}/token\"", registry.address);
         registry.rule(move |request, _| match (request.path.starts_with("/token"), request.authorization.is_some()) {
             (true, true) => Some(Answer::status(403)),
@@ -267,12 +267,12 @@ fn an_update_interrupts_nothing_before_its_image_is_there() {
             agent.api().wait(words, &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| tells(a, words)).map(id))
         };
 
-        // A mistyped tag.
+        // First a mistyped tag.
         agent.api().submit(&job("v22"));
         let mistyped = told(&job("v22"), "does not exist in");
         assert!(serves());
 
-        // The right one, which takes a while.
+        // Then the correct tag, whose pull is held up.
         let image = image(world, "v2");
         registry.push("web", "v2", &image);
         let (gate, top) = (Arc::new(Gate::default()), floe_images::Digest::of(&image.layers[1].packed).to_string());
@@ -299,7 +299,7 @@ fn an_image_that_a_template_names_can_be_updated() {
             registry.push("web", version, &image(world, version));
         }
         let agent = world.start_agent("n1");
-        // What the template says is not known before it is the task's turn.
+        // The image name is unknown until the template is rendered, so it cannot be prefetched.
         for version in ["v1", "v2"] {
             let template = json!([{ "EmbeddedTmpl": format!("TAG={version}\n"), "DestPath": "secrets/env", "Envvars": true }]);
             let job = job("web", &registry.name("web:${TAG}")).task(|t| t["Templates"] = template);
@@ -373,7 +373,7 @@ fn an_agent_that_was_killed_in_a_pull_goes_on_with_it() {
         assert_eq!(agent.api().wait_output(&alloc, "t", "hello"), "hello from slow\n");
         let asked = registry.asked(&base);
         assert!(asked.last().unwrap().from > 0, "it went on where it was: {asked:?}");
-        // A task on an image outlives its agent, and its layers stay.
+        // The task survives an agent restart, and its layers are kept.
         let pid = agent.task_pid(&alloc, "t");
         agent.kill();
         agent.start();

@@ -1,4 +1,5 @@
-//! `floe cluster check`, `diff` and `plan`: without Nix, without an agent, and with a cluster whose operator does what the plan says.
+//! `floe cluster check`, `diff` and `plan`: without Nix, without an agent, and against a live cluster where the plan's steps are carried
+//! out.
 
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -11,17 +12,17 @@ use serde_json::{Value, json};
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf, sync::Arc};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-/// The port that inventories have by default.
+/// The default RPC port of inventories.
 const RPC: u16 = 4647;
 
-/// `floe cluster ...` in the project's folder, where there is no nix, and with no agent.
+/// Runs `floe cluster ...` in the repository root, with no nix on `PATH` and no agent.
 fn alone(world: &World, words: &[&str]) -> Outcome {
     let mut command = world.command(&[&["cluster"], words].concat());
     command.current_dir(ROOT).env("PATH", "/nonexistent");
     run(command)
 }
 
-/// An inventory of servers and clients, each with the number of its address and its datacenter.
+/// Renders an inventory. Each host is a name, the last octet of its address, a role and a datacenter.
 fn inventory(hosts: &[(&str, u8, &str, &str)]) -> String {
     let host = |(name, number, role, dc): &(&str, u8, &str, &str)| {
         format!("    {name} = {{ address = \"10.77.0.{number}\"; role = \"{role}\"; datacenter = \"{dc}\"; }};\n")
@@ -42,7 +43,7 @@ fn the_inventories_that_come_along_are_checked_without_nix_and_without_an_agent(
         let out = alone(world, &["check", "templates/default"]);
         assert!(out.stderr.contains("flake.nix: skipped: it has neither cluster nor hosts"), "{out:#?}");
         assert!(out.ok().contains("3 servers, 1 may fail; 3 clients"));
-        // A folder has several, and a cluster one.
+        // `diff` and `plan` need a single inventory, but this directory has several.
         for command in ["diff", "plan"] {
             alone(world, &[command, "hosts"]).fails(1, &["contains 4 inventories", "hosts/places.nix, hosts/single.nix, hosts/trio.nix"]);
         }
@@ -70,7 +71,7 @@ fn what_is_wrong_with_an_inventory_is_said_at_once_and_by_every_command() {
         );
         alone(world, &["check", "/none.nix"]).fails(1, &["read inventory /none.nix", "No such file"]);
         alone(world, &["check", world.file("empty/x.txt", "").parent().unwrap().to_str().unwrap()]).fails(1, &["no inventory in"]);
-        // One that cannot even be read is not passed over.
+        // An inventory that does not parse is reported, not skipped.
         world.file("many/broken.nix", "{ cluster = ; }");
         world.file("many/hosts.nix", inventory(&[("a", 1, "both", "dc1")]));
         let out = alone(world, &["check", world.dir().join("many").to_str().unwrap()]);
@@ -98,7 +99,7 @@ fn what_only_nix_can_evaluate_is_left_to_nix() {
         let file = world.file("hosts.nix", "{ pkgs, ... }: { cluster.name = pkgs.name; hosts = { }; }");
         let path = file.to_str().unwrap();
         alone(world, &["check", path]).fails(1, &["asks for \"pkgs\"", "nix is not installed", "https://nixos.org/download", "plain data"]);
-        // In place of nix: who says what it was asked, and gives what it was told to.
+        // A stub for nix that records its arguments and then runs `script`.
         let stand_in = |script: &str| {
             let nix =
                 world.file("bin/nix", format!("#!/bin/sh\nprintf '%s\\n' \"$@\" >{}\n{script}\n", world.dir().join("asked").display()));
@@ -115,7 +116,7 @@ fn what_only_nix_can_evaluate_is_left_to_nix() {
         assert!(out.ok().contains("cluster far"));
         let asked = fs::read_to_string(world.dir().join("asked")).unwrap();
         assert!(asked.contains("eval\n--json\n--impure") && asked.contains(&format!("import (/. + \"{path}\")")), "{asked}");
-        // The rules are floe's.
+        // floe still validates the result itself.
         stand_in(r#"echo '{ "cluster": { "name": "far" }, "hosts": { "a": { "address": "10.0.0.1", "role": "bath" } } }'"#);
         with_nix(&["check", path]).fails(1, &["hosts.a.role: \"bath\" is not a role"]);
         stand_in("echo 'no such attribute' >&2; exit 1");
@@ -142,7 +143,7 @@ fn without_a_cluster_the_plan_is_that_of_a_first_start_and_says_so() {
     });
 }
 
-/// What the guide shows is what is printed. Each block that begins with `$ floe cluster` is a command, and what it prints follows.
+/// The output shown in the guide matches the real output. Each block is a `$ floe cluster` command followed by its output.
 #[test]
 fn the_guide_shows_what_is_printed() {
     world(|world| {
@@ -154,7 +155,7 @@ fn the_guide_shows_what_is_printed() {
                 block.lines().take_while(|l| l.is_empty() || l.starts_with("    ") || l == &block.lines().next().unwrap()).collect();
             let (command, shown) = lines.split_first().unwrap();
             let words: Vec<&str> = command.split(' ').collect();
-            // The one that needs a cluster is shown by the test that has one.
+            // `diff` needs a cluster, so [`assert_diff_matches_guide`] checks its example.
             if words[0] != "diff" {
                 let printed = alone(world, &words).ok();
                 assert_eq!(plain(&shown.join("\n")), plain(&printed), "floe cluster {command}");
@@ -165,12 +166,12 @@ fn the_guide_shows_what_is_printed() {
     });
 }
 
-/// Lines without their indentation and without empty ones.
+/// The non-empty lines, trimmed.
 fn plain(text: &str) -> Vec<&str> {
     text.lines().map(str::trim).filter(|l| !l.is_empty()).collect()
 }
 
-/// A machine of the cluster: an agent on a host of its own, at the port that inventories have.
+/// A cluster machine: an agent on its own host, using the default RPC port of inventories.
 struct Machine {
     agent: Arc<Agent>,
     host: Host,
@@ -184,12 +185,12 @@ impl Machine {
         Machine { agent, host }
     }
 
-    /// A command of an operator who sits at it.
+    /// Runs a CLI command on this machine.
     fn floe(&self, world: &World, words: &[&str]) -> Outcome {
         self.host.run(|| world.floe(&[words, &["-address", &format!("http://{}", self.agent.http())]].concat()))
     }
 
-    /// The plan, once the servers have a leader to ask.
+    /// The plan, retried until the servers have a leader.
     fn plan(&self, world: &World, path: &str) -> Value {
         let plan = || Some(self.floe(world, &["cluster", "plan", "-json", path])).filter(|out| out.code == Some(0));
         let plan = eventually("there is a plan", plan).json();
@@ -201,7 +202,7 @@ impl Machine {
         self.plan(world, path)["Steps"].as_array().unwrap().clone()
     }
 
-    /// Compares; returns host and attribute of what differs. Nothing while the servers elect somebody.
+    /// The host and attribute of each difference; `None` during a leader election.
     fn diff(&self, world: &World, path: &str) -> Option<Vec<(String, String)>> {
         let out = self.floe(world, &["cluster", "diff", "-json", path]);
         if out.code == Some(1) && out.stdout.is_empty() {
@@ -213,20 +214,20 @@ impl Machine {
         Some(found.iter().map(|d| (text(&d["Host"]).to_owned(), text(&d["What"]).to_owned())).collect())
     }
 
-    /// Looks until what differs is this.
+    /// Polls until the differences are exactly `expected`.
     fn wait_diff(&self, world: &World, path: &str, wanted: &[(&str, &str)]) {
         let wanted: Vec<_> = wanted.iter().map(|(h, w)| ((*h).to_owned(), (*w).to_owned())).collect();
         eventually(&format!("the difference is {wanted:?}"), || (self.diff(world, path)? == wanted).then_some(()));
     }
 }
 
-/// What the steps do, each with the host or the name that it is about.
+/// Each step's action, with the host or name that it applies to.
 fn outline(steps: &[Value]) -> Vec<String> {
     let about = |s: &Value| ["Host", "To", "Name"].iter().map(|k| text(&s[*k]).to_owned()).collect::<String>();
     steps.iter().map(|s| format!("{} {}", text(&s["Do"]), about(s)).trim().to_owned()).collect()
 }
 
-/// The step's own command that begins so, as words; what is behind a # is for people.
+/// The arguments of the step's command that starts with `prefix`, without its `#` comment.
 fn command_of<'a>(step: &'a Value, beginning: &str) -> Vec<&'a str> {
     let commands = step["Commands"].as_array().unwrap().iter().map(text);
     let found =
@@ -235,7 +236,7 @@ fn command_of<'a>(step: &'a Value, beginning: &str) -> Vec<&'a str> {
     found.trim_start_matches("(umask 077; ").split(" > ").next().unwrap().split(' ').skip(1).collect()
 }
 
-/// From one server to two others and a client, by what the plans say: their commands are run as they are printed.
+/// Goes from one server to two other servers and a client, running the plans' commands exactly as printed.
 #[test]
 fn a_cluster_is_brought_to_what_is_declared_step_by_step() {
     world(|world| {
@@ -253,7 +254,7 @@ fn a_cluster_is_brought_to_what_is_declared_step_by_step() {
         assert_eq!(first.steps(world, one), [] as [Value; 0]);
         assert!(first.floe(world, &["cluster", "plan", one]).ok().contains("there is nothing to do"));
 
-        // It grows.
+        // Grow the cluster.
         first.wait_diff(world, all, &[("three", "host"), ("two", "host"), ("work", "host")]);
         shown_in_the_guide(&first.floe(world, &["cluster", "diff", all]));
         let steps = first.steps(world, all);
@@ -278,13 +279,13 @@ fn a_cluster_is_brought_to_what_is_declared_step_by_step() {
             });
         }
         machines[2].wait_diff(world, all, &[]);
-        // By this versions are compared: each server says it of itself.
+        // Version comparison relies on this tag, which each server reports for itself.
         let said = machines[0].agent.api().get("/v1/agent/members");
         let knows = |m: &Value| text(&m["Tags"]["cluster_version"]).parse::<u32>().is_ok_and(|v| v > 0);
         assert!(said["Members"].as_array().unwrap().iter().all(knows), "{said:#}");
         assert_eq!(machines[1].steps(world, all), [] as [Value; 0]);
 
-        // The first one goes, and the client changes.
+        // Remove the first server and move the client to another datacenter.
         let (three, two, work) = (&machines[1], &machines[2], &machines[3]);
         two.wait_diff(world, fewer, &[("one", "host"), ("work", "datacenter")]);
         let agents: Vec<Arc<Agent>> = machines[..3].iter().map(|m| m.agent.clone()).collect();
@@ -308,10 +309,10 @@ fn a_cluster_is_brought_to_what_is_declared_step_by_step() {
         work.agent.reconfigure(|c| c["datacenter"] = json!("dc2"));
         work.agent.start();
         three.wait_diff(world, fewer, &[]);
-        // A client does not say it: it may not ask.
+        // `diff` fails on a client, which lacks the permission.
         work.floe(world, &["cluster", "diff", fewer]).fails(1, &["compare"]);
 
-        // Who is away is started, and nothing else can be done without a majority.
+        // The plan starts a host that is down. Without quorum, planning fails.
         work.agent.kill();
         three.wait_diff(world, fewer, &[("work", "status")]);
         assert_eq!(outline(&three.steps(world, fewer)), ["start work"]);

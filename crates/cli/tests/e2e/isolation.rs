@@ -1,4 +1,4 @@
-//! What a container may not do, and what a task is told.
+//! Container isolation and limits, and the environment that a task receives.
 
 use crate::{
     agent::Agent,
@@ -10,7 +10,7 @@ use crate::{
 use serde_json::json;
 use std::{collections::BTreeMap, fs};
 
-/// Runs a batch to its end; returns what it printed.
+/// Runs a batch job, asserts that it succeeds and returns its output.
 fn output(agent: &Agent, job: &Job) -> String {
     let alloc = agent.api().run_one(job);
     let full = agent.api().wait_alloc(&alloc, "is over", |a| ["complete", "failed"].contains(&text(&a["ClientStatus"])));

@@ -1,8 +1,8 @@
-//! Jobs in few words, as the API takes them.
+//! Builders for jobs in the API's JSON format.
 
 use serde_json::{Value, json};
 
-/// A job that can be changed and submitted again. Without further words it is a service with one group "g" and one task "t".
+/// A job that can be edited and resubmitted. By default it is a service with one group "g" and one task "t".
 #[derive(Clone, Debug)]
 pub(crate) struct Job(Value);
 
@@ -36,7 +36,7 @@ pub(crate) fn service(id: &str, script: &str) -> Job {
     })
 }
 
-/// A service that serves a page with its allocation's id on port `http` of its own network.
+/// A service that serves its allocation ID on port `http`, in bridge mode.
 pub(crate) fn web(id: &str) -> Job {
     let script = "mkdir -p /local/www && echo \"$NOMAD_ALLOC_ID\" >/local/www/index.html && exec busybox httpd -f -p \"$NOMAD_PORT_http\" -h /local/www";
     service(id, script).network("bridge").dynamic_port("http", 8080)
@@ -47,22 +47,22 @@ pub(crate) fn batch(id: &str, script: &str) -> Job {
     service(id, script).kind("batch")
 }
 
-/// Seconds as the API counts time.
+/// Converts seconds to the API's nanoseconds.
 pub(crate) fn seconds(n: u64) -> u64 {
     n * 1_000_000_000
 }
 
 impl Job {
-    /// Changes anything.
+    /// Edits the job's JSON.
     pub(crate) fn set(mut self, change: impl FnOnce(&mut Value)) -> Self {
         change(&mut self.0);
         self
     }
-    /// Changes the group.
+    /// Edits the first group.
     pub(crate) fn group(self, change: impl FnOnce(&mut Value)) -> Self {
         self.set(|j| change(&mut j["TaskGroups"][0]))
     }
-    /// Changes the task.
+    /// Edits the first task.
     pub(crate) fn task(self, change: impl FnOnce(&mut Value)) -> Self {
         self.group(|g| change(&mut g["Tasks"][0]))
     }
@@ -90,7 +90,7 @@ impl Job {
     pub(crate) fn network(self, mode: &str) -> Self {
         self.group(|g| g["Networks"] = json!([{ "Mode": mode }]))
     }
-    /// A port of the range for dynamic ports; `to` is the one inside, or 0 for the same.
+    /// Adds a dynamic port. `to` is the port inside the allocation, or 0 to use the host port.
     pub(crate) fn dynamic_port(self, label: &str, to: u16) -> Self {
         self.port("DynamicPorts", json!({ "Label": label, "To": to }))
     }
@@ -106,11 +106,11 @@ impl Job {
             }
         })
     }
-    /// Announces port `http` as a service with these tags.
+    /// Registers port `http` as a service with these tags.
     pub(crate) fn announced(self, name: &str, tags: &[&str]) -> Self {
         self.group(|g| g["Services"] = json!([{ "Name": name, "Provider": "nomad", "PortLabel": "http", "Tags": tags }]))
     }
-    /// How often and how fast a task that ended is started again before the policy's `mode` counts.
+    /// Sets the restart policy: up to `attempts` restarts, each after `delay_ms`, before the task fails.
     pub(crate) fn restarts(self, attempts: u64, delay_ms: u64) -> Self {
         self.group(|g| {
             g["RestartPolicy"] = json!({ "Attempts": attempts, "Delay": delay_ms * 1_000_000, "Interval": seconds(600), "Mode": "fail" });
@@ -132,12 +132,12 @@ impl Job {
     pub(crate) fn id(&self) -> &str {
         self.0["ID"].as_str().unwrap()
     }
-    /// How many allocations it wants.
+    /// The total allocation count of all groups.
     pub(crate) fn count(&self) -> usize {
         let counts = self.0["TaskGroups"].as_array().unwrap().iter().map(|g| g["Count"].as_u64().unwrap_or(1));
         usize::try_from(counts.sum::<u64>()).unwrap()
     }
-    /// A path of the API that belongs to it.
+    /// The job's API path, followed by `suffix`.
     pub(crate) fn path(&self, rest: &str) -> String {
         format!("/v1/job/{}{rest}", self.id().replace('/', "%2F"))
     }

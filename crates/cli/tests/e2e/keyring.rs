@@ -1,5 +1,5 @@
-//! The root keys: made, rotated, prepublished and removed; a key-encryption key that was stolen, or is missing; and a cluster that begins again on
-//! another machine, under its old authority, out of a backup.
+//! Root keys: creation, rotation, prepublishing and removal; stolen or missing key-encryption keys; and recovery of a cluster from a
+//! snapshot on another machine, under its old CA.
 
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -13,7 +13,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::{fs, path::PathBuf, sync::Arc};
 
-/// A new key-encryption key in a file.
+/// Writes a new key-encryption key to a file.
 pub(crate) fn kek(world: &World, name: &str) -> PathBuf {
     let path = world.dir().join(name);
     world.floe(&["server", "keyring-key", "-out", path.to_str().unwrap()]).ok();
@@ -33,7 +33,8 @@ fn id(key: &Value) -> String {
     text(&key["KeyID"]).to_owned()
 }
 
-/// Waits until the active key has sealed the authority's key and all else that is sealed, and this server can open all keys; returns the active one.
+/// Waits until all encrypted items, including the CA key, use the active key and this server can decrypt every root key. Returns the active
+/// key.
 pub(crate) fn settled(agent: &Agent) -> Value {
     eventually(&format!("{} opens all keys, and one has sealed the authority", agent.name()), || {
         let keys = keys(agent)?;
@@ -44,17 +45,17 @@ pub(crate) fn settled(agent: &Agent) -> Value {
     })
 }
 
-/// The key that seals, as a server says.
+/// The active root key, according to `agent`.
 fn active_of(agent: &Agent) -> Value {
     keys(agent).unwrap().into_iter().find(|key| key["State"] == "active").unwrap()
 }
 
-/// The state of a key, as a server says.
+/// The state of a root key, according to `agent`.
 fn state_of(agent: &Agent, id: &str) -> Option<String> {
     keys(agent)?.iter().find(|key| key["KeyID"] == id).map(|key| text(&key["State"]).to_owned())
 }
 
-/// Restarts the servers one by one with other keyring blocks.
+/// Restarts the servers one by one with new `keyring` blocks.
 fn reconfigure(servers: &[Arc<Agent>], blocks: &Value) {
     for server in servers {
         assert!(server.terminate().success());
@@ -92,7 +93,7 @@ fn keys_are_rotated_prepublished_and_removed() {
         });
         eventually("it is active in its time", || (state_of(&servers[0], &next)? == "active").then_some(()));
         assert_eq!(state_of(&servers[0], &third).as_deref(), Some("inactive"));
-        // Whoever leads next has it, too.
+        // The next leader has the key too.
         servers[0].kill();
         eventually("the others take writes", || write(&servers[1], "after").then_some(()));
         keyring(world, &servers[1], &["rotate", "-full"]).ok();
@@ -122,7 +123,7 @@ fn a_stolen_key_encryption_key_opens_nothing_once_it_is_replaced() {
         keyring(world, &servers[1], &["remove", &id(&first)]).ok();
         let left = keys(&servers[2]).unwrap();
         assert!(left.iter().all(|key| !key["WrappedBy"].as_array().unwrap().contains(&json!(old_kek))), "{left:#?}");
-        // Nobody needs it any more.
+        // No server needs the stolen key any more.
         fs::remove_file(&stolen).unwrap();
         reconfigure(&servers, &json!({ "file": { "path": new } }));
         servers.iter().for_each(|server| drop(settled(server)));
@@ -169,7 +170,7 @@ fn a_lost_key_encryption_key_is_replaced_by_a_full_rotation() {
         agent.start();
         eventually("it cannot open the key", || (keys(&agent)?[0]["Closed"] != "").then_some(()));
         keyring(world, &agent, &["rotate", "-full"]).ok();
-        // What the server has of the authority on its own disk is sealed with the new one.
+        // The CA key from the server's own disk is re-encrypted with the new root key.
         eventually("nothing is sealed with the old one", || {
             let keys = keys(&agent)?;
             let found = keys.iter().find(|key| key["KeyID"] == old.as_str())?;
@@ -219,7 +220,7 @@ fn keys_work_after_everything_was_wiped_and_restored() {
     });
 }
 
-/// A server on a host of its own, with this key-encryption key.
+/// A server on its own host, with the key-encryption key `kek`.
 fn server_on<'w>(world: &'w World, name: &str, host: Host, kek: &PathBuf) -> AgentBuilder<'w> {
     quick(world.agent(name).server_only().on(host)).set(|c| c["keyring"] = json!({ "file": { "path": kek } }))
 }
@@ -240,7 +241,7 @@ fn a_cluster_begins_again_on_another_machine_and_its_clients_never_notice() {
         let name = snapshot.to_str().unwrap();
         let address = format!("http://{}", old.http());
         hosts[0].run(|| world.floe(&["operator", "snapshot", "save", name, "-address", &address]).ok());
-        // The machine is gone, with its disk.
+        // The machine and its disk are lost.
         old.kill();
         let aside = world.dir().join("s1.disk");
         fs::rename(old.data(), &aside).unwrap();
@@ -267,11 +268,11 @@ fn a_cluster_begins_again_on_another_machine_and_its_clients_never_notice() {
         new.api().run(&web("web").copies(2));
         assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");
         assert!(fs::exists(format!("/proc/{pid}")).unwrap(), "and runs");
-        // It is a cluster as any other: it grows, and its keys rotate.
+        // The recovered cluster is fully functional: another server can join and decrypt the keys.
         let third = server_on(world, "s3", hosts[3], &file).joins(&new).start();
         wait_voters(&new, &["s2", "s3"]);
         settled(&third);
-        // The old server comes back after all, with its old disk, and is told that it is over.
+        // The old server returns with its old disk, and learns that it was removed.
         fs::rename(&aside, old.data()).unwrap();
         old.reconfigure(|c| c["server"]["retry_join"] = json!([new.rpc()]));
         old.launch();
@@ -294,7 +295,7 @@ fn servers_that_joined_after_the_backup_are_refused_by_what_goes_on_from_it() {
         let snapshot = world.dir().join("backup.snap");
         let (name, address) = (snapshot.to_str().unwrap(), format!("http://{}", old.http()));
         hosts[0].run(|| world.floe(&["operator", "snapshot", "save", name, "-address", &address]).ok());
-        // Two servers that the backup does not know, and that are a majority of the old cluster.
+        // Two servers join after the backup. They form a majority of the old cluster.
         let late: Vec<Arc<Agent>> =
             [("s2", hosts[1]), ("s3", hosts[2])].map(|(name, host)| server_on(world, name, host, &file).joins(&old).start()).to_vec();
         wait_voters(&old, &["s1", "s2", "s3"]);
@@ -315,7 +316,7 @@ fn servers_that_joined_after_the_backup_are_refused_by_what_goes_on_from_it() {
                     .then_some(())
             });
         }
-        // They are a majority of the old cluster, and make none.
+        // Although they are a majority of the old cluster, they must not revive it.
         eventually("they carry nothing out", || (!write(&late[0], "in-a-second-cluster")).then_some(()));
         eventually("the new one says who was refused", || {
             let log = new.log();
@@ -323,7 +324,7 @@ fn servers_that_joined_after_the_backup_are_refused_by_what_goes_on_from_it() {
         });
         wait_voters(&new, &["s4"]);
         assert_eq!(jobs_of(&new), ["before"]);
-        // As a new one it is welcome.
+        // Once wiped, a server can join as a new member.
         late[0].terminate();
         late[1].terminate();
         fs::remove_dir_all(late[0].data()).unwrap();
@@ -332,7 +333,7 @@ fn servers_that_joined_after_the_backup_are_refused_by_what_goes_on_from_it() {
         late[0].start();
         wait_voters(&new, &["s2", "s4"]);
         assert_eq!(jobs_of(&late[0]), ["before"]);
-        // What was recovered still meets the other one at times, and does not mind.
+        // Contact with the other stale server does not disturb the recovered cluster.
         late[1].launch();
         eventually("the last one hears it again", || (late[1].log().matches("which was replaced by cluster").count() > 1).then_some(()));
         wait_voters(&new, &["s2", "s4"]);

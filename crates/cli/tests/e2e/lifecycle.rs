@@ -1,4 +1,4 @@
-//! The order of a group's tasks, with real containers: who starts when, whose end is whose, and agents that die in between.
+//! Task lifecycle ordering with real containers: start order, how one task's exit affects the others, and agent crashes in between.
 
 use crate::{
     agent::Agent,
@@ -11,12 +11,12 @@ use crate::{
 use serde_json::{Value, json};
 use std::{fs, path::PathBuf};
 
-/// The file in which the tasks of a test say what they do, each line its own write.
+/// Defines the shell function `says`, which appends a line to the allocation's order file in a single write.
 const SAYS: &str = "says() { echo \"$NOMAD_TASK_NAME $1\" >>/alloc/data/order; }; ";
-/// Says that it is up, and stops as asked.
+/// A script that records `up`, and records `down` and exits on SIGINT or SIGTERM.
 const STAYS: &str = "trap 'says down; exit 0' INT TERM; says up; while :; do sleep 0.05; done";
 
-/// A further task of the group: as the first one, with another script, and what `edit` says.
+/// Adds a copy of the group's first task with another name and script, modified by `edit`.
 fn also(job: Job, name: &str, script: &str, edit: impl FnOnce(&mut Value)) -> Job {
     job.group(|g| {
         let mut task = g["Tasks"][0].clone();
@@ -38,12 +38,12 @@ fn order_file(agent: &Agent, alloc: &str) -> PathBuf {
     agent.data().join(format!("alloc/{alloc}/alloc/data/order"))
 }
 
-/// What the tasks said, in the order in which they did.
+/// The lines that the tasks recorded, in order.
 fn order(agent: &Agent, alloc: &str) -> Vec<String> {
     fs::read_to_string(order_file(agent, alloc)).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// Where in that order a task said something.
+/// The index of `line` in `order`.
 fn place(order: &[String], said: &str) -> usize {
     order.iter().position(|s| s == said).unwrap_or_else(|| panic!("nobody said {said:?}: {order:?}"))
 }
@@ -52,7 +52,7 @@ fn said(agent: &Agent, alloc: &str, what: &str) -> Vec<String> {
     eventually(&format!("{what:?} was said"), || Some(order(agent, alloc)).filter(|o| o.iter().any(|s| s == what)))
 }
 
-/// Each line comes after the one before.
+/// Asserts that `lines` appear in this order.
 fn assert_order(order: &[String], lines: &[&str]) {
     let places: Vec<usize> = lines.iter().map(|l| place(order, l)).collect();
     assert!(places.is_sorted(), "{lines:?} at {places:?} in {order:?}");
@@ -62,7 +62,7 @@ fn state<'a>(alloc: &'a Value, task: &str) -> &'a Value {
     &alloc["TaskStates"][task]
 }
 
-/// Submits a job and waits until its allocation has this status; returns the allocation's id.
+/// Submits a job, waits until its allocation has `status` and returns the allocation ID.
 fn until(agent: &Agent, job: &Job, status: &str) -> String {
     agent.api().submit(job);
     agent.api().wait(&format!("it is {status}"), &job.path("/allocations"), |all| {
@@ -169,7 +169,7 @@ fn a_task_waits_until_another_is_healthy_and_a_batch_until_it_ended() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = service("s", &format!("{SAYS}{STAYS}")).task(|t| t["After"] = json!([{ "Task": "db", "State": "healthy" }]));
-        // Its first life is too short to be healthy.
+        // The first run is too short to become healthy.
         let script = format!("says life; [ -e /alloc/data/lived ] || {{ touch /alloc/data/lived; exit 1; }}; {STAYS}");
         let job = also(job, "db", &script, |_| {}).restarts(3, 1);
         let job = job.set(|j| j["Update"]["MinHealthyTime"] = json!(seconds(1)));
@@ -208,7 +208,7 @@ fn an_agent_that_dies_between_two_tasks_goes_on_with_the_second() {
         let full = agent.api().wait_alloc(&alloc, "runs", |a| state(a, "t")["State"] == "running");
         assert_eq!(said(&agent, &alloc, "t up"), ["init begins", "init ends", "t up"]);
         assert_eq!((&state(&full, "init")["State"], &state(&full, "init")["Failed"]), (&json!("dead"), &json!(false)));
-        // One that dies later changes nothing of what comes last.
+        // A later agent crash does not affect the poststop task.
         agent.kill();
         agent.start();
         agent.api().stop(&job);
@@ -298,7 +298,7 @@ fn a_node_without_servers_ends_what_is_not_to_run_alone() {
     world(|world| {
         let quick = |c: &mut Value| {
             c["server"]["min_heartbeat_ttl"] = json!("1s");
-            // The servers are patient: what happens here is the node's own doing.
+            // With a long grace on the servers, any stop in this test is the client's own decision.
             c["server"]["heartbeat_grace"] = json!("1h");
         };
         let server = world.agent("s").server_only().set(quick).start();
@@ -349,7 +349,7 @@ fn tasks_are_started_anew_and_signalled_from_any_agent() {
         floe(&client, &["alloc", "signal", "-s", "SIGNOPE", &alloc, "t"]).fails(1, &["invalid signal \"SIGNOPE\""]);
         floe(&client, &["alloc", "signal", "-s", "SIGHUP", &alloc, "none"]).fails(1, &["its tasks are: t, other"]);
 
-        // Its policy allows no restart, and does not count this one.
+        // The restart policy allows no restarts, but a manual restart does not count against it.
         assert!(floe(&server, &["alloc", "restart", &alloc[..8], "t"]).ok().contains("restart requested"));
         let second = eventually("another process runs", || client.try_task_pid(&alloc, "t").filter(|pid| *pid != first));
         let seen = server
@@ -368,7 +368,7 @@ fn tasks_are_started_anew_and_signalled_from_any_agent() {
         server.api().stop(&job);
         eventually("it is over", || (server.api().get(&format!("/v1/allocation/{alloc}"))["ClientStatus"] == "complete").then_some(()));
         floe(&server, &["alloc", "restart", &alloc]).fails(1, &["nothing was done"]);
-        // A machine that runs tasks is not where secrets are read.
+        // Variables cannot be read through a client agent.
         floe(&client, &["var", "list"]).fails(1, &["must go through a server"]);
     });
 }

@@ -16,7 +16,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc, thread::sleep, time::Duration};
 
-/// A silent node is missed within five seconds.
+/// Shortens heartbeats so that a silent node is marked down within five seconds.
 fn impatient(config: &mut Value) {
     config["server"]["min_heartbeat_ttl"] = json!("1s");
     config["server"]["heartbeat_grace"] = json!("3s");
@@ -58,7 +58,8 @@ impl Task {
         Path::new(&format!("/proc/{}", self.pid)).exists()
     }
 
-    /// It has its PID, it alone runs, and its job has had `allocs` allocations.
+    /// Asserts that the task still runs with its original PID, as the job's only live allocation, and that the job has had `allocs`
+    /// allocations.
     fn assert_runs_on(&self, server: &Agent, allocs: usize) {
         wait_node(server, self.client.name(), "ready");
         let running = server.api().wait("one allocation is left", &self.job.path("/allocations"), |all| {

@@ -1,8 +1,8 @@
-//! Writers that go on whatever happens to the servers, and know what was acknowledged to them.
+//! Background writers that keep going through server failures and track which writes were acknowledged.
 //!
-//! Each writer has some jobs of its own, which it registers again and again, each time with the next edition in its description. After an answer that
-//! leaves open whether a write was done it leaves that job alone and takes a new one: so of every job it is known which edition it has, or which two it
-//! may have, and at which index the acknowledged one was written.
+//! Each writer repeatedly registers its own jobs, each time with the next edition in the job's metadata. After a write with an unknown
+//! outcome, it abandons that job and uses a new one. So each job has either one known edition or one of two, and the index of its
+//! acknowledged write is known.
 
 use crate::{
     agent::Agent,
@@ -23,46 +23,46 @@ use std::{
     time::Duration,
 };
 
-/// How many write at once.
+/// Number of concurrent writers.
 const WRITERS: usize = 4;
-/// How many jobs each of them has in hand.
+/// Number of jobs that each writer cycles through.
 const SLOTS: usize = 12;
-/// How many writes must be taken to have shown that they are.
+/// Number of acknowledged writes that shows progress.
 const ENOUGH: usize = 4;
-/// The pause of a writer after each answer: it is a load, not a flood.
+/// Delay after each write, to keep the load moderate.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// What is known of a job.
+/// The expected state of a job.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
-    /// The edition that was acknowledged, and the index of that write. Editions begin with 1.
+    /// The last acknowledged edition and the index of that write. Editions start at 1.
     acknowledged: Option<(u64, u64)>,
-    /// The next edition was sent, and nobody knows what became of it.
+    /// Whether the next edition was sent with an unknown outcome.
     in_doubt: bool,
 }
 
-/// How a write ended.
+/// The outcome of a write.
 enum End {
-    /// Done, at this index.
+    /// Committed at this index.
     Done(u64),
     Refused,
     Unknown,
 }
 
-/// Writers, the servers that they ask, and what they know.
+/// The writers' target servers and the record of their writes.
 #[derive(Default)]
 pub(crate) struct Load {
     servers: Mutex<Vec<(String, Api)>>,
     known: Mutex<BTreeMap<String, Known>>,
-    /// Writes that each server acknowledged, by name.
+    /// Number of acknowledged writes by server name.
     taken: Mutex<BTreeMap<String, usize>>,
     refused: AtomicUsize,
-    /// What the last refusal said.
+    /// The message of the last rejection.
     reason: Mutex<String>,
     is_over: AtomicBool,
 }
 
-/// Ends the writers also when the test fails.
+/// Stops the writers on drop, even if the test panics.
 struct OverAtEnd<'a>(&'a AtomicBool);
 
 impl Drop for OverAtEnd<'_> {
@@ -72,17 +72,17 @@ impl Drop for OverAtEnd<'_> {
 }
 
 impl Load {
-    /// Lets the writers ask this server, too.
+    /// Adds a target server.
     pub(crate) fn add(&self, server: &Agent) {
         self.servers.lock().unwrap().push((server.name().to_owned(), server.api()));
     }
 
-    /// Lets them ask it no more.
+    /// Removes a target server.
     pub(crate) fn remove(&self, server: &Agent) {
         self.servers.lock().unwrap().retain(|(name, _)| name != server.name());
     }
 
-    /// Plays a scenario while the writers write. Then every write that was acknowledged must be what these servers have.
+    /// Runs `scenario` while the writers are active, then prints statistics. Use [`Load::check`] to verify the writes.
     pub(crate) fn during(&self, scenario: impl FnOnce()) {
         thread::scope(|scope| {
             for writer in 0..WRITERS {
@@ -103,7 +103,7 @@ impl Load {
         );
     }
 
-    /// Waits until each server that is asked has acknowledged some more writes.
+    /// Waits until every target server has acknowledged several more writes.
     pub(crate) fn wait_taken(&self, when: &str) {
         let servers: Vec<String> = self.servers.lock().unwrap().iter().map(|(name, _)| name.clone()).collect();
         let taken = |name: &String| self.taken.lock().unwrap().get(name).copied().unwrap_or_default();
@@ -113,14 +113,14 @@ impl Load {
         });
     }
 
-    /// Waits until some more writes were acknowledged, by whichever server.
+    /// Waits until several more writes have been acknowledged by any server.
     pub(crate) fn wait_written(&self, when: &str) {
         let taken = || self.taken.lock().unwrap().values().sum::<usize>();
         let before = taken();
         eventually(&format!("writes are taken {when}"), || (taken() >= before + ENOUGH).then_some(()));
     }
 
-    /// Nothing that was acknowledged before is missing, as this server says while the writers go on.
+    /// Asserts that `server` has every write acknowledged so far. The writers may still be running.
     pub(crate) fn check_so_far(&self, server: &Agent) {
         let known = self.known.lock().unwrap().clone();
         let found = editions(server);
@@ -135,7 +135,7 @@ impl Load {
         }
     }
 
-    /// Every job is as it was acknowledged, as this server says when the writers are done.
+    /// Asserts that each job on `server` matches its acknowledged or in-doubt write. The writers must have stopped.
     pub(crate) fn check(&self, server: &Agent) {
         let found = editions(server);
         let known = self.known.lock().unwrap();
@@ -180,7 +180,7 @@ impl Load {
         }
     }
 
-    /// The server that is asked in a turn: each of them, by and by.
+    /// Picks a pseudo-random target server for this step.
     fn server(&self, turn: usize) -> Option<(String, Api)> {
         let servers = self.servers.lock().unwrap();
         let mixed = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
@@ -205,7 +205,7 @@ fn edition(job: &Value) -> (u64, u64) {
     (edition, job["JobModifyIndex"].as_u64().unwrap())
 }
 
-/// Registers an edition of a job that places nothing. An error is a refusal, in the server's words.
+/// Registers an edition of a job without allocations. An error is the server's rejection message.
 fn send(api: Api, job: &str, edition: u64) -> Result<End, String> {
     let job = service(job, "true").copies(0).set(|j| j["Meta"] = json!({ "edition": edition.to_string() }));
     let response = match api.try_send(&Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string())) {
@@ -216,9 +216,9 @@ fn send(api: Api, job: &str, edition: u64) -> Result<End, String> {
     let said = response.text();
     match response.status() {
         200 => Ok(End::Done(response.json()["JobModifyIndex"].as_u64().unwrap())),
-        // The token was read while the server started again, which has a new one.
+        // The token was read while the server was restarting, and the server now has a new one.
         403 if said.contains("ACL token not found") => Ok(End::Refused),
-        // A server that was removed says so to whoever asks it.
+        // A removed server reports its removal to every caller.
         status if status >= 500 || said.contains("was removed") => match response.header("x-floe-reason") {
             Some("in-doubt") => Ok(End::Unknown),
             _ => Err(said),

@@ -1,4 +1,4 @@
-//! What tasks write, sent elsewhere: to whom, with which words about it, and what becomes of it when nobody takes it.
+//! Log forwarding: sinks, labels, and the behaviour when a sink is unavailable.
 
 use crate::{
     agent::Agent,
@@ -21,7 +21,7 @@ use std::{
     thread,
 };
 
-/// Something that speaks Loki's push API, or none at times.
+/// A fake Loki push API that can be switched to fail requests.
 struct Loki {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -43,7 +43,7 @@ impl Loki {
                 if own.is_over.load(Ordering::Relaxed) {
                     return;
                 }
-                // One that is given up has nothing to say.
+                // Ignore errors from connections that the sender abandoned.
                 let _ = own.answer(stream.unwrap());
             }
         });
@@ -58,7 +58,7 @@ impl Loki {
         self.shared.is_away.store(is_away, Ordering::Relaxed);
     }
 
-    /// All lines, with their labels, in the order in which they came.
+    /// All lines with their labels, in arrival order.
     fn lines(&self) -> Vec<(Value, String)> {
         let streams = self.shared.streams.lock().unwrap();
         let lines =
@@ -98,7 +98,7 @@ impl Shared {
     }
 }
 
-/// A figure about the forwarder `name`.
+/// Reads a metric of the forwarder `name`.
 fn figure(agent: &Agent, figure: &str, name: &str) -> Option<f64> {
     let text = Request::get("/v1/metrics?format=prometheus").send(agent.http()).ok()?.text();
     let begin = format!("floe_log_forwarder_{figure}{{forwarder=\"{name}\"}} ");
@@ -109,7 +109,7 @@ fn wait_away(agent: &Agent) {
     eventually("the forwarder finds nobody", || (figure(agent, "up", "central") == Some(0.0)).then_some(()));
 }
 
-/// The numbers that the task `counts` has written, as they arrived.
+/// The numbers that the job `counts` printed, in arrival order.
 fn numbers(lines: impl Iterator<Item = String>) -> Vec<u64> {
     lines.filter_map(|line| line.strip_prefix("n ")?.parse().ok()).collect()
 }
@@ -118,7 +118,7 @@ fn in_file(path: &Path) -> Vec<Value> {
     fs::read_to_string(path).unwrap_or_default().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// The next entry of the world's journal, which is there only for that.
+/// Creates a temporary journald socket in the world and returns the next entry sent to it.
 fn journal_entry() -> String {
     let path = Path::new("/run/systemd/journal/socket");
     fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -141,7 +141,7 @@ fn every_line_arrives_once_with_whose_it_is() {
         assert!(["counts/t", "FLOE_JOB", "FLOE_ALLOC", &alloc].iter().all(|part| entry.contains(part)), "{entry}");
         eventually("lines arrive", || (loki.lines().len() > 20).then_some(()));
 
-        // Away, while the agent is replaced.
+        // The sink is down while the agent restarts.
         loki.is_away(true);
         wait_away(&agent);
         assert!(agent.terminate().success());
@@ -175,7 +175,7 @@ fn what_rotation_takes_from_an_absent_sink_is_counted_and_shown() {
         let loki = Loki::start();
         loki.is_away(true);
         let agent = world.agent("s").set(|c| c["client"]["log_forward"] = json!({ "central": loki.forwarder() })).start();
-        // Six times a megabyte, of which two are kept.
+        // The task writes 6 MB, and log rotation keeps two files of 1 MB.
         let script = "for i in 1 2 3 4 5 6; do yes \"$(printf %099d $i)\" | head -n 10000; sleep 2; done; printf last";
         let alloc = agent.api().run_one(&batch("loud", script));
         agent.api().wait_status(&alloc, "complete");
@@ -188,7 +188,7 @@ fn what_rotation_takes_from_an_absent_sink_is_counted_and_shown() {
         assert!(!notes.is_empty() && notes.iter().all(|(_, line)| line.contains("bytes of output were lost here")), "{notes:?}");
         let arrived: usize = lines.iter().map(|(_, line)| line.len() + 1).sum();
         let all = arrived as f64 + lost;
-        // A file that came and went between two looks counts as full, which it nearly was.
+        // A file that was created and rotated away between two polls is counted at full size, which it nearly had.
         assert!((all - 6e6).abs() < 1e4, "{arrived} bytes arrived, {lost} were lost");
     });
 }
@@ -220,7 +220,8 @@ fn a_task_that_puts_a_link_for_its_logs_shows_and_sends_nobody_elses() {
         let others = agent.data().join(format!("alloc/{victim}/alloc/logs"));
         let script =
             format!("mv /alloc/logs /alloc/own && ln -s {} /alloc/logs; echo $? >/alloc/data/done; exec sleep 10000", others.display());
-        // One that writes no logs does not have their folder mounted over, so it can put something else there; the other one's are read.
+        // A task with logs disabled has no mount on the log directory, so it can replace the directory with a link. The other task's logs
+        // are then read.
         let job = service("thief", "exec sleep 10000").group(|g| {
             let mut linker = g["Tasks"][0].clone();
             linker["Name"] = json!("linker");

@@ -1,4 +1,4 @@
-//! A clone has its source's data, so namespaces guard it too.
+//! A clone contains its source's data, so cloning needs permission in the source's namespace.
 
 use super::{Provider, SPECIFICATION, unmount_plugin_directories};
 use crate::{api::text, world::world};

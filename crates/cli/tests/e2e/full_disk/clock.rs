@@ -1,4 +1,4 @@
-//! A leader whose wall clock is an hour ahead for a moment.
+//! A leader whose wall clock briefly jumps an hour ahead.
 
 use crate::{
     api::text,
@@ -41,7 +41,7 @@ fn schedules_and_locks_follow_a_corrected_clock() {
             let next: floe_model::Timestamp = serde_json::from_value(api.get(&job.path("/periodic/next"))["NextLaunch"].clone()).unwrap();
             assert!((from..from + 600).contains(&(next.0.unsigned_abs() / 1_000_000_000)), "{next}");
             let status = world.floe(&["job", "status", "cron"]).ok();
-            // The same hour, which may just have ended.
+            // Compare only up to the hour, allowing for a rollover in between.
             let hour = |time: floe_model::Timestamp| format!("Next periodic launch: {}", &time.to_string()[..13]);
             assert!([next, next.plus(floe_model::Nanos::from_mins(1))].iter().any(|time| status.contains(&hour(*time))), "{status}");
         };

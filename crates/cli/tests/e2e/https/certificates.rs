@@ -63,7 +63,7 @@ mod slow {
             self.call(&["--data", &json!({ "ip": node.host.ip() }).to_string(), "http://127.0.0.1:8055/set-default-ipv4"]);
         }
 
-        /// Two ingress nodes without Caddy. The first has the lower ID, and so becomes the issuer when both have one.
+        /// Starts two ingress nodes without Caddy. The first has the lower ID, so it becomes the issuer once both run Caddy.
         fn nodes(&self) -> [IngressNode<'a>; 2] {
             let directory = format!("https://{}:14000/dir", self.host.ip());
             let settings =
@@ -76,7 +76,7 @@ mod slow {
             nodes
         }
 
-        /// A request whose certificate is verified. The error is curl's.
+        /// Sends a request with certificate verification. Returns curl's error on failure.
         fn visit(&self, node: &IngressNode<'_>, name: &str) -> Result<(), String> {
             let curl = || node.curl(self.host, &["--fail", "--cacert", self.root.to_str().unwrap(), &format!("https://{name}/")]);
             // A reloading Caddy may close a connection between its handshake and its first request.
@@ -134,7 +134,7 @@ mod slow {
         Some(node.api.try_get("/v1/var/floe/ingress/shop~example~com")?["Items"].clone())
     }
 
-    /// Gives Caddy what an agent of cluster version 13 would: the certificate in both lists.
+    /// Loads the Caddy configuration that an agent of cluster version 13 would produce, with the certificate in both lists.
     fn load_older_configuration(node: &IngressNode<'_>, items: &Value) {
         let mut config: Value = serde_json::from_str(&node.admin("/config/", &[])).unwrap();
         ["storage", "logging"].into_iter().for_each(|object| drop(config[object].as_object_mut().unwrap().remove("@id")));
@@ -142,7 +142,7 @@ mod slow {
         assert_eq!(node.admin("/load", &["--json", &config.to_string()]), "");
     }
 
-    /// Ends the visits also when the test fails.
+    /// Sets the flag on drop, so that the requests stop even if the test panics.
     struct SetOnDrop<'a>(&'a AtomicBool);
 
     impl Drop for SetOnDrop<'_> {
@@ -158,7 +158,7 @@ mod slow {
             let nodes = ca.nodes();
             let [low, high] = &nodes;
             ca.resolve_to(high);
-            // A node is visited while it has a Caddy. A visit holds the lock, so that none overlaps with a restart.
+            // A node gets requests only while its Caddy runs. Each request holds the lock, so that none overlaps with a restart.
             let caddies = [Mutex::new(None), Mutex::new(Some(high.caddy()))];
             let restart_caddy = |n: usize| {
                 let mut caddy = caddies[n].lock().unwrap();

@@ -1,4 +1,4 @@
-//! Requests through ingress while a backend's machine is cut off.
+//! Requests through ingress while a backend's machine is partitioned away.
 
 mod slow {
     use super::super::{IngressNode, echo};

@@ -1,4 +1,4 @@
-//! What an `ingress` block does to requests.
+//! Request handling as configured by the `ingress` block.
 
 mod slow {
     use super::super::{IngressNode, echo, self_signed, store_certificate};
@@ -92,7 +92,7 @@ mod slow {
         });
     }
 
-    /// Responds as a gRPC server does: by HTTP/2 alone, and with its status in a trailer.
+    /// Responds like a gRPC server: over HTTP/2 only, with the status in a trailer.
     fn grpc_server(listener: TcpListener) -> tokio::runtime::Runtime {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         listener.set_nonblocking(true).unwrap();

@@ -8,7 +8,7 @@ fn floe(world: &World, line: &str, more: &[&str]) -> crate::command::Outcome {
     world.floe(&line.split(' ').chain(more.iter().copied()).collect::<Vec<_>>())
 }
 
-/// Gives the role `deploy` to the logins by the method `idp` that match.
+/// Grants the role `deploy` to logins through the auth method `idp` that match `selector`.
 fn bind(world: &World, selector: &str) {
     floe(world, "acl policy apply nodes", &[world.file("policy.hcl", "node { policy = \"read\" }").to_str().unwrap()]).ok();
     floe(world, "acl role create -name deploy -policy nodes", &[]).ok();
@@ -76,7 +76,7 @@ mod slow {
             let login = Running::start(world.program("sh", &["-c", "PATH= exec \"$0\" login -method idp 2>&1", crate::command::FLOE]));
             let output = login.wait_for("code_challenge_method=S256");
             let query = output.split_once('?').unwrap().1.lines().next().unwrap();
-            // These two requests are what the browser does.
+            // These two requests simulate the browser.
             let grant = shell(world, &format!("curl -sSf -H \"X-Vault-Token: $(cat user-token)\" '{provider}/authorize?{query}'"));
             let code = serde_json::from_str::<Value>(&grant).unwrap()["code"].as_str().unwrap().to_owned();
             let callback = |state: &str| shell(world, &format!("curl -sS '{redirect}?code={code}&state={state}'"));

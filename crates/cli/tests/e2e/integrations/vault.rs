@@ -17,14 +17,15 @@ mod slow {
     const POLICY: &str = r#"path "secret/*" { capabilities = ["read", "list"] }
     path "pki/issue/web" { capabilities = ["update"] }
     path "nomad/creds/app" { capabilities = ["read"] }"#;
-    /// Prints the token and the rendered file at each start.
+    /// Prints the Vault token and `$PASSWORD` at each start.
     const SCRIPT: &str = "echo start $VAULT_TOKEN $PASSWORD; exec sleep 10000";
 
     fn vault(world: &World, line: &str) -> String {
         shell(world, &format!("VAULT_ADDR=http://127.0.0.1:8200 vault {line}"))
     }
 
-    /// Vault with JWT auth against an agent's keys. Role `web` has tokens of this period, and `short` tokens that end after 5 seconds.
+    /// Starts Vault and an agent, with JWT auth against the agent's keys. Role `web` issues tokens with `period`, and role `short` tokens
+    /// that expire after 5 seconds.
     fn start(world: &World, period: &str) -> (Running, Arc<Agent>) {
         let server = serve(world, 8200, "vault server -dev -dev-root-token-id=test-token");
         server.wait_for("Root Token");
@@ -53,7 +54,7 @@ mod slow {
         following(job, source, path, |t| t["ChangeMode"] = json!("noop"))
     }
 
-    /// Waits until Vault has seen a renewal after the last one that was noted.
+    /// Waits until the expiry time that `lookup` reports changes, which shows a renewal.
     fn wait_renewed(world: &World, lookup: &str) {
         let expiry = || serde_json::from_str::<Value>(&vault(world, lookup)).unwrap()["data"]["expire_time"].clone();
         let before = expiry();
@@ -133,7 +134,7 @@ mod slow {
             let (lease, pem) = (file(&agent, &alloc, "local/lease"), file(&agent, &alloc, "local/pem"));
             assert!(pem.contains("-----END CERTIFICATE-----\n-----BEGIN EC PRIVATE KEY-----"));
 
-            // Neither a task restart nor an agent restart creates other credentials.
+            // Neither a task restart nor an agent restart creates new credentials.
             api.put(&format!("/v1/client/allocation/{alloc}/restart"), &json!({}));
             api.wait_output(&alloc, "t", "start\nstart\n");
             agent.kill();

@@ -1,7 +1,8 @@
-//! The task environment, against what Nomad 2.0 gave the job in `environment.hcl` on a node with the same address.
+//! Compares the task environment with the one that Nomad 2.0 produced for `environment.hcl` on a node with the same address.
 //!
-//! `environment.txt` has the variables of host mode and, after an empty line, those that bridge mode adds. The agent's own variables, which Nomad
-//! passes on and floe does not, are left out. So is `NOMAD_CPU_CORES`, which Nomad sets to a space when no core is reserved.
+//! `environment.txt` lists the variables of host mode and, after an empty line, those that bridge mode adds. It omits the agent's own
+//! variables, which Nomad forwards and floe does not. It also omits `NOMAD_CPU_CORES`, which Nomad sets to a space when no core is
+//! reserved.
 
 use crate::{
     api::{id, text},

@@ -46,7 +46,7 @@ fn services_and_checks_are_interpolated_and_follow_the_node() {
         eventually("both services have the new address", || (listed("shop-0")[0] == moved && listed("page")[0] == moved).then_some(()));
         assert_eq!(listed("page")[1], json!(["index.html"]));
 
-        // An update in place is healthy only if the checks still pass.
+        // An in-place update is healthy only if the checks still pass.
         let job = job.task(|t| t["Services"][0]["Tags"] = json!(["${NOMAD_TASK_NAME}@${NOMAD_IP_http}"]));
         assert_eq!(agent.api().run_one(&job), alloc);
         agent.api().wait_alloc(&alloc, "passes its checks again", |a| a["DeploymentStatus"]["Healthy"] == true);
@@ -61,7 +61,7 @@ fn a_reload_does_not_wait_for_a_turn_even_behind_a_restart() {
     world(|world| {
         let agent = world.start_agent("n1");
         let source = "backends={{ len (nomadService \"backend\") }}\n";
-        // No allocation becomes healthy during the test, so none gets a turn.
+        // No allocation becomes healthy during the test, so none gets a restart slot.
         let update = json!({ "MaxParallel": 1, "MinHealthyTime": seconds(280) });
         let proxy = service("proxy", "trap 'cat /local/upstreams' HUP; echo ready; while :; do sleep 0.1; done");
         let proxy =

@@ -1,4 +1,4 @@
-//! What `job run` and `alloc logs` report.
+//! The output of `job run` and `alloc logs`.
 
 use crate::{
     agent::Agent,

@@ -1,4 +1,4 @@
-//! Outages of full length, with the default heartbeat timing.
+//! Full-length outages, with the default heartbeat timing.
 
 use super::{Task, sleeper, stall, wait_node};
 use crate::{
