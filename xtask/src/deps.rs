@@ -39,7 +39,7 @@ impl Policy {
                 .map(|(name, one)| Ok((name, licensees(&one)?)))
                 .collect::<Result<_>>()?,
             clarified: entries(licenses, "clarify")
-                .filter_map(|entry| Some((crate_of(entry)?, entry.get("expression")?.as_str()?.to_owned())))
+                .filter_map(|entry| Some((crate_name(entry)?, entry.get("expression")?.as_str()?.to_owned())))
                 .collect(),
             registries: strings(sources, "allow-registry"),
             duplicates: per_crate(bans, "skip", "").into_keys().collect(),
@@ -76,12 +76,12 @@ fn check_licence(policy: &Policy, package: &Package) -> Option<String> {
 }
 
 /// Local crates that replace third-party ones (`[patch.crates-io]`).
-const STAND_INS: &[&str] = &["base2histogram"];
+const PATCHED_CRATES: &[&str] = &["base2histogram"];
 
 fn check_source(policy: &Policy, package: &Package) -> Option<String> {
     let Package { name, version, .. } = package;
     let Some(source) = &package.source else {
-        return (!package.is_member && !STAND_INS.contains(&name.as_str()))
+        return (!package.is_member && !PATCHED_CRATES.contains(&name.as_str()))
             .then(|| format!("{name} {version}: comes from a path outside the workspace"));
     };
     let registry = source.strip_prefix("registry+").or_else(|| source.strip_prefix("sparse+"));
@@ -94,7 +94,7 @@ fn check_duplicates(policy: &Policy, graph: &Graph) -> Vec<String> {
     for package in graph.packages.values() {
         versions.entry(&package.name).or_default().push(&package.version);
     }
-    let several = |name: &str| versions.get(name).is_some_and(|versions| versions.len() > 1);
+    let has_duplicates = |name: &str| versions.get(name).is_some_and(|versions| versions.len() > 1);
     let mut violations = Vec::new();
     for (name, versions) in &versions {
         if versions.len() > 1 && !policy.duplicates.contains(*name) {
@@ -104,7 +104,7 @@ fn check_duplicates(policy: &Policy, graph: &Graph) -> Vec<String> {
             ));
         }
     }
-    let stale = policy.duplicates.iter().filter(|name| !several(name));
+    let stale = policy.duplicates.iter().filter(|name| !has_duplicates(name));
     violations.extend(stale.map(|name| format!("{name}: in [bans] skip of deny.toml, but only one version is left: remove it there")));
     violations
 }
@@ -138,13 +138,13 @@ fn entries<'a>(table: &'a Table, key: &str) -> impl Iterator<Item = &'a Table> {
 }
 
 /// The name in `crate = "name"` or `crate = "name@version"`.
-fn crate_of(entry: &Table) -> Option<String> {
+fn crate_name(entry: &Table) -> Option<String> {
     Some(entry.get("crate")?.as_str()?.split('@').next()?.to_owned())
 }
 
 /// The list `field` of each entry of `key`, by crate.
 fn per_crate(table: &Table, key: &str, field: &str) -> BTreeMap<String, BTreeSet<String>> {
-    entries(table, key).filter_map(|entry| Some((crate_of(entry)?, strings(entry, field)))).collect()
+    entries(table, key).filter_map(|entry| Some((crate_name(entry)?, strings(entry, field)))).collect()
 }
 
 #[cfg(test)]
@@ -168,7 +168,7 @@ mod tests {
     "#;
 
     /// A workspace of one crate that uses `one` and both versions of `old`.
-    fn small() -> Graph {
+    fn small_graph() -> Graph {
         let mut graph = graph(&[("floe-a", "one", DepKind::Normal), ("floe-a", "old", DepKind::Normal)]);
         let mut older = graph.packages.get("old").unwrap().clone();
         older.version = "0.1.0".to_owned();
@@ -177,7 +177,7 @@ mod tests {
     }
 
     fn check_with(change: impl FnOnce(&mut Graph)) -> Vec<String> {
-        let mut graph = small();
+        let mut graph = small_graph();
         change(&mut graph);
         check(&Policy::parse(POLICY).unwrap(), &graph)
     }
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_policy_allows_passes() {
+    fn allowed_licences_pass() {
         assert_eq!(check_with(|_| {}), Vec::<String>::new());
         for licence in ["MIT OR GPL-3.0", "MIT/Apache-2.0", "(MIT OR Apache-2.0) AND ISC"] {
             assert_eq!(change_one(|package| package.license = Some(licence.to_owned())), Vec::<String>::new(), "{licence}");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn licences_outside_the_policy_are_named() {
+    fn disallowed_licences_are_reported() {
         for licence in [Some("GPL-3.0"), Some("MIT AND GPL-3.0"), Some("Unicode-3.0"), Some("nonsense here"), None] {
             let found = change_one(|package| package.license = licence.map(str::to_owned));
             assert!(matches!(found.as_slice(), [one] if one.starts_with("one 1.0.0: ")), "{licence:?}: {found:?}");
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_outside_the_policy_are_named() {
+    fn disallowed_sources_are_reported() {
         for source in [Some("git+https://example.org/one#abc"), Some("registry+https://example.org/index"), None] {
             let found = change_one(|package| package.source = source.map(str::to_owned));
             assert!(matches!(found.as_slice(), [one] if one.starts_with("one 1.0.0: comes from ")), "{source:?}: {found:?}");
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_version_needs_a_reason_and_a_reason_needs_a_second_version() {
+    fn duplicates_and_stale_skips_are_reported() {
         let second = check_with(|graph| {
             let mut second = graph.packages.get("one").unwrap().clone();
             second.version = "2.0.0".to_owned();
@@ -236,7 +236,7 @@ mod tests {
     fn only_a_wrapper_may_use_a_banned_crate() {
         let used_by = |name: &str| {
             let mut with_redb = graph(&[(name, "redb", DepKind::Dev)]);
-            with_redb.packages.append(&mut small().packages);
+            with_redb.packages.append(&mut small_graph().packages);
             check(&Policy::parse(POLICY).unwrap(), &with_redb)
         };
         assert_eq!(used_by("floe-store"), Vec::<String>::new());
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn deny_toml_and_the_layers_agree_on_who_owns_what() {
+    fn deny_toml_and_layers_agree_on_library_owners() {
         let policy = Policy::parse(include_str!("../../deny.toml")).unwrap();
         for (library, owner) in OWNED {
             let wrappers = policy.wrappers.get(*library).unwrap_or_else(|| panic!("deny.toml does not restrict {library}"));

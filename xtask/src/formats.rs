@@ -22,6 +22,35 @@ const LOCAL: &[&str] = &[
     "agent/src/departure.rs",
 ];
 
+/// Rust names that have changed since `formats/` recorded them, as (current, recorded). None of them is serialized.
+const RENAMED: &[(&str, &str)] = &[
+    ("ArchiveChunk", "Piece"),
+    ("CaState", "Authorities"),
+    ("Checkpoint", "Saved"),
+    ("DrainMarker", "Note"),
+    ("DynamicMetadata", "Said"),
+    ("DynamicVolume", "MadeVolume"),
+    ("EncryptedCa", "SealedAuthority"),
+    ("ImageRecord", "Record"),
+    ("InitialServers", "Founding"),
+    ("Reencrypted", "Resealed"),
+    ("client::Change Metadata", "client::Change Said"),
+    ("client::Change RemoveAllocation", "client::Change Forget"),
+    ("client::Change RemoveNetwork", "client::Change NoNetwork"),
+    ("client::Change RemoveVolume", "client::Change NoVolume"),
+];
+
+/// A member with the names under which it is recorded. Only whole words are replaced.
+fn with_recorded_names(member: &str) -> String {
+    let is_word = |c: char| c.is_alphanumeric() || c == '_';
+    RENAMED.iter().fold(member.to_owned(), |mut text, (current, recorded)| {
+        let is_whole = |at: &usize| !text[..*at].ends_with(is_word) && !text[at + current.len()..].starts_with(is_word);
+        let found: Vec<usize> = text.rmatch_indices(current).map(|(at, _)| at).filter(is_whole).collect();
+        found.into_iter().for_each(|at| text.replace_range(at..at + current.len(), recorded));
+        text
+    })
+}
+
 /// The schema, cluster version and test names in the current source.
 #[derive(Debug)]
 pub(crate) struct Current {
@@ -46,7 +75,8 @@ impl Current {
         };
         let members = (replicated.iter().map(|member| format!("raft {member}")))
             .chain(local.difference(&replicated).map(|member| format!("local {member}")))
-            .chain([format!("FORM {}", constant("FORM: &str")?)]);
+            .map(|member| with_recorded_names(&member))
+            .chain([format!("FORM {}", constant("DIGEST_VERSION: &str")?)]);
         let tests = sources.values().flat_map(|text| text.split("#[test]").skip(1).chain(text.split("#[tokio::test").skip(1)));
         let tests = tests.filter_map(|rest| Some(rest.split_once("fn ")?.1.split_once('(')?.0.to_owned()));
         Ok(Self { members: members.collect(), cluster_version: constant("CLUSTER_VERSION: u32")?.parse()?, tests: tests.collect() })
@@ -81,7 +111,7 @@ pub(crate) fn check(current: &Current, records: &BTreeMap<u32, String>) -> Vec<S
                         (!is_change, "this changes nothing"),
                         (!has_test, "name the test of its version gate or migration above it, as `test NAME`"),
                         (is_replicated && *version > current.cluster_version, "raise CLUSTER_VERSION"),
-                        (changes_digests && !text.contains("\n+ FORM "), "skip the field when it is empty, or raise FORM"),
+                        (changes_digests && !text.contains("\n+ FORM "), "skip the field when it is empty, or raise DIGEST_VERSION"),
                     ]
                     .into_iter()
                     .find_map(|(applies, problem)| applies.then_some(problem))
@@ -130,7 +160,13 @@ mod tests {
 
     #[test]
     fn a_field_that_is_always_written_needs_a_new_digest_form() {
-        assert!(violations(&[OLD, ALWAYS], 13, &format!("test gate\n+ {ALWAYS}")).contains("raise FORM"));
+        assert!(violations(&[OLD, ALWAYS], 13, &format!("test gate\n+ {ALWAYS}")).contains("raise DIGEST_VERSION"));
         assert_eq!(violations(&[OLD, ALWAYS, "FORM 6"], 13, &format!("test gate\n+ {ALWAYS}\n+ FORM 6")), "");
+    }
+
+    #[test]
+    fn renamed_types_keep_their_recorded_names() {
+        assert_eq!(with_recorded_names("raft state::CaState a: Vec<CaState>"), "raft state::Authorities a: Vec<Authorities>");
+        assert_eq!(with_recorded_names("raft state::OldCaState a: CaStates"), "raft state::OldCaState a: CaStates");
     }
 }

@@ -202,7 +202,7 @@ const IMPURE: &[&str] = &[
 ];
 
 /// Libraries that a pure crate may not depend on, even transitively.
-const IMPURE_ANYWHERE: &[&str] =
+const IMPURE_TRANSITIVE: &[&str] =
     &["tokio", "mio", "async-std", "smol", "hyper", "reqwest", "axum", "socket2", "redb", "openraft", "libcontainer", "rtnetlink"];
 
 /// The package and layer name of the binary. Every other package is called floe-NAME.
@@ -210,14 +210,14 @@ const BINARY: (&str, &str) = ("floe", "cli");
 
 /// What kind of crate `package` is, or `None` when the table has no row for it.
 pub(crate) fn kind_of(package: &str) -> Option<Kind> {
-    row(package).map(|layer| layer.kind)
+    find_layer(package).map(|layer| layer.kind)
 }
 
 /// All edges of the workspace that the table does not allow.
 pub(crate) fn check(graph: &Graph) -> Vec<String> {
     let mut violations = Vec::new();
     for package in graph.members().filter(|package| package.name != "xtask") {
-        let Some(layer) = row(&package.name) else {
+        let Some(layer) = find_layer(&package.name) else {
             violations.push(format!("{}: no row in xtask/src/layers.rs; add one here and in ARCHITECTURE.md", package.name));
             continue;
         };
@@ -225,7 +225,7 @@ pub(crate) fn check(graph: &Graph) -> Vec<String> {
             violations.extend(check_edge(layer, package, dependency));
         }
         if layer.kind == Kind::Pure {
-            violations.extend(check_reach(graph, package));
+            violations.extend(check_transitive(graph, package));
         }
     }
     violations
@@ -233,29 +233,29 @@ pub(crate) fn check(graph: &Graph) -> Vec<String> {
 
 fn check_edge(layer: &Layer, package: &Package, dependency: &Dependency) -> Option<String> {
     let (from, to) = (&package.name, &dependency.name);
-    let how = if dependency.kind == DepKind::Dev { "in tests " } else { "" };
+    let scope = if dependency.kind == DepKind::Dev { "in tests " } else { "" };
     if let Some(short) = to.strip_prefix("floe-") {
         // Tests may additionally use any pure crate. A pure crate's tests stay pure, so they run in milliseconds and in the simulation.
         let allowed = short == "errors" || layer.may_use.contains(&short);
         let pure_test = dependency.kind == DepKind::Dev && kind_of(to) == Some(Kind::Pure);
-        return (!allowed && !pure_test).then(|| format!("{from} -> {to}: {} may not {how}use {short}", layer.name));
+        return (!allowed && !pure_test).then(|| format!("{from} -> {to}: {} may not {scope}use {short}", layer.name));
     }
     if let Some((_, owner)) = OWNED.iter().find(|(library, owner)| library == to && *owner != layer.name) {
         return Some(format!("{from} -> {to}: only {owner} may use it; ask for what you need there"));
     }
-    let impure = layer.kind == Kind::Pure && (IMPURE.contains(&to.as_str()) || IMPURE_ANYWHERE.contains(&to.as_str()));
-    impure.then(|| format!("{from} -> {to}: {} is pure and may not {how}use it", layer.name))
+    let impure = layer.kind == Kind::Pure && (IMPURE.contains(&to.as_str()) || IMPURE_TRANSITIVE.contains(&to.as_str()));
+    impure.then(|| format!("{from} -> {to}: {} is pure and may not {scope}use it", layer.name))
 }
 
 /// Reports impure libraries that a pure crate reaches transitively. Dev-dependencies are exempt: proptest and insta write files.
-fn check_reach(graph: &Graph, package: &Package) -> Vec<String> {
+fn check_transitive(graph: &Graph, package: &Package) -> Vec<String> {
     let direct: BTreeSet<&str> = package.declared.iter().map(|dependency| dependency.name.as_str()).collect();
     let Some(id) = graph.member_id(&package.name) else { return Vec::new() };
     graph
         .closure(vec![id], &[DepKind::Normal])
         .iter()
         .filter_map(|reached| graph.packages.get(reached))
-        .filter(|reached| IMPURE_ANYWHERE.contains(&reached.name.as_str()) && !direct.contains(reached.name.as_str()))
+        .filter(|reached| IMPURE_TRANSITIVE.contains(&reached.name.as_str()) && !direct.contains(reached.name.as_str()))
         .map(|reached| {
             format!(
                 "{} ~> {}: a pure crate reaches it through its dependencies (cargo tree -i {})",
@@ -265,7 +265,7 @@ fn check_reach(graph: &Graph, package: &Package) -> Vec<String> {
         .collect()
 }
 
-fn row(package: &str) -> Option<&'static Layer> {
+fn find_layer(package: &str) -> Option<&'static Layer> {
     let short = if package == BINARY.0 { BINARY.1 } else { package.strip_prefix("floe-")? };
     LAYERS.iter().find(|layer| layer.name == short)
 }
@@ -282,13 +282,13 @@ mod tests {
     }
 
     /// All layers that `name` can reach according to the table.
-    fn reach(name: &str) -> BTreeSet<&'static str> {
+    fn reachable(name: &str) -> BTreeSet<&'static str> {
         let mut seen = BTreeSet::new();
-        let mut open = vec![name.to_owned()];
-        while let Some(next) = open.pop() {
+        let mut pending = vec![name.to_owned()];
+        while let Some(next) = pending.pop() {
             for target in LAYERS.iter().find(|layer| layer.name == next).unwrap().may_use {
                 if seen.insert(*target) {
-                    open.push((*target).to_owned());
+                    pending.push((*target).to_owned());
                 }
             }
         }
@@ -296,19 +296,19 @@ mod tests {
     }
 
     #[test]
-    fn the_table_keeps_its_direction() {
+    fn layer_table_is_acyclic_and_ordered() {
         for layer in LAYERS {
-            let reached = reach(layer.name);
+            let reached = reachable(layer.name);
             assert!(!reached.contains(layer.name), "{} reaches itself", layer.name);
             if layer.kind == Kind::Pure {
                 assert!(reached.iter().all(|name| kind_of(&format!("floe-{name}")) == Some(Kind::Pure)), "{} is not pure", layer.name);
             }
         }
-        assert!(!reach("server").contains("runtime"), "the servers' side must not know how containers run");
+        assert!(!reachable("server").contains("runtime"), "the servers' side must not know how containers run");
         for edge in ["runtime", "network"] {
-            assert!(!reach(edge).contains("server"), "{edge} must not know the server");
+            assert!(!reachable(edge).contains("server"), "{edge} must not know the server");
         }
-        assert!(!reach("scheduler").contains("store"));
+        assert!(!reachable("scheduler").contains("store"));
     }
 
     #[test]
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_violations_are_named() {
+    fn forbidden_edges_are_reported() {
         for (from, to, kind) in [
             ("floe-server", "floe-runtime", DepKind::Normal),
             ("floe-runtime", "floe-server", DepKind::Normal),

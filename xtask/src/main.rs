@@ -12,13 +12,13 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout)]
 
-mod again;
 mod deps;
 mod formats;
 mod headers;
 mod layers;
 mod metadata;
 mod purity;
+mod retry;
 mod scan;
 mod schema;
 
@@ -58,7 +58,7 @@ fn run(args: &[&str]) -> Result<Vec<String>> {
         ["deps"] => check_deps(&root),
         ["formats"] => check_formats(&root),
         ["formats", root] => check_formats(Path::new(root)),
-        ["again", log, cargo_args @ ..] => run_again(&root, Path::new(log), cargo_args),
+        ["again", log, cargo_args @ ..] => retry_failed_tests(&root, Path::new(log), cargo_args),
         ["-h" | "--help" | "help"] => {
             println!("{USAGE}");
             Ok(Vec::new())
@@ -76,8 +76,8 @@ fn check_layers(root: &Path) -> Result<Vec<String>> {
         edges += graph.floe_edges(package).count();
         for path in rust_files(&package.directory)? {
             let text = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-            let shown = path.strip_prefix(root).unwrap_or(&path).display().to_string();
-            violations.extend(headers::check(&shown, &text));
+            let relative = path.strip_prefix(root).unwrap_or(&path).display().to_string();
+            violations.extend(headers::check(&relative, &text));
             sources += 1;
         }
         if layers::kind_of(&package.name) == Some(Kind::Pure) {
@@ -112,14 +112,14 @@ fn check_formats(root: &Path) -> Result<Vec<String>> {
 }
 
 /// Retries failed tests serially, and reports those that pass as flaky.
-fn run_again(root: &Path, log: &Path, cargo_args: &[&str]) -> Result<Vec<String>> {
+fn retry_failed_tests(root: &Path, log: &Path, cargo_args: &[&str]) -> Result<Vec<String>> {
     let text = std::fs::read(log).with_context(|| format!("read {}", log.display()))?;
-    let targets = match again::plan(&String::from_utf8_lossy(&text)) {
+    let targets = match retry::plan(&String::from_utf8_lossy(&text)) {
         Ok(targets) => targets,
         Err(reason) => return Ok(vec![format!("no failed test is run again: {reason}")]),
     };
     let mut violations = Vec::new();
-    for again::Again { target, tests } in targets {
+    for retry::Retry { target, tests } in targets {
         // Select the whole workspace, as in the first run: a subset would resolve different features and rebuild everything.
         let mut cargo = Command::new("cargo");
         cargo.current_dir(root).args(["test", "--workspace", "--test", &target]).args(cargo_args);
@@ -128,7 +128,7 @@ fn run_again(root: &Path, log: &Path, cargo_args: &[&str]) -> Result<Vec<String>
         let output = String::from_utf8_lossy(&run.stdout);
         print!("{output}");
         for test in tests {
-            if again::has_passed(&output, &test) {
+            if retry::has_passed(&output, &test) {
                 println!("FLAKY: {test} of {target} failed beside others and passed alone");
             } else {
                 violations.push(format!("{test} of {target} failed twice"));
@@ -140,19 +140,19 @@ fn run_again(root: &Path, log: &Path, cargo_args: &[&str]) -> Result<Vec<String>
 
 /// The root of the workspace that this binary was built in, regardless of the working directory.
 fn workspace_root() -> Result<PathBuf> {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    Ok(own.parent().context("find the workspace: xtask has no parent folder")?.to_path_buf())
+    let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    Ok(manifest_dir.parent().context("find the workspace: xtask has no parent folder")?.to_path_buf())
 }
 
 /// Rust files below `directory`, sorted, so that reports do not depend on the file system.
 fn rust_files(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    let mut open = vec![directory.to_path_buf()];
-    while let Some(folder) = open.pop() {
-        for entry in std::fs::read_dir(&folder).with_context(|| format!("list {}", folder.display()))? {
+    let mut pending = vec![directory.to_path_buf()];
+    while let Some(dir) = pending.pop() {
+        for entry in std::fs::read_dir(&dir).with_context(|| format!("list {}", dir.display()))? {
             let path = entry?.path();
             if path.is_dir() && path.file_name() != Some("target".as_ref()) {
-                open.push(path);
+                pending.push(path);
             } else if path.extension() == Some("rs".as_ref()) {
                 found.push(path);
             }

@@ -98,13 +98,13 @@ impl Graph {
     /// because cargo does not build those of dependencies.
     pub(crate) fn closure(&self, starts: Vec<String>, kinds: &[DepKind]) -> BTreeSet<String> {
         let mut seen: BTreeSet<String> = starts.iter().cloned().collect();
-        let mut open: Vec<(String, bool)> = starts.into_iter().map(|id| (id, true)).collect();
-        while let Some((id, is_start)) = open.pop() {
+        let mut pending: Vec<(String, bool)> = starts.into_iter().map(|id| (id, true)).collect();
+        while let Some((id, is_start)) = pending.pop() {
             let Some(package) = self.packages.get(&id) else { continue };
             for (target, kind) in &package.resolved {
-                let counts = kinds.contains(kind) && (is_start || *kind != DepKind::Dev);
-                if counts && seen.insert(target.clone()) {
-                    open.push((target.clone(), false));
+                let follow = kinds.contains(kind) && (is_start || *kind != DepKind::Dev);
+                if follow && seen.insert(target.clone()) {
+                    pending.push((target.clone(), false));
                 }
             }
         }
@@ -124,12 +124,12 @@ impl Graph {
 /// Runs cargo and returns what it prints.
 fn cargo(root: &Path, arguments: &[&str]) -> Result<String> {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let shown = arguments.first().copied().unwrap_or_default();
-    let output = Command::new(program).args(arguments).current_dir(root).output().with_context(|| format!("run cargo {shown}"))?;
+    let subcommand = arguments.first().copied().unwrap_or_default();
+    let output = Command::new(program).args(arguments).current_dir(root).output().with_context(|| format!("run cargo {subcommand}"))?;
     if !output.status.success() {
-        bail!("cargo {shown} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+        bail!("cargo {subcommand} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     }
-    String::from_utf8(output.stdout).with_context(|| format!("read the output of cargo {shown}"))
+    String::from_utf8(output.stdout).with_context(|| format!("read the output of cargo {subcommand}"))
 }
 
 /// `serde v1.0.229 (*)` is serde, 1.0.229.
@@ -217,7 +217,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn reads_members_edges_and_drops_what_no_edge_reaches() {
+    fn parses_members_and_edges_and_drops_unreachable_packages() {
         let value = json!({
             "workspace_members": ["a-id"],
             "packages": [
@@ -238,7 +238,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_lines_of_a_tree_are_packages() {
+    fn parses_cargo_tree_lines() {
         let package = |name: &str, version: &str| Some((name.to_owned(), version.to_owned()));
         assert_eq!(parse_tree_line("serde v1.0.229 (*)"), package("serde", "1.0.229"));
         assert_eq!(parse_tree_line("floe v0.1.0 (/w/crates/cli)"), package("floe", "0.1.0"));
@@ -247,7 +247,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_closure_follows_development_edges_of_the_start_only() {
+    fn closure_follows_dev_edges_only_from_start() {
         let graph = graph(&[("floe-a", "x", DepKind::Dev), ("x", "y", DepKind::Normal), ("x", "z", DepKind::Dev)]);
         let reached = graph.closure(vec!["floe-a".to_owned()], &[DepKind::Normal, DepKind::Dev]);
         assert_eq!(reached.into_iter().collect::<Vec<_>>(), ["floe-a", "x", "y"]);

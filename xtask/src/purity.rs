@@ -28,7 +28,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
 ];
 
 /// Plain data inside a forbidden module: addresses do no I/O.
-const DATA: &[&str] = &[
+const ALLOWED_TYPES: &[&str] = &[
     "std::net::IpAddr",
     "std::net::Ipv4Addr",
     "std::net::Ipv6Addr",
@@ -67,14 +67,14 @@ pub(crate) fn check(package: &Package, sources: &[(PathBuf, String)]) -> Vec<Str
         if tests.iter().any(|test| file.starts_with(test)) {
             continue;
         }
-        for named in &scan.named {
-            let Some((rule, why)) = forbidden(&named.path) else { continue };
-            if let Some(at) = exception(package, file, &named.path) {
+        for path_use in &scan.paths {
+            let Some((rule, reason)) = forbidden(&path_use.path) else { continue };
+            if let Some(at) = exception(package, file, &path_use.path) {
                 used.insert(at);
                 continue;
             }
-            let (name, path) = (&package.name, named.path.join("::"));
-            violations.push(format!("{name}/{}:{}: {path}: a pure crate may not use {rule}: it {why}", file.display(), named.line));
+            let (name, path) = (&package.name, path_use.path.join("::"));
+            violations.push(format!("{name}/{}:{}: {path}: a pure crate may not use {rule}: it {reason}", file.display(), path_use.line));
         }
     }
     violations.extend(unused_exceptions(package, &used));
@@ -82,7 +82,7 @@ pub(crate) fn check(package: &Package, sources: &[(PathBuf, String)]) -> Vec<Str
 }
 
 fn forbidden(path: &[String]) -> Option<(&'static str, &'static str)> {
-    if DATA.iter().any(|data| starts_with(path, data)) {
+    if ALLOWED_TYPES.iter().any(|data| starts_with(path, data)) {
         return None;
     }
     let rule = FORBIDDEN.iter().find(|(rule, _)| match path.split_last() {
@@ -96,8 +96,8 @@ fn forbidden(path: &[String]) -> Option<(&'static str, &'static str)> {
 }
 
 fn starts_with(path: &[String], prefix: &str) -> bool {
-    let wanted: Vec<&str> = prefix.split("::").collect();
-    path.len() >= wanted.len() && wanted.iter().zip(path).all(|(a, b)| a == b)
+    let segments: Vec<&str> = prefix.split("::").collect();
+    path.len() >= segments.len() && segments.iter().zip(path).all(|(a, b)| a == b)
 }
 
 fn exception(package: &Package, file: &Path, path: &[String]) -> Option<usize> {
@@ -124,13 +124,13 @@ fn unused_exceptions(package: &Package, used: &BTreeSet<usize>) -> Vec<String> {
 fn test_files(scans: &[(&Path, Scan)]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for (file, scan) in scans {
-        let folder = file.parent().unwrap_or(Path::new(""));
+        let dir = file.parent().unwrap_or(Path::new(""));
         let stem = file.file_stem().unwrap_or_default();
         let is_root = stem == "lib" || stem == "main" || stem == "mod";
-        let children = if is_root { folder.to_path_buf() } else { folder.join(stem) };
+        let children = if is_root { dir.to_path_buf() } else { dir.join(stem) };
         for module in &scan.test_modules {
             match &module.path {
-                Some(path) => found.push(folder.join(path)),
+                Some(path) => found.push(dir.join(path)),
                 None => found.extend([children.join(format!("{}.rs", module.name)), children.join(&module.name)]),
             }
         }
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_violations_are_named_with_file_and_line() {
+    fn violations_are_reported_with_file_and_line() {
         let found = check_one(
             "floe-state",
             &[("src/lib.rs", "//! A.\nuse std::collections::BTreeMap;\nuse std::{fs, time::{Duration, Instant}};\n")],
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_name_a_forbidden_thing_is_found() {
+    fn forbidden_paths_are_found_in_every_form() {
         for text in [
             "use std::time::*;",
             "use std::*;",
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_tests_may_do_anything_and_others_may_not() {
+    fn only_test_files_are_exempt() {
         let found = check_one(
             "floe-state",
             &[
@@ -211,11 +211,11 @@ mod tests {
     }
 
     #[test]
-    fn an_exception_holds_for_its_file_only_and_must_be_needed() {
+    fn exception_applies_to_one_file_and_must_be_used() {
         let text = "use std::thread;";
         assert_eq!(check_one("floe-nixlang", &[("src/evaluation.rs", text)]), Vec::<String>::new());
         assert_eq!(check_one("floe-nixlang", &[("src/evaluation.rs", text), ("src/lib.rs", text)]).len(), 1);
-        assert_eq!(check_one("floe-nixlang", &[("src/evaluation.rs", "")]).len(), 1, "an exception nobody needs");
+        assert_eq!(check_one("floe-nixlang", &[("src/evaluation.rs", "")]).len(), 1, "an unused exception");
         assert_eq!(check_one("floe-state", &[("src/evaluation.rs", text)]).len(), 1);
     }
 }

@@ -12,7 +12,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// A path and the line that uses it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Named {
+pub(crate) struct PathUse {
     /// Segments; a glob ends in `*`.
     pub(crate) path: Vec<String>,
     pub(crate) line: usize,
@@ -28,7 +28,7 @@ pub(crate) struct TestModule {
 /// The paths that a file uses outside its tests, and its test modules.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    pub(crate) named: Vec<Named>,
+    pub(crate) paths: Vec<PathUse>,
     pub(crate) test_modules: Vec<TestModule>,
 }
 
@@ -42,10 +42,10 @@ pub(crate) fn scan(source: &str) -> Result<Scan> {
 
 #[derive(Default)]
 struct Walker {
-    imports: Vec<Named>,
+    imports: Vec<PathUse>,
     /// The full path of each imported name.
     aliases: BTreeMap<String, Vec<String>>,
-    inline: Vec<Named>,
+    inline: Vec<PathUse>,
     test_modules: Vec<TestModule>,
 }
 
@@ -76,8 +76,8 @@ impl Walker {
                     at = end;
                 }
                 TokenTree::Ident(_) if !after_dot_or_path => {
-                    let (next, named) = read_path(tokens, at);
-                    self.inline.extend((named.path.len() > 1).then_some(named));
+                    let (next, path_use) = read_path(tokens, at);
+                    self.inline.extend((path_use.path.len() > 1).then_some(path_use));
                     at = next;
                     continue;
                 }
@@ -91,17 +91,17 @@ impl Walker {
 
     /// Skips a test-only item and returns the position after it. Records the module if the item is `mod name;`.
     fn skip_item(&mut self, tokens: &[TokenTree], start: usize, attributes: Attributes) -> usize {
-        let mut words = Vec::new();
+        let mut idents = Vec::new();
         for (at, token) in tokens.iter().enumerate().skip(start) {
             match token {
-                TokenTree::Ident(ident) => words.push(ident.to_string()),
+                TokenTree::Ident(ident) => idents.push(ident.to_string()),
                 TokenTree::Punct(punct) if punct.as_char() == ';' => {
-                    if let Some(name) = words.iter().skip_while(|word| *word != "mod").nth(1) {
+                    if let Some(name) = idents.iter().skip_while(|ident_text| *ident_text != "mod").nth(1) {
                         self.test_modules.push(TestModule { name: name.clone(), path: attributes.path });
                     }
                     return at + 1;
                 }
-                TokenTree::Group(group) if group.delimiter() == Delimiter::Brace && !ends_with_semicolon(&words) => return at + 1,
+                TokenTree::Group(group) if group.delimiter() == Delimiter::Brace && !ends_with_semicolon(&idents) => return at + 1,
                 _ => {}
             }
         }
@@ -142,39 +142,39 @@ impl Walker {
         if is_leaf && !prefix.is_empty() {
             let name = alias.or_else(|| prefix.last().cloned()).unwrap_or_default();
             self.aliases.insert(name, prefix.clone());
-            self.imports.push(Named { path: prefix.clone(), line: last_line });
+            self.imports.push(PathUse { path: prefix.clone(), line: last_line });
         }
         prefix.truncate(depth);
     }
 
     fn finish(self) -> Scan {
-        let resolve = |named: Named| {
-            let full = named.path.first().and_then(|first| self.aliases.get(first));
-            let path = full.into_iter().flatten().cloned().chain(named.path.iter().skip(usize::from(full.is_some())).cloned()).collect();
-            Named { path, line: named.line }
+        let resolve = |used: PathUse| {
+            let full = used.path.first().and_then(|first| self.aliases.get(first));
+            let path = full.into_iter().flatten().cloned().chain(used.path.iter().skip(usize::from(full.is_some())).cloned()).collect();
+            PathUse { path, line: used.line }
         };
-        let mut named: Vec<Named> = self.imports;
-        named.extend(self.inline.into_iter().map(resolve));
-        named.sort_by_key(|named| named.line);
-        Scan { named, test_modules: self.test_modules }
+        let mut used: Vec<PathUse> = self.imports;
+        used.extend(self.inline.into_iter().map(resolve));
+        used.sort_by_key(|used| used.line);
+        Scan { paths: used, test_modules: self.test_modules }
     }
 }
 
 /// Reads `a::b::c` from `start`; generic arguments end it. Returns the position after it.
-fn read_path(tokens: &[TokenTree], start: usize) -> (usize, Named) {
-    let mut named = Named { path: Vec::new(), line: 0 };
+fn read_path(tokens: &[TokenTree], start: usize) -> (usize, PathUse) {
+    let mut path_use = PathUse { path: Vec::new(), line: 0 };
     let mut at = start;
     while let Some(TokenTree::Ident(ident)) = tokens.get(at) {
-        if named.path.is_empty() {
-            named.line = ident.span().start().line;
+        if path_use.path.is_empty() {
+            path_use.line = ident.span().start().line;
         }
-        named.path.push(ident.to_string());
+        path_use.path.push(ident.to_string());
         if !(is_punct(tokens.get(at + 1), ':') && is_punct(tokens.get(at + 2), ':')) {
-            return (at + 1, named);
+            return (at + 1, path_use);
         }
         at += 3;
     }
-    (at, named)
+    (at, path_use)
 }
 
 /// Reads all attributes from `start`. Returns the position after them, their content, and whether they are inner attributes (`#![...]`).
@@ -214,21 +214,21 @@ fn is_test_attribute(tokens: &[TokenTree]) -> bool {
 
 /// Whether an item that starts with these identifiers ends at `;` even when a brace comes first, as in `use a::{b};` and `const A: B = B {
 /// .. };`.
-fn ends_with_semicolon(words: &[String]) -> bool {
-    let mut words = words.iter().map(String::as_str).skip_while(|word| matches!(*word, "pub" | "crate" | "super"));
-    match words.next() {
+fn ends_with_semicolon(idents: &[String]) -> bool {
+    let mut idents = idents.iter().map(String::as_str).skip_while(|ident_text| matches!(*ident_text, "pub" | "crate" | "super"));
+    match idents.next() {
         Some("use" | "static" | "type" | "let") => true,
-        Some("const") => !matches!(words.next(), Some("fn" | "unsafe" | "async" | "extern")),
+        Some("const") => !matches!(idents.next(), Some("fn" | "unsafe" | "async" | "extern")),
         _ => false,
     }
 }
 
-fn position_of(tokens: &[TokenTree], start: usize, wanted: char) -> usize {
-    tokens.iter().skip(start).position(|token| is_punct(Some(token), wanted)).map_or(tokens.len(), |offset| start + offset)
+fn position_of(tokens: &[TokenTree], start: usize, expected: char) -> usize {
+    tokens.iter().skip(start).position(|token| is_punct(Some(token), expected)).map_or(tokens.len(), |offset| start + offset)
 }
 
-fn is_punct(token: Option<&TokenTree>, wanted: char) -> bool {
-    matches!(token, Some(TokenTree::Punct(punct)) if punct.as_char() == wanted)
+fn is_punct(token: Option<&TokenTree>, expected: char) -> bool {
+    matches!(token, Some(TokenTree::Punct(punct)) if punct.as_char() == expected)
 }
 
 #[cfg(test)]
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     fn paths(source: &str) -> Vec<String> {
-        scan(source).unwrap().named.into_iter().map(|named| named.path.join("::")).collect()
+        scan(source).unwrap().paths.into_iter().map(|path_use| path_use.path.join("::")).collect()
     }
 
     #[test]
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_resolved_through_the_imports_of_the_file() {
+    fn paths_resolve_through_imports() {
         assert_eq!(paths("use std::time;\nfn f() { time::Instant::now(); }"), ["std::time", "std::time::Instant::now"]);
         assert_eq!(paths("use std as s;\nfn f() { s::fs::read(p); }"), ["std", "std::fs::read"]);
         assert_eq!(paths("fn f() { crate::thread::start(); self.thread.join(); }"), ["crate::thread::start"]);
@@ -280,14 +280,14 @@ mod tests {
     }
 
     #[test]
-    fn code_that_is_only_partly_for_tests_counts() {
+    fn partly_test_only_code_is_scanned() {
         assert_eq!(paths("#[cfg(not(test))] use std::fs;"), ["std::fs"]);
         assert_eq!(paths("#[cfg(any(test, feature = \"x\"))] use std::fs;"), ["std::fs"]);
         assert_eq!(paths("#[derive(Debug)] struct A { a: std::fs::File }"), ["std::fs::File"]);
     }
 
     #[test]
-    fn files_of_tests_are_found() {
+    fn test_modules_are_found() {
         let found = scan("#[cfg(test)] mod tests;\n#[cfg(test)] #[path = \"plan_tests.rs\"] mod more;\nmod code;").unwrap();
         assert_eq!(
             found.test_modules,
@@ -299,13 +299,13 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_those_of_the_source() {
+    fn line_numbers_match_the_source() {
         let found = scan("//! A.\n\nuse std::{\n    fmt,\n    fs,\n};\n").unwrap();
-        assert_eq!(found.named.iter().map(|named| named.line).collect::<Vec<_>>(), [4, 5]);
+        assert_eq!(found.paths.iter().map(|path_use| path_use.line).collect::<Vec<_>>(), [4, 5]);
     }
 
     #[test]
-    fn what_is_not_rust_is_an_error() {
+    fn invalid_rust_is_an_error() {
         assert!(scan("fn f( {").is_err());
     }
 }

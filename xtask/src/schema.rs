@@ -62,17 +62,17 @@ impl Types {
 
     /// The members of all types reachable from `roots`. A root is `crate::Type`, or a file, which stands for all its serialized types.
     pub(crate) fn reachable(&self, roots: &[&str], crates: &[&str]) -> Result<BTreeSet<String>> {
-        let mut open = Vec::new();
+        let mut pending = Vec::new();
         for root in roots {
-            let before = open.len();
-            open.extend(self.0.iter().filter(|d| (d.file == *root && d.is_serialized) || format!("{}::{}", d.krate(), d.name) == *root));
-            ensure!(open.len() > before, "{root} is gone: update the roots in xtask/src/formats.rs");
+            let before = pending.len();
+            pending.extend(self.0.iter().filter(|d| (d.file == *root && d.is_serialized) || format!("{}::{}", d.krate(), d.name) == *root));
+            ensure!(pending.len() > before, "{root} is gone: update the roots in xtask/src/formats.rs");
         }
         let (mut seen, mut lines) = (BTreeSet::new(), BTreeSet::new());
-        while let Some(next) = open.pop() {
+        while let Some(next) = pending.pop() {
             if seen.insert((&next.file, &next.name)) {
                 lines.extend(next.members.iter().map(|member| format!("{}::{} {member}", next.krate(), next.name)));
-                open.extend(next.mentions.iter().flat_map(|name| self.resolve(next, name, crates)));
+                pending.extend(next.mentions.iter().flat_map(|name| self.resolve(next, name, crates)));
             }
         }
         Ok(lines)
@@ -86,30 +86,32 @@ impl Types {
     }
 }
 
-fn is_punct(token: &TokenTree, wanted: char) -> bool {
-    matches!(token, TokenTree::Punct(punct) if punct.as_char() == wanted)
+fn is_punct(token: &TokenTree, expected: char) -> bool {
+    matches!(token, TokenTree::Punct(punct) if punct.as_char() == expected)
 }
 
-fn is_ident(token: &TokenTree, wanted: &str) -> bool {
-    matches!(token, TokenTree::Ident(ident) if ident == wanted)
+fn is_ident(token: &TokenTree, expected: &str) -> bool {
+    matches!(token, TokenTree::Ident(ident) if ident == expected)
 }
 
 fn braces(token: &TokenTree) -> Option<Vec<TokenTree>> {
-    matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace).then(|| inside(token))
+    matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace).then(|| group_tokens(token))
 }
 
-fn inside(token: &TokenTree) -> Vec<TokenTree> {
+fn group_tokens(token: &TokenTree) -> Vec<TokenTree> {
     if let TokenTree::Group(group) = token { group.stream().into_iter().collect() } else { Vec::new() }
 }
 
 fn identifiers(tokens: &[TokenTree]) -> BTreeSet<String> {
-    let of = |token: &TokenTree| if let TokenTree::Ident(ident) = token { [ident.to_string()].into() } else { identifiers(&inside(token)) };
-    tokens.iter().flat_map(of).collect()
+    let collect = |token: &TokenTree| {
+        if let TokenTree::Ident(ident) = token { [ident.to_string()].into() } else { identifiers(&group_tokens(token)) }
+    };
+    tokens.iter().flat_map(collect).collect()
 }
 
 /// The identifiers in an enum's body without the names of its variants, which are not types.
 fn payload_identifiers(body: &[TokenTree]) -> BTreeSet<String> {
-    body.iter().flat_map(inside).flat_map(|token| identifiers(&inside(&token))).collect()
+    body.iter().flat_map(group_tokens).flat_map(|token| identifiers(&group_tokens(&token))).collect()
 }
 
 /// One line for each field or variant, and for each field of a struct variant.
@@ -134,19 +136,21 @@ fn render(mut tokens: &[TokenTree]) -> String {
             [] => return format!("{}{attributes}", text.trim_end_matches([',', ';', ' '])).trim().to_owned(),
             [hash, bang, _, rest @ ..] if is_punct(hash, '#') && is_punct(bang, '!') => rest,
             [hash, attribute, rest @ ..] if is_punct(hash, '#') => {
-                let attribute = inside(attribute);
+                let attribute = group_tokens(attribute);
                 if attribute.first().is_some_and(|name| is_ident(name, "serde") || is_ident(name, "default")) {
                     attributes += &format!(" #[{}]", render(&attribute));
                 }
                 rest
             }
-            [word, scope, rest @ ..] if is_ident(word, "pub") && ["crate", "super"].contains(&render(&inside(scope)).as_str()) => rest,
+            [word, scope, rest @ ..] if is_ident(word, "pub") && ["crate", "super"].contains(&render(&group_tokens(scope)).as_str()) => {
+                rest
+            }
             [word, rest @ ..] if is_ident(word, "pub") => rest,
             [TokenTree::Ident(_), one, two, rest @ ..] if is_punct(one, ':') && is_punct(two, ':') => rest,
             [token, rest @ ..] => {
                 text += &match token {
-                    TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => format!("[{}]", render(&inside(token))),
-                    TokenTree::Group(_) => format!("({})", render(&inside(token))),
+                    TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => format!("[{}]", render(&group_tokens(token))),
+                    TokenTree::Group(_) => format!("({})", render(&group_tokens(token))),
                     TokenTree::Ident(_) if text.ends_with('"') => format!(" {token}"),
                     _ if is_punct(token, ':') || is_punct(token, ',') => format!("{token} "),
                     _ => token.to_string(),
@@ -170,7 +174,9 @@ mod tests {
             pub(crate) enum Command { /** Docs. */ Put { job: Box<model::Job>, #[serde(default)] at: Map<u8, u8>, }, Unrelated }
             #[derive(Serialize)] struct Unrelated { a: u8 }"#;
         types.add("state/src/a.rs", state).unwrap();
-        types.add("model/src/a.rs", r#"wire! { pub struct Job { "Type" kind: Kind } } words! { pub enum Kind { A = "a" } }"#).unwrap();
+        types
+            .add("model/src/a.rs", r#"wire! { pub struct Job { "Type" kind: Kind } } string_enum! { pub enum Kind { A = "a" } }"#)
+            .unwrap();
         let expected = [
             r#"model::Job "Type" kind: Kind"#,
             r#"model::Kind A="a""#,

@@ -2,7 +2,7 @@
 
 use super::config::{Api, ApiTls};
 use anyhow::Context;
-use floe_rpc::{Acceptor, ChooseTls};
+use floe_rpc::{Acceptor, TlsSelector};
 use floe_server::{Listener, Server, https, listen};
 use std::{
     net::{IpAddr, SocketAddr},
@@ -11,47 +11,47 @@ use std::{
 };
 
 /// The HTTP API's listeners.
-pub(super) struct Ports {
+pub(super) struct Listeners {
     /// The listener for local callers.
-    pub(super) here: Listener,
+    pub(super) primary: Listener,
     /// A separate listener for remote callers.
-    beyond: Option<Listener>,
+    remote: Option<Listener>,
 }
 
-impl Ports {
+impl Listeners {
     /// Listens on `local`, and on the remote address if one is configured.
     pub(super) async fn open(local: SocketAddr, api: Option<&Api>) -> anyhow::Result<Self> {
         match api.map(|api| api.bind) {
-            Some(everywhere) if everywhere.is_unspecified() => {
-                Ok(Self { here: listen(SocketAddr::new(everywhere, local.port()), "HTTP").await?, beyond: None })
+            Some(wildcard) if wildcard.is_unspecified() => {
+                Ok(Self { primary: listen(SocketAddr::new(wildcard, local.port()), "HTTP").await?, remote: None })
             }
-            others => {
-                let here = listen(local, "HTTP").await?;
-                let beyond = match others {
-                    Some(ip) => Some(listen(SocketAddr::new(ip, here.address.port()), "HTTP").await?),
+            remote_ip => {
+                let primary = listen(local, "HTTP").await?;
+                let remote = match remote_ip {
+                    Some(ip) => Some(listen(SocketAddr::new(ip, primary.address.port()), "HTTP").await?),
                     None => None,
                 };
-                Ok(Self { here, beyond })
+                Ok(Self { primary, remote })
             }
         }
     }
 
     /// The API address for local callers.
     pub(super) fn local(&self, loopback: IpAddr) -> SocketAddr {
-        SocketAddr::new(loopback, self.here.address.port())
+        SocketAddr::new(loopback, self.primary.address.port())
     }
 
     /// Returns all listeners.
     pub(super) fn all(self) -> impl Iterator<Item = Listener> {
-        [Some(self.here), self.beyond].into_iter().flatten()
+        [Some(self.primary), self.remote].into_iter().flatten()
     }
 }
 
 /// Builds the connection acceptor for API callers. `advertised_ip` is this agent's advertised address, unless that is a host name.
-pub(super) fn acceptor(api: Option<&Api>, server: Option<&Server>, known: Option<IpAddr>) -> anyhow::Result<Acceptor> {
+pub(super) fn acceptor(api: Option<&Api>, server: Option<&Server>, advertised_ip: Option<IpAddr>) -> anyhow::Result<Acceptor> {
     let tls = match (api.map(|api| &api.tls), server) {
-        (Some(ApiTls::Files { certificate, key }), _) => Some(of_files(certificate.clone(), key.clone())?),
-        (Some(ApiTls::Cluster), Some(server)) => Some(https::by_authority(server, known)),
+        (Some(ApiTls::Files { certificate, key }), _) => Some(tls_from_files(certificate.clone(), key.clone())?),
+        (Some(ApiTls::Cluster), Some(server)) => Some(https::from_cluster_ca(server, advertised_ip)),
         _ => None,
     };
     Ok(Acceptor::for_users(tls, api.is_some_and(|api| api.tls == ApiTls::Off)))
@@ -59,20 +59,20 @@ pub(super) fn acceptor(api: Option<&Api>, server: Option<&Server>, known: Option
 
 /// Serves an externally renewed certificate, reloading the files when they change. While they are unreadable, the previous certificate is
 /// served.
-fn of_files(certificate: PathBuf, key: PathBuf) -> anyhow::Result<ChooseTls> {
-    let changed = |path: &PathBuf| path.metadata().and_then(|about| about.modified()).ok();
-    let read = floe_https::serve(&certificate, &key).map_err(anyhow::Error::msg).context("tls.cert_file and tls.key_file")?;
-    let known = Mutex::new(([&certificate, &key].map(changed), Arc::new(read)));
+fn tls_from_files(certificate: PathBuf, key: PathBuf) -> anyhow::Result<TlsSelector> {
+    let mtime = |path: &PathBuf| path.metadata().and_then(|metadata| metadata.modified()).ok();
+    let config = floe_https::server_config(&certificate, &key).map_err(anyhow::Error::msg).context("tls.cert_file and tls.key_file")?;
+    let cached = Mutex::new(([&certificate, &key].map(mtime), Arc::new(config)));
     Ok(Arc::new(move |_, _| {
-        let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = [&certificate, &key].map(changed);
-        if now != known.0 {
-            known.0 = now;
-            match floe_https::serve(&certificate, &key) {
-                Ok(read) => known.1 = Arc::new(read),
+        let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mtimes = [&certificate, &key].map(mtime);
+        if mtimes != cached.0 {
+            cached.0 = mtimes;
+            match floe_https::server_config(&certificate, &key) {
+                Ok(config) => cached.1 = Arc::new(config),
                 Err(error) => tracing::warn!(error, "failed to read the HTTPS certificate; still serving the previous one"),
             }
         }
-        Ok(known.1.clone())
+        Ok(cached.1.clone())
     }))
 }

@@ -1,5 +1,6 @@
 //! Agent configuration, from flags, HCL or JSON files, and defaults. Unknown keys are rejected.
 
+mod address;
 mod api;
 mod artifacts;
 mod audit;
@@ -9,6 +10,7 @@ mod check;
 mod containers;
 mod decode;
 mod dev_key;
+mod diagnostics;
 mod dns;
 mod document;
 mod drivers;
@@ -20,9 +22,7 @@ mod ingress;
 mod keyring;
 mod logs;
 mod nomad;
-mod place;
 mod pool_scaling;
-mod review;
 mod snapshot;
 mod sockaddr;
 mod stores;
@@ -31,6 +31,7 @@ mod workload_identity;
 
 use super::logging::check_level;
 use crate::args::AgentArgs;
+use address::Machine;
 use anyhow::{Context, bail};
 pub(crate) use api::{Api, ApiTls};
 pub(crate) use file::ConfigFile;
@@ -46,7 +47,6 @@ use floe_model::Nanos;
 use floe_network::{NetworkConfig, Subnet};
 use floe_pki::{BootstrapSecret, HostSecret, Role};
 use floe_server::SnapshotConfig;
-use place::Machine;
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
@@ -56,15 +56,15 @@ use std::{
 /// Maximum size of a join token file.
 const MAX_TOKEN_BYTES: usize = 4096;
 /// Default for `client.drain_on_shutdown.deadline`.
-const DRAIN_DEADLINE: Nanos = Nanos::from_mins(10);
+const DEFAULT_DRAIN_DEADLINE: Nanos = Nanos::from_mins(10);
 
 /// What happens to tasks when the agent stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum ShutdownMode {
     /// Tasks keep running, and the next agent reattaches to them.
-    Leave,
+    KeepTasks,
     /// Tasks stop with the agent, and all state is removed.
-    Everything,
+    StopTasks,
 }
 
 /// The fully resolved agent configuration.
@@ -80,7 +80,7 @@ pub struct AgentConfig {
     /// `None` for a temporary directory.
     pub data_dir: Option<PathBuf>,
     /// The name of the temporary data directory.
-    pub temporary_name: &'static str,
+    pub temp_dir_name: &'static str,
     /// The bind address of the RPC port.
     pub bind: IpAddr,
     /// The loopback address of the HTTP API.
@@ -127,7 +127,7 @@ pub struct AgentConfig {
     /// The bridge network.
     pub network: NetworkConfig,
     /// What happens to tasks when the agent stops.
-    pub mode: Mode,
+    pub shutdown_mode: ShutdownMode,
     pub(crate) raw_exec: bool,
     pub(crate) host_namespaces: bool,
     pub(crate) containers: floe_client::ContainerPolicy,
@@ -161,30 +161,32 @@ pub struct AgentConfig {
 impl AgentConfig {
     /// Reads the files and flags, and resolves their addresses against this machine's interfaces.
     pub fn load(args: &AgentArgs) -> anyhow::Result<Self> {
-        Self::read(args, &Machine::This)
+        Self::read(args, &Machine::Local)
     }
 
     /// Validates files and flags that may be meant for another machine, so addresses are not resolved.
     pub(crate) fn check(args: &AgentArgs) -> anyhow::Result<()> {
-        Self::read(args, &Machine::Another).map(|config| config.warnings.iter().for_each(|warning| crate::warning(warning)))
+        Self::read(args, &Machine::Other).map(|config| config.warnings.iter().for_each(|warning| crate::print_warning(warning)))
     }
 
     fn read(args: &AgentArgs, machine: &Machine) -> anyhow::Result<Self> {
         let (file, mut findings) = decode::decode(document::read(&args.config)?);
-        let Some(file) = file else { return Err(review::error(findings.problems)) };
-        match Self::complete(args, file.clone(), machine) {
+        let Some(file) = file else { return Err(diagnostics::error(findings.problems)) };
+        match Self::resolve(args, file.clone(), machine) {
             Ok(mut config) if findings.problems.is_empty() => {
-                config.warnings = findings.warnings.into_iter().chain(review::warnings(&config)).collect();
+                config.warnings = findings.warnings.into_iter().chain(diagnostics::warnings(&config)).collect();
                 Ok(config)
             }
             result => {
-                findings.problems.extend(result.err().into_iter().chain(review::block_problems(&file)).map(|error| format!("{error:#}")));
-                Err(review::error(findings.problems))
+                findings
+                    .problems
+                    .extend(result.err().into_iter().chain(diagnostics::block_problems(&file)).map(|error| format!("{error:#}")));
+                Err(diagnostics::error(findings.problems))
             }
         }
     }
 
-    fn complete(args: &AgentArgs, file: ConfigFile, machine: &Machine) -> anyhow::Result<Self> {
+    fn resolve(args: &AgentArgs, file: ConfigFile, machine: &Machine) -> anyhow::Result<Self> {
         let mut file = ConfigFile { client: ClientBlock { servers: servers(args, &file), ..file.client }, ..file };
         let server = args.dev || args.server || file.server.enabled == Some(true);
         let client = args.dev || args.client || file.client.enabled == Some(true);
@@ -202,7 +204,7 @@ impl AgentConfig {
             bail!("client.servers is missing: set the RPC address (host:port) of one or more servers");
         }
         let data_dir = data_dir(args, &file)?;
-        let bind = machine.address("bind address", &text(&args.bind, &file.bind_addr, "127.0.0.1"))?;
+        let bind = machine.address("bind address", &flag_or_file(&args.bind, &file.bind_addr, "127.0.0.1"))?;
         // The advertised address may be a host name, and may have a different port.
         file.advertise.rpc = advertised_rpc(&file.advertise.rpc, bind, machine)?;
         if !file.client.advertise_ip.is_empty() {
@@ -225,15 +227,15 @@ impl AgentConfig {
         }
         let api = api::configured(&file, machine, (acl, server))?;
         let retry_join = [&args.retry_join, &file.server.retry_join, &file.server.server_join.retry_join].into_iter().flatten();
-        let log_level = text(&args.log_level, &file.log_level, "info");
+        let log_level = flag_or_file(&args.log_level, &file.log_level, "info");
         check_level(&log_level)?;
         check::client(&file.client)?;
         let join_token_file = args.join_token_file.clone().or_else(|| Some(PathBuf::from(&file.join_token_file)));
         let join_token_file = join_token_file.filter(|path| !path.as_os_str().is_empty());
         Ok(Self {
-            region: text(&None, &file.region, floe_model::ids::DEFAULT_REGION),
-            datacenter: text(&args.dc, &file.datacenter, "dc1"),
-            name: text(&args.node, &file.name, &host_name()),
+            region: flag_or_file(&None, &file.region, floe_model::ids::DEFAULT_REGION),
+            datacenter: flag_or_file(&args.dc, &file.datacenter, "dc1"),
+            name: flag_or_file(&args.node, &file.name, &host_name()),
             network: network(&file.client)?,
             images: images::settings(&file.client.images)?,
             artifacts: artifacts::settings(&file.client.artifact)?,
@@ -246,13 +248,13 @@ impl AgentConfig {
             stores: stores::configured(file.vault.as_ref(), file.consul.as_ref(), client)?,
             autoscaler: autoscaler::configured(file.autoscaler.as_ref(), server)?,
             floating_ip: floating_ip::configured(file.floating_ip.as_ref(), server)?,
-            host_volumes_dir: volumes::made_in(&file.client.host_volumes_dir, data_dir.as_deref())?,
-            host_volume_plugin_dir: volumes::folder("client.host_volume_plugin_dir", &file.client.host_volume_plugin_dir)?,
+            host_volumes_dir: volumes::dynamic_dir(&file.client.host_volumes_dir, data_dir.as_deref())?,
+            host_volume_plugin_dir: volumes::optional_dir("client.host_volume_plugin_dir", &file.client.host_volume_plugin_dir)?,
             http_port: file.ports.http.unwrap_or(floe_api::HTTP_PORT),
             rpc_port: file.ports.rpc.unwrap_or(floe_api::RPC_PORT),
             log_level,
             log_json: args.log_json || file.log_json,
-            mode: if args.dev && data_dir.is_none() { Mode::Everything } else { Mode::Leave },
+            shutdown_mode: if args.dev && data_dir.is_none() { ShutdownMode::StopTasks } else { ShutdownMode::KeepTasks },
             data_dir,
             http_bind: if bind.is_loopback() { bind } else { IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) },
             advertise_rpc: Some(file.advertise.rpc.clone()).filter(|a| !a.is_empty()),
@@ -272,7 +274,7 @@ impl AgentConfig {
             retry_join: retry_join.map(|address| with_port(address)).collect(),
             is_dev: args.dev,
             warnings: Vec::new(),
-            temporary_name: "floe-dev",
+            temp_dir_name: "floe-dev",
             bind,
             server,
             client,
@@ -331,16 +333,16 @@ impl AgentConfig {
 
     /// Autopilot settings: when a new server becomes a voter, and when a dead one is removed.
     pub(crate) fn autopilot(&self) -> autopilot::Config {
-        let (default, wanted) = (autopilot::Config::default(), &self.file.autopilot);
+        let (default, block) = (autopilot::Config::default(), &self.file.autopilot);
         // The last contact time only advances with each Raft heartbeat.
         let contact = default.last_contact_threshold.max(Nanos::from_std(2 * self.timings().heartbeat));
         autopilot::Config {
-            cleanup_dead_servers: wanted.cleanup_dead_servers.unwrap_or(default.cleanup_dead_servers),
-            last_contact_threshold: wanted.last_contact_threshold.unwrap_or(contact),
-            max_trailing_logs: wanted.max_trailing_logs.unwrap_or(default.max_trailing_logs),
-            min_quorum: wanted.min_quorum.map_or(default.min_quorum, usize::from),
-            server_stabilization_time: wanted.server_stabilization_time.unwrap_or(default.server_stabilization_time),
-            dead_after: wanted.dead_server_timeout.unwrap_or(default.dead_after),
+            cleanup_dead_servers: block.cleanup_dead_servers.unwrap_or(default.cleanup_dead_servers),
+            last_contact_threshold: block.last_contact_threshold.unwrap_or(contact),
+            max_trailing_logs: block.max_trailing_logs.unwrap_or(default.max_trailing_logs),
+            min_quorum: block.min_quorum.map_or(default.min_quorum, usize::from),
+            server_stabilization_time: block.server_stabilization_time.unwrap_or(default.server_stabilization_time),
+            dead_after: block.dead_server_timeout.unwrap_or(default.dead_after),
         }
     }
 
@@ -354,7 +356,7 @@ impl AgentConfig {
     pub fn open_keks(&self, data: &Path) -> anyhow::Result<Option<Keks>> {
         if self.is_dev && self.keks.is_empty() {
             if self.data_dir.is_none() {
-                return Ok(Some(Keks::throwaway()?));
+                return Ok(Some(Keks::ephemeral()?));
             }
             dev_key::create(data)?;
         }
@@ -364,7 +366,7 @@ impl AgentConfig {
     /// The drain to start when the machine shuts down, if configured.
     pub(crate) fn drain_on_shutdown(&self) -> Option<DrainSpec> {
         let block = self.file.client.drain_on_shutdown.as_ref()?;
-        let deadline = if block.force == Some(true) { Nanos(-1) } else { block.deadline.unwrap_or(DRAIN_DEADLINE) };
+        let deadline = if block.force == Some(true) { Nanos(-1) } else { block.deadline.unwrap_or(DEFAULT_DRAIN_DEADLINE) };
         Some(DrainSpec { deadline, ignore_system_jobs: block.ignore_system_jobs.unwrap_or(false) })
     }
 
@@ -378,7 +380,7 @@ impl AgentConfig {
     }
 
     /// How long terminal objects are kept before garbage collection.
-    pub(crate) fn keep(&self) -> Thresholds {
+    pub(crate) fn gc_thresholds(&self) -> Thresholds {
         let (default, server) = (Thresholds::default(), &self.file.server);
         Thresholds {
             evals: server.eval_gc_threshold.unwrap_or(default.evals),
@@ -396,7 +398,7 @@ fn advertised_rpc(text: &str, bind: IpAddr, machine: &Machine) -> anyhow::Result
         let private = machine.address("the default", "{{ GetPrivateIP }}");
         return Ok(private.with_context(|| format!("bind address {bind} cannot be advertised: set advertise.rpc"))?.to_string());
     }
-    if !place::is_looked_up(text) {
+    if !address::needs_lookup(text) {
         return Ok(text.to_owned());
     }
     Ok(match text.rsplit_once(':').and_then(|(template, port)| Some((template, port.parse().ok()?))) {
@@ -423,17 +425,17 @@ fn data_dir(args: &AgentArgs, file: &ConfigFile) -> anyhow::Result<Option<PathBu
 }
 
 /// The flag, else the file's value, else the default.
-fn text(flag: &Option<String>, file: &str, default: &str) -> String {
+fn flag_or_file(flag: &Option<String>, file: &str, default: &str) -> String {
     flag.clone().or_else(|| Some(file.to_owned()).filter(|f| !f.is_empty())).unwrap_or_else(|| default.to_owned())
 }
 
 fn join_token(path: &Path) -> anyhow::Result<Option<String>> {
-    let what = || format!("join token file {}", path.display());
+    let context = || format!("join token file {}", path.display());
     let text = match crate::files::read_text(path, MAX_TOKEN_BYTES) {
         Ok(text) => text,
         // A machine that has joined no longer needs its token.
         Err(_) if !path.exists() => return Ok(None),
-        Err(error) => return Err(error).with_context(what),
+        Err(error) => return Err(error).with_context(context),
     };
     Ok(Some(text.trim().to_owned()).filter(|t| !t.is_empty()))
 }
@@ -476,7 +478,7 @@ fn network(client: &ClientBlock) -> anyhow::Result<NetworkConfig> {
 
 /// Raft timings, scaled by `server.raft_multiplier`.
 fn timings(server: &ServerBlock) -> Timings {
-    Timings::default().times(server.raft_multiplier.and_then(|factor| u8::try_from(factor).ok()).unwrap_or(1))
+    Timings::default().scaled(server.raft_multiplier.and_then(|factor| u8::try_from(factor).ok()).unwrap_or(1))
 }
 
 #[cfg(test)]

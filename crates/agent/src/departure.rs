@@ -10,7 +10,7 @@
 //! stop instead. A marker file in the data directory distinguishes this agent's drain from any other.
 
 use super::{
-    inhibitor::{Logind, Shutdown},
+    inhibitor::{Logind, ShutdownEvent},
     notify::Supervisor,
     run::Interrupts,
 };
@@ -34,26 +34,26 @@ use std::{
 use tokio::{process::Command, sync::watch, time::Instant};
 
 /// How often drain progress is polled and failed requests are retried.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay between attempts to make the node eligible again.
-const TRY_AGAIN: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay between attempts to get an inhibitor lock from logind.
-const ASK_LOGIND_AGAIN: Duration = Duration::from_secs(60);
+const LOGIND_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the servers may be unreachable before the shutdown proceeds anyway.
-const SILENCE: Duration = Duration::from_secs(15);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long tasks have to exit after the drain deadline.
-const LAST_TASKS: Duration = Duration::from_secs(60);
+const EXIT_GRACE: Duration = Duration::from_secs(60);
 /// How long systemd may take to report its state.
-const ANSWER: Duration = Duration::from_secs(5);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The drain metadata key that holds the marker's drain ID.
-const MARK: &str = "shutdown";
+const META_KEY: &str = "shutdown";
 /// The marker's file name in the data directory.
-const NOTE: &str = "drained-at-shutdown";
-const MAX_NOTE_BYTES: usize = 4096;
+const MARKER_FILE: &str = "drained-at-shutdown";
+const MAX_MARKER_BYTES: usize = 4096;
 
 /// The on-disk marker of a drain that this agent started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Note {
+struct DrainMarker {
     /// A unique ID for the drain.
     drain: String,
     /// Whether the node was eligible for scheduling before the drain.
@@ -61,146 +61,149 @@ struct Note {
 }
 
 /// Drains this agent's own node through the HTTP API.
-pub(super) struct Departure {
+pub(super) struct ShutdownDrain {
     api: ApiClient,
     node: NodeId,
-    note: PathBuf,
+    marker_path: PathBuf,
 }
 
-impl Departure {
+impl ShutdownDrain {
     /// `http` is the agent's API address, and `data_dir` its data directory.
-    pub(super) fn of(node: NodeId, http: std::net::SocketAddr, data: &Path) -> anyhow::Result<Self> {
+    pub(super) fn new(node: NodeId, http: std::net::SocketAddr, data_dir: &Path) -> anyhow::Result<Self> {
         let api = ApiClient::new(&format!("http://{http}"), None, None).map_err(anyhow::Error::msg)?;
-        Ok(Self { api, node, note: data.join(NOTE) })
+        Ok(Self { api, node, marker_path: data_dir.join(MARKER_FILE) })
     }
 
     /// Drains the node if the machine is shutting down. Waits until the drain ends, its deadline passes or a signal arrives.
-    pub(super) async fn begin(&self, terms: &DrainSpec, supervisor: &Supervisor, hurry: &mut Interrupts) {
-        if !machine_goes_down().await {
+    pub(super) async fn drain_if_shutting_down(&self, spec: &DrainSpec, supervisor: &Supervisor, interrupts: &mut Interrupts) {
+        if !is_machine_shutting_down().await {
             return;
         }
         tokio::select! {
-            () = self.move_work(terms, |status| supervisor.departing(status, SILENCE * 2)) => {}
-            () = hurry.next() => tracing::warn!("the machine is shutting down; not waiting for its allocations to migrate"),
+            () = self.drain_and_log(spec, |status| supervisor.extend_stop(status, SERVER_TIMEOUT * 2)) => {}
+            () = interrupts.next() => tracing::warn!("the machine is shutting down; not waiting for its allocations to migrate"),
         }
     }
 
     /// Restores eligibility after the previous shutdown, then delays each shutdown that logind announces while `spec` is set. The node must
     /// be registered. `report` receives the drain's progress, and `None` when the drain is over.
-    pub(super) async fn attend(self, mut terms: watch::Receiver<Option<DrainSpec>>, show: impl Fn(Option<&str>)) {
-        self.end().await;
-        let mut is_told = false;
-        while terms.wait_for(Option::is_some).await.is_ok() {
-            let Err(error) = self.hold_up(&mut terms, &show).await else { continue };
-            if !std::mem::replace(&mut is_told, true) {
+    pub(super) async fn run(self, mut spec: watch::Receiver<Option<DrainSpec>>, report: impl Fn(Option<&str>)) {
+        self.restore_eligibility().await;
+        let mut is_logged = false;
+        while spec.wait_for(Option::is_some).await.is_ok() {
+            let Err(error) = self.delay_shutdown(&mut spec, &report).await else { continue };
+            if !std::mem::replace(&mut is_logged, true) {
                 tracing::info!(
                     error = format!("{error:#}"),
                     "no logind shutdown inhibitor: allocations will migrate while other units stop"
                 );
             }
-            tokio::time::sleep(ASK_LOGIND_AGAIN).await;
+            tokio::time::sleep(LOGIND_RETRY_INTERVAL).await;
         }
     }
 
     /// Delays one shutdown. Returns when the shutdown is cancelled or `spec` is unset.
-    async fn hold_up(&self, terms: &mut watch::Receiver<Option<DrainSpec>>, show: &impl Fn(Option<&str>)) -> anyhow::Result<()> {
+    async fn delay_shutdown(&self, spec: &mut watch::Receiver<Option<DrainSpec>>, report: &impl Fn(Option<&str>)) -> anyhow::Result<()> {
         let mut logind = Logind::connect().await?;
         let lock = logind.inhibit().await?;
         tokio::select! {
-            announced = logind.wait_for(Shutdown::Announced) => announced?,
-            _ = terms.wait_for(Option::is_none) => return Ok(()),
+            announced = logind.wait_for(ShutdownEvent::Announced) => announced?,
+            _ = spec.wait_for(Option::is_none) => return Ok(()),
         }
-        let Some(terms) = terms.borrow().clone() else { return Ok(()) };
-        self.move_work(&terms, |status| show(Some(status))).await;
-        show(None);
+        let Some(spec) = spec.borrow().clone() else { return Ok(()) };
+        self.drain_and_log(&spec, |status| report(Some(status))).await;
+        report(None);
         drop(lock);
-        logind.wait_for(Shutdown::CalledOff).await?;
-        self.end().await;
+        logind.wait_for(ShutdownEvent::Cancelled).await?;
+        self.restore_eligibility().await;
         Ok(())
     }
 
-    async fn move_work(&self, terms: &DrainSpec, show: impl Fn(&str)) {
-        match self.drain(terms, show).await {
-            Ok(words) => tracing::info!("the machine is shutting down: {words}"),
+    async fn drain_and_log(&self, spec: &DrainSpec, report: impl Fn(&str)) {
+        match self.drain(spec, report).await {
+            Ok(outcome) => tracing::info!("the machine is shutting down: {outcome}"),
             Err(error) => tracing::warn!(error = format!("{error:#}"), "the machine is shutting down; failed to drain the node"),
         }
     }
 
-    async fn drain(&self, terms: &DrainSpec, show: impl Fn(&str)) -> anyhow::Result<String> {
-        let node = self.patiently(|| self.api.node(self.node.as_str())).await?;
+    async fn drain(&self, spec: &DrainSpec, report: impl Fn(&str)) -> anyhow::Result<String> {
+        let node = self.with_retries(|| self.api.node(self.node.as_str())).await?;
         let was_eligible = node.scheduling_eligibility == SchedulingEligibility::Eligible;
         // A second marker would lose the fact that the node was eligible before the first drain.
-        let is_drained = !was_eligible && self.read_note().ok().flatten().is_some_and(|note| is_of(&note, node.last_drain.as_ref()));
+        let is_drained =
+            !was_eligible && self.read_marker().ok().flatten().is_some_and(|marker| is_own_drain(&marker, node.last_drain.as_ref()));
         // A drain started by another caller keeps its own deadline, and this agent does not end it.
         if !node.drain && !is_drained {
-            let note = Note { drain: format!("{}-{}", floe_runtime::boot_id()?, node.modify_index), was_eligible };
-            files::write_whole(&self.note, &serde_json::to_vec(&note)?, true)?;
-            let meta = [("message", "the machine is shutting down"), (MARK, &note.drain)];
+            let marker = DrainMarker { drain: format!("{}-{}", floe_runtime::boot_id()?, node.modify_index), was_eligible };
+            files::write_atomic(&self.marker_path, &serde_json::to_vec(&marker)?, true)?;
+            let meta = [("message", "the machine is shutting down"), (META_KEY, &marker.drain)];
             let request = NodeDrainRequest {
-                drain_spec: Some(terms.clone()),
+                drain_spec: Some(spec.clone()),
                 meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
                 ..NodeDrainRequest::default()
             };
-            self.patiently(|| self.put(&request)).await?;
+            self.with_retries(|| self.put(&request)).await?;
         }
-        self.wait(terms, show).await
+        self.wait(spec, report).await
     }
 
     /// Waits until no allocations remain, or none of the remaining ones can be placed elsewhere.
-    async fn wait(&self, terms: &DrainSpec, show: impl Fn(&str)) -> anyhow::Result<String> {
-        let end = Instant::now() + terms.deadline.to_std() + LAST_TASKS;
-        while Instant::now() < end {
-            let left = self.patiently(|| self.look()).await?;
-            if left.moving == 0 {
-                return left.outcome();
+    async fn wait(&self, spec: &DrainSpec, report: impl Fn(&str)) -> anyhow::Result<String> {
+        let deadline = Instant::now() + spec.deadline.to_std() + EXIT_GRACE;
+        while Instant::now() < deadline {
+            let remaining = self.with_retries(|| self.poll()).await?;
+            if remaining.migrating == 0 {
+                return remaining.outcome();
             }
-            show(&format!("the machine is shutting down: {} allocations must migrate first", left.moving));
-            tokio::time::sleep(LOOK_AGAIN).await;
+            report(&format!("the machine is shutting down: {} allocations must migrate first", remaining.migrating));
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        bail!("timed out after {} plus {} s", terms.deadline, LAST_TASKS.as_secs())
+        bail!("timed out after {} plus {} s", spec.deadline, EXIT_GRACE.as_secs())
     }
 
-    async fn look(&self) -> anyhow::Result<Left> {
+    async fn poll(&self) -> anyhow::Result<Remaining> {
         let node = self.api.node(self.node.as_str()).await?;
         let allocs = self.api.node_allocations(self.node.as_str()).await?;
         let lost = node.last_drain.as_ref().map_or(0, |drain| lost_during(drain, &allocs));
         if !node.drain {
             // A cancelled drain leaves allocations behind.
-            let staying = allocs.iter().filter(|a| !a.is_terminal() && !is_system(a)).count();
-            return Ok(Left { moving: 0, staying, lost });
+            let stuck = allocs.iter().filter(|a| !a.is_terminal() && !is_system(a)).count();
+            return Ok(Remaining { migrating: 0, stuck, lost });
         }
         let mut evals = BTreeMap::new();
         for job in allocs.iter().filter(|a| !a.is_terminal()).map(Allocation::job_key).collect::<BTreeSet<_>>() {
             evals.insert(job.clone(), self.api.in_namespace(job.namespace.as_str()).job_evaluations(job.id.as_str()).await?);
         }
-        Ok(Left { lost, ..Left::of(&allocs, |alloc| evals.get(&alloc.job_key()).map_or(&[], Vec::as_slice)) })
+        Ok(Remaining { lost, ..Remaining::count(&allocs, |alloc| evals.get(&alloc.job_key()).map_or(&[], Vec::as_slice)) })
     }
 
     /// Undoes the drain of the previous shutdown, retrying until that succeeds. The node must be registered.
-    async fn end(&self) {
-        while let Err(error) = self.take_back().await {
+    async fn restore_eligibility(&self) {
+        while let Err(error) = self.try_restore_eligibility().await {
             tracing::warn!(error = format!("{error:#}"), "this node was drained at shutdown and is not eligible again yet");
-            tokio::time::sleep(TRY_AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    fn read_note(&self) -> anyhow::Result<Option<Note>> {
-        match files::read_bounded(&self.note, MAX_NOTE_BYTES) {
-            Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| format!("read {}", self.note.display())),
-            Err(_) if !self.note.exists() => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("read {}", self.note.display())),
+    fn read_marker(&self) -> anyhow::Result<Option<DrainMarker>> {
+        match files::read_bounded(&self.marker_path, MAX_MARKER_BYTES) {
+            Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| format!("read {}", self.marker_path.display())),
+            Err(_) if !self.marker_path.exists() => Ok(None),
+            Err(error) => Err(error).with_context(|| format!("read {}", self.marker_path.display())),
         }
     }
 
-    async fn take_back(&self) -> anyhow::Result<()> {
-        let Some(note) = self.read_note()? else { return Ok(()) };
+    async fn try_restore_eligibility(&self) -> anyhow::Result<()> {
+        let Some(marker) = self.read_marker()? else { return Ok(()) };
         let node = self.api.node(self.node.as_str()).await?;
-        if is_of(&note, node.last_drain.as_ref()) {
-            self.put(&NodeDrainRequest { mark_eligible: note.was_eligible, ..NodeDrainRequest::default() }).await?;
+        if is_own_drain(&marker, node.last_drain.as_ref()) {
+            self.put(&NodeDrainRequest { mark_eligible: marker.was_eligible, ..NodeDrainRequest::default() }).await?;
             tracing::info!("this node is eligible again after its machine restarted");
         }
-        match fs::remove_file(&self.note) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).with_context(|| format!("remove {}", self.note.display())),
+        match fs::remove_file(&self.marker_path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(error).with_context(|| format!("remove {}", self.marker_path.display()))
+            }
             _ => Ok(()),
         }
     }
@@ -211,12 +214,15 @@ impl Departure {
     }
 
     /// Retries a failing request for up to [`SERVER_TIMEOUT`].
-    async fn patiently<T, E: Into<anyhow::Error>, F: Future<Output = Result<T, E>>>(&self, ask: impl Fn() -> F) -> anyhow::Result<T> {
-        let end = Instant::now() + SILENCE;
+    async fn with_retries<T, E: Into<anyhow::Error>, F: Future<Output = Result<T, E>>>(
+        &self,
+        request: impl Fn() -> F,
+    ) -> anyhow::Result<T> {
+        let deadline = Instant::now() + SERVER_TIMEOUT;
         loop {
-            match tokio::time::timeout_at(end, ask()).await {
-                Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(_)) if Instant::now() + LOOK_AGAIN < end => tokio::time::sleep(LOOK_AGAIN).await,
+            match tokio::time::timeout_at(deadline, request()).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(_)) if Instant::now() + POLL_INTERVAL < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 Ok(Err(error)) => return Err(error.into()),
                 Err(_) => bail!("no server is reachable"),
             }
@@ -224,17 +230,17 @@ impl Departure {
     }
 }
 
-fn is_of(note: &Note, last: Option<&DrainMetadata>) -> bool {
-    last.is_some_and(|last| last.meta.get(MARK) == Some(&note.drain))
+fn is_own_drain(marker: &DrainMarker, last: Option<&DrainMetadata>) -> bool {
+    last.is_some_and(|last| last.meta.get(META_KEY) == Some(&marker.drain))
 }
 
 /// Allocation counts on a draining node.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Left {
+struct Remaining {
     /// Allocations that will migrate or stop.
-    moving: usize,
+    migrating: usize,
     /// Allocations that cannot be placed elsewhere, and the system allocations that wait for them.
-    staying: usize,
+    stuck: usize,
     /// Allocations that the servers marked lost during the drain, which also completes a drain.
     lost: usize,
 }
@@ -243,12 +249,12 @@ fn lost_during(drain: &DrainMetadata, allocs: &[Allocation]) -> usize {
     allocs.iter().filter(|a| a.client_status == AllocClientStatus::Lost && a.modify_time >= drain.started_at.0).count()
 }
 
-impl Left {
+impl Remaining {
     /// The result of a drain that has nothing left to migrate.
     fn outcome(&self) -> anyhow::Result<String> {
-        match (self.lost, self.staying) {
+        match (self.lost, self.stuck) {
             (0, 0) => Ok("its allocations have migrated".to_owned()),
-            (0, staying) => Ok(format!("{staying} of its allocations cannot be placed elsewhere and will stop")),
+            (0, stuck) => Ok(format!("{stuck} of its allocations cannot be placed elsewhere and will stop")),
             (lost, _) => bail!(
                 "{lost} of its allocations were lost instead of migrated, because the node missed its heartbeats; \
                  order floe.service after the units that provide its network"
@@ -257,16 +263,17 @@ impl Left {
     }
 
     /// `evals` returns the evaluations of an allocation's job.
-    fn of<'a>(allocs: &'a [Allocation], evals: impl Fn(&Allocation) -> &'a [Evaluation]) -> Self {
-        let left: Vec<&Allocation> = allocs.iter().filter(|a| !a.client_status.is_terminal()).collect();
-        let is_marked = |job: &Allocation| left.iter().any(|a| a.job_key() == job.job_key() && a.desired_transition.migrate == Some(true));
+    fn count<'a>(allocs: &'a [Allocation], evals: impl Fn(&Allocation) -> &'a [Evaluation]) -> Self {
+        let remaining: Vec<&Allocation> = allocs.iter().filter(|a| !a.client_status.is_terminal()).collect();
+        let is_marked =
+            |job: &Allocation| remaining.iter().any(|a| a.job_key() == job.job_key() && a.desired_transition.migrate == Some(true));
         let has = |alloc: &Allocation, status: EvalStatus| evals(alloc).iter().any(|eval| eval.status == status);
-        let waits =
+        let is_blocked =
             |a: &&&Allocation| !a.is_server_terminal() && is_marked(a) && has(a, EvalStatus::Blocked) && !has(a, EvalStatus::Pending);
-        let staying = left.iter().filter(waits).count();
+        let stuck = remaining.iter().filter(is_blocked).count();
         // System allocations stop last, so they stay as long as any other allocation does.
-        let last = left.iter().filter(|a| staying > 0 && !a.is_server_terminal() && is_system(a)).count();
-        Self { moving: left.len() - staying - last, staying: staying + last, lost: 0 }
+        let system = remaining.iter().filter(|a| stuck > 0 && !a.is_server_terminal() && is_system(a)).count();
+        Self { migrating: remaining.len() - stuck - system, stuck: stuck + system, lost: 0 }
     }
 }
 
@@ -275,10 +282,10 @@ fn is_system(alloc: &Allocation) -> bool {
 }
 
 /// Whether systemd is powering off or rebooting the machine. Always false without systemd.
-pub(super) async fn machine_goes_down() -> bool {
-    let mut ask = Command::new("systemctl");
-    ask.arg("is-system-running").kill_on_drop(true);
-    match tokio::time::timeout(ANSWER, ask.output()).await {
+pub(super) async fn is_machine_shutting_down() -> bool {
+    let mut command = Command::new("systemctl");
+    command.arg("is-system-running").kill_on_drop(true);
+    match tokio::time::timeout(SYSTEMCTL_TIMEOUT, command.output()).await {
         Ok(Ok(output)) => output.stdout.trim_ascii() == b"stopping",
         Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => false,
         Ok(Err(error)) => {
@@ -310,33 +317,33 @@ mod tests {
         alloc
     }
 
-    fn left(allocs: &[Allocation], statuses: &[EvalStatus]) -> (usize, usize) {
+    fn remaining(allocs: &[Allocation], statuses: &[EvalStatus]) -> (usize, usize) {
         let evals: Vec<Evaluation> = statuses.iter().map(|status| Evaluation { status: *status, ..Evaluation::default() }).collect();
-        let Left { moving, staying, .. } = Left::of(allocs, |_| &evals);
-        (moving, staying)
+        let Remaining { migrating, stuck, .. } = Remaining::count(allocs, |_| &evals);
+        (migrating, stuck)
     }
 
     #[test]
-    fn who_has_no_other_place_is_not_waited_for() {
+    fn unplaceable_allocations_are_not_waited_for() {
         let web = |migrate| alloc("web", JobType::Service, migrate);
         let (complete, blocked, pending) = (EvalStatus::Complete, EvalStatus::Blocked, EvalStatus::Pending);
-        assert_eq!(left(&[web(false)], &[complete]), (1, 0), "its turn comes");
-        assert_eq!(left(&[web(false)], &[blocked]), (1, 0), "something else of its job waits");
-        assert_eq!(left(&[web(true)], &[complete, pending]), (1, 0), "the scheduler looks for a place");
-        assert_eq!(left(&[web(true)], &[blocked, pending]), (1, 0), "and again");
-        assert_eq!(left(&[web(true), web(false)], &[complete, blocked]), (0, 2), "nor does the next one find any");
-        let (mut moved, mut over) = (web(true), web(true));
+        assert_eq!(remaining(&[web(false)], &[complete]), (1, 0), "not marked for migration yet");
+        assert_eq!(remaining(&[web(false)], &[blocked]), (1, 0), "another allocation of the job is blocked");
+        assert_eq!(remaining(&[web(true)], &[complete, pending]), (1, 0), "an evaluation is pending");
+        assert_eq!(remaining(&[web(true)], &[blocked, pending]), (1, 0), "a new evaluation is pending");
+        assert_eq!(remaining(&[web(true), web(false)], &[complete, blocked]), (0, 2), "the next allocation cannot be placed either");
+        let (mut moved, mut finished) = (web(true), web(true));
         moved.desired_status = AllocDesiredStatus::Stop;
-        over.client_status = AllocClientStatus::Complete;
-        assert_eq!(left(&[moved, over], &[blocked]), (1, 0), "the first is ending, the second has");
+        finished.client_status = AllocClientStatus::Complete;
+        assert_eq!(remaining(&[moved, finished], &[blocked]), (1, 0), "the first is stopping, the second has stopped");
     }
 
     #[test]
     fn system_jobs_go_last_or_stay_with_the_others() {
         let allocs = [alloc("web", JobType::Service, true), alloc("logs", JobType::System, false)];
-        assert_eq!(left(&allocs, &[EvalStatus::Blocked]), (0, 2));
-        assert_eq!(left(&allocs, &[EvalStatus::Complete]), (2, 0));
-        assert_eq!(left(&allocs[1..], &[EvalStatus::Complete]), (1, 0));
+        assert_eq!(remaining(&allocs, &[EvalStatus::Blocked]), (0, 2));
+        assert_eq!(remaining(&allocs, &[EvalStatus::Complete]), (2, 0));
+        assert_eq!(remaining(&allocs[1..], &[EvalStatus::Complete]), (1, 0));
     }
 
     #[test]
@@ -344,7 +351,9 @@ mod tests {
         let drain = DrainMetadata { started_at: Timestamp(100), ..DrainMetadata::default() };
         let outcome = |client_status, modify_time| {
             let allocs = [Allocation { client_status, modify_time, ..alloc("web", JobType::Service, true) }];
-            Left { lost: lost_during(&drain, &allocs), ..Left::of(&allocs, |_| &[]) }.outcome().map_err(|error| error.to_string())
+            Remaining { lost: lost_during(&drain, &allocs), ..Remaining::count(&allocs, |_| &[]) }
+                .outcome()
+                .map_err(|error| error.to_string())
         };
         assert!(outcome(AllocClientStatus::Lost, 101).unwrap_err().starts_with("1 of its allocations were lost instead of migrated"));
         assert_eq!(outcome(AllocClientStatus::Lost, 99).unwrap(), "its allocations have migrated", "lost before the drain");
@@ -352,10 +361,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_drain_of_the_note_is_ended() {
-        let note = Note { drain: "boot-7".to_owned(), was_eligible: true };
-        let last = |mark: &str| DrainMetadata { meta: [(MARK.to_owned(), mark.to_owned())].into(), ..DrainMetadata::default() };
-        assert!(is_of(&note, Some(&last("boot-7"))));
-        assert!(!is_of(&note, Some(&last("boot-6"))) && !is_of(&note, Some(&DrainMetadata::default())) && !is_of(&note, None));
+    fn only_the_drain_in_the_marker_is_undone() {
+        let marker = DrainMarker { drain: "boot-7".to_owned(), was_eligible: true };
+        let last = |id: &str| DrainMetadata { meta: [(META_KEY.to_owned(), id.to_owned())].into(), ..DrainMetadata::default() };
+        assert!(is_own_drain(&marker, Some(&last("boot-7"))));
+        assert!(
+            !is_own_drain(&marker, Some(&last("boot-6")))
+                && !is_own_drain(&marker, Some(&DrainMetadata::default()))
+                && !is_own_drain(&marker, None)
+        );
     }
 }

@@ -13,7 +13,7 @@ use std::{
 pub fn read_error(error: std::io::Error) -> FilesError {
     match error.kind() {
         std::io::ErrorKind::NotFound => FilesError::NotFound,
-        std::io::ErrorKind::IsADirectory => FilesError::IsFolder,
+        std::io::ErrorKind::IsADirectory => FilesError::IsDir,
         _ => FilesError::Other(error.to_string()),
     }
 }
@@ -36,15 +36,15 @@ pub fn has_extension(path: &Path, extensions: &[&str]) -> bool {
 }
 
 /// Writes a file atomically and durably, readable only by its owner. Fails if the file exists, unless `overwrite` is set.
-pub fn write_whole(path: &Path, bytes: &[u8], overwrite: bool) -> anyhow::Result<()> {
-    let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let what = || format!("write {}", path.display());
+pub fn write_atomic(path: &Path, bytes: &[u8], overwrite: bool) -> anyhow::Result<()> {
+    let dir = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let context = || format!("write {}", path.display());
     // Created next to the target so that it can be renamed. It is removed on any failure.
-    let mut file = tempfile::Builder::new().prefix(".floe-").suffix(".tmp").tempfile_in(folder).with_context(what)?;
-    file.write_all(bytes).and_then(|()| file.as_file().sync_all()).with_context(what)?;
-    let kept = if overwrite { file.persist(path) } else { file.persist_noclobber(path) };
-    kept.map_err(|e| e.error).with_context(what)?;
-    fs::File::open(folder).and_then(|f| f.sync_all()).with_context(what)
+    let mut file = tempfile::Builder::new().prefix(".floe-").suffix(".tmp").tempfile_in(dir).with_context(context)?;
+    file.write_all(bytes).and_then(|()| file.as_file().sync_all()).with_context(context)?;
+    let persisted = if overwrite { file.persist(path) } else { file.persist_noclobber(path) };
+    persisted.map_err(|e| e.error).with_context(context)?;
+    fs::File::open(dir).and_then(|f| f.sync_all()).with_context(context)
 }
 
 /// Creates a directory that only its owner can enter. An existing directory keeps its mode, which may be deliberate. Missing parents are
@@ -52,13 +52,13 @@ pub fn write_whole(path: &Path, bytes: &[u8], overwrite: bool) -> anyhow::Result
 ///
 /// The directory's contents also restrict their own permissions. Tasks that run as other users are unaffected: they use their mounts and
 /// never traverse this path.
-pub fn make_private_folder(path: &Path) -> std::io::Result<()> {
+pub fn create_private_dir(path: &Path) -> std::io::Result<()> {
     if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
         fs::create_dir_all(parent)?;
     }
     match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-        made => made,
+        result => result,
     }
 }
 
@@ -68,33 +68,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_private_folder_is_closed_and_one_that_is_there_stays_as_it_is() {
+    fn new_dir_is_private_and_existing_dir_keeps_its_mode() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         let new = dir.path().join("a/b");
-        make_private_folder(&new).unwrap();
+        create_private_dir(&new).unwrap();
         assert_eq!(mode(&new), 0o700);
-        assert_ne!(mode(&dir.path().join("a")), 0o700, "folders above it are not ours");
+        assert_ne!(mode(&dir.path().join("a")), 0o700, "parent directories are not restricted");
         fs::set_permissions(&new, fs::Permissions::from_mode(0o750)).unwrap();
-        make_private_folder(&new).unwrap();
+        create_private_dir(&new).unwrap();
         assert_eq!(mode(&new), 0o750);
         fs::write(dir.path().join("file"), "x").unwrap();
-        assert!(make_private_folder(&dir.path().join("file")).is_err());
+        assert!(create_private_dir(&dir.path().join("file")).is_err());
     }
 
     #[test]
-    fn a_file_is_written_as_a_whole_and_for_its_owner() {
+    fn atomic_write_is_private_and_leaves_no_temp_file() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.snap");
-        write_whole(&path, b"one", false).unwrap();
+        write_atomic(&path, b"one", false).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert!(write_whole(&path, b"two", false).is_err(), "what is there stays");
+        assert!(write_atomic(&path, b"two", false).is_err(), "an existing file is not overwritten");
         assert_eq!(fs::read(&path).unwrap(), b"one");
-        write_whole(&path, b"two", true).unwrap();
+        write_atomic(&path, b"two", true).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"two");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing else is left");
-        assert!(write_whole(&dir.path().join("no/a.snap"), b"x", false).is_err());
+        assert!(write_atomic(&dir.path().join("no/a.snap"), b"x", false).is_err());
     }
 }

@@ -18,9 +18,9 @@ pub(super) struct Logind {
 
 /// A shutdown signal from logind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shutdown {
+pub(super) enum ShutdownEvent {
     Announced,
-    CalledOff,
+    Cancelled,
 }
 
 impl Logind {
@@ -34,18 +34,18 @@ impl Logind {
 
     /// Takes the lock. Shutdowns are delayed until the returned descriptor is dropped.
     pub(super) async fn inhibit(&self) -> anyhow::Result<OwnedFd> {
-        let terms = ("shutdown", "floe", "Migrating allocations to other nodes", "delay");
-        let answer =
-            self.bus.call_method(Some(NAME), PATH, Some(MANAGER), "Inhibit", &terms).await.context("acquire a logind inhibitor lock")?;
-        Ok(answer.body().deserialize()?)
+        let args = ("shutdown", "floe", "Migrating allocations to other nodes", "delay");
+        let reply =
+            self.bus.call_method(Some(NAME), PATH, Some(MANAGER), "Inhibit", &args).await.context("acquire a logind inhibitor lock")?;
+        Ok(reply.body().deserialize()?)
     }
 
     /// Waits until logind signals the given event.
-    pub(super) async fn wait_for(&mut self, wanted: Shutdown) -> anyhow::Result<()> {
+    pub(super) async fn wait_for(&mut self, wanted: ShutdownEvent) -> anyhow::Result<()> {
         loop {
             let signal = self.announcements.try_next().await?.context("the system bus connection closed")?;
             // The bus checks the sender only for broadcasts. Any process can send a signal directly to this connection.
-            if signal.header().destination().is_none() && signal.body().deserialize::<bool>()? == (wanted == Shutdown::Announced) {
+            if signal.header().destination().is_none() && signal.body().deserialize::<bool>()? == (wanted == ShutdownEvent::Announced) {
                 return Ok(());
             }
         }

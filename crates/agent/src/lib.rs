@@ -3,36 +3,36 @@
 
 mod api;
 mod args;
+mod bridge_lock;
 mod config;
 mod credentials;
 mod departure;
 pub mod files;
-mod host;
 mod identity;
 mod inhibitor;
 mod logging;
 mod monitor;
 mod notify;
-mod operator;
+mod operator_token;
 mod reload;
 mod run;
-mod temporary;
+mod temp_dir;
 mod user_data;
 mod waiting;
 
 pub use args::AgentArgs;
-pub use config::{AgentConfig, Mode};
-pub use identity::{Heir, certificate_validity, reset};
+pub use config::{AgentConfig, ShutdownMode};
+pub use identity::{RecoveredIdentity, certificate_validity, reset};
 pub use logging::{LogLevel, start_logging};
-pub use reload::words as reloaded_words;
-pub use run::{Agent, Ending, Interrupts};
+pub use reload::summary as reload_summary;
+pub use run::{Agent, Interrupts, Shutdown};
 pub use user_data::{UserDataArgs, install_user_data};
-pub use waiting::Around;
+pub use waiting::Lifecycle;
 
 use anyhow::Context;
 use floe_server::Reloads;
 use notify::Supervisor;
-use reload::{Reloader, Requests};
+use reload::{ReloadRequests, Reloader};
 use std::{
     io::Write,
     path::{Path, PathBuf},
@@ -42,13 +42,13 @@ use std::{
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Prints a warning at any log level, even before logging starts.
-fn warning(text: &str) {
+fn print_warning(text: &str) {
     let _ = writeln!(std::io::stderr(), "Warning: {text}");
 }
 
 /// Clears the record that a stopped agent, with the data directory `data`, was a Raft member.
-pub fn forget_membership(data: &Path) -> anyhow::Result<()> {
-    identity::IdentityFile::at(data).forget_membership()
+pub fn clear_membership(data_dir: &Path) -> anyhow::Result<()> {
+    identity::IdentityFile::at(data_dir).clear_membership()
 }
 
 /// Runs the configuration checks of `floe agent` without starting anything.
@@ -77,30 +77,30 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     let log_level = start_logging(&config.log_level, config.log_json)?;
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let mut reloader = Reloader::new(args, &config, log_level)?;
-    let (reloads, asked) = Reloads::channel();
-    let around = Around::new(Supervisor::from_environment(), reloads);
+    let (reloads, receiver) = Reloads::channel();
+    let lifecycle = Lifecycle::new(Supervisor::from_environment(), reloads);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the async runtime")?;
     runtime.block_on(async {
-        let mut interrupts = if args.config.is_empty() { Interrupts::listen()? } else { Interrupts::but_hangup()? };
-        let mut requests = Requests::listen(args, asked)?;
-        tokio::spawn(around.supervisor.clone().keep_alive());
-        let Some(agent) = start(args, &config, &around, (&mut interrupts, &mut requests)).await? else { return Ok(ExitCode::SUCCESS) };
-        agent.say_where();
-        around.supervisor.ready(&agent.status());
-        let ending = loop {
+        let mut interrupts = if args.config.is_empty() { Interrupts::listen()? } else { Interrupts::listen_without_sighup()? };
+        let mut requests = ReloadRequests::listen(args, receiver)?;
+        tokio::spawn(lifecycle.supervisor.clone().keep_alive());
+        let Some(agent) = start(args, &config, &lifecycle, (&mut interrupts, &mut requests)).await? else { return Ok(ExitCode::SUCCESS) };
+        agent.log_started();
+        lifecycle.supervisor.ready(&agent.status());
+        let shutdown = loop {
             tokio::select! {
-                ending = run::wait_for_end(&agent, &mut interrupts) => break ending,
-                request = requests.next() => reloader.carry_out(&agent, &around, request).await,
+                shutdown = run::wait_for_shutdown(&agent, &mut interrupts) => break shutdown,
+                request = requests.next() => reloader.handle(&agent, &lifecycle, request).await,
             }
         };
-        if ending == Ending::Leave {
-            agent.depart(&around.supervisor, &mut interrupts).await;
+        if shutdown == Shutdown::KeepTasks {
+            agent.drain_before_shutdown(&lifecycle.supervisor, &mut interrupts).await;
         }
-        around.supervisor.stopping();
-        agent.stop(ending.clone()).await;
-        match ending {
-            Ending::Failed(reason) => anyhow::bail!("the agent had to stop: {reason}"),
-            Ending::Leave | Ending::Everything => Ok(ExitCode::SUCCESS),
+        lifecycle.supervisor.stopping();
+        agent.stop(shutdown.clone()).await;
+        match shutdown {
+            Shutdown::Failed(reason) => anyhow::bail!("the agent had to stop: {reason}"),
+            Shutdown::KeepTasks | Shutdown::StopTasks => Ok(ExitCode::SUCCESS),
         }
     })
 }
@@ -109,20 +109,20 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
 async fn start(
     args: &AgentArgs,
     config: &AgentConfig,
-    around: &Around,
-    (interrupts, requests): (&mut Interrupts, &mut Requests),
+    lifecycle: &Lifecycle,
+    (interrupts, requests): (&mut Interrupts, &mut ReloadRequests),
 ) -> anyhow::Result<Option<Agent>> {
-    let mut start = std::pin::pin!(Agent::start(config, around));
+    let mut start = std::pin::pin!(Agent::start(config, lifecycle));
     loop {
         tokio::select! {
             started = &mut start => return started.map(Some),
             // With TLS, startup may be waiting to join, and there is nothing to clean up yet. Without TLS, startup finishes first so that
             // the agent can clean up.
             () = interrupts.next(), if config.tls => {
-                around.supervisor.stopping();
+                lifecycle.supervisor.stopping();
                 return Ok(None);
             }
-            request = around.while_waiting(async || requests.next().await) => reload::while_waiting(args, around, request),
+            request = lifecycle.while_waiting(async || requests.next().await) => reload::while_waiting(args, lifecycle, request),
         }
     }
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, bail};
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
 
 /// The crates that log at the configured level. Libraries log only warnings and errors.
-const PARTS: [&str; 9] =
+const FLOE_CRATES: [&str; 9] =
     ["floe", "floe_client", "floe_server", "floe_consensus", "floe_store", "floe_runtime", "floe_network", "floe_scheduler", "floe_rpc"];
 
 const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
@@ -47,7 +47,7 @@ fn filter(level: &str) -> anyhow::Result<EnvFilter> {
     check_level(level)?;
     let level = level.to_ascii_lowercase();
     let library = if level == "error" { "error" } else { "warn" };
-    let own = PARTS.map(|p| format!("{p}={level}")).join(",");
+    let own = FLOE_CRATES.map(|p| format!("{p}={level}")).join(",");
     // openraft logs every election step as a warning, and calls during shutdown as errors. floe logs the relevant events itself, and
     // reports a Raft failure as the reason why the agent stopped.
     let default = format!("{library},openraft=off,{own}");

@@ -1,6 +1,6 @@
 //! A `tracing` layer that feeds `/v1/agent/monitor`, at the level that its callers ask for.
 
-use floe_server::monitor::{Line, publish, wanted};
+use floe_server::monitor::{Line, max_level, publish};
 use std::{
     fmt::{Debug, Write},
     time::{SystemTime, UNIX_EPOCH},
@@ -13,17 +13,17 @@ use tracing_subscriber::{
 };
 
 pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
-    Monitor.with_filter(Wanted)
+    Monitor.with_filter(MonitorFilter)
 }
 
 struct Monitor;
-struct Wanted;
+struct MonitorFilter;
 
 fn is_wanted(metadata: &Metadata<'_>) -> bool {
-    metadata.is_event() && metadata.target().starts_with("floe") && wanted().is_some_and(|level| *metadata.level() <= level)
+    metadata.is_event() && metadata.target().starts_with("floe") && max_level().is_some_and(|level| *metadata.level() <= level)
 }
 
-impl<S> Filter<S> for Wanted {
+impl<S> Filter<S> for MonitorFilter {
     fn enabled(&self, metadata: &Metadata<'_>, _: &Context<'_, S>) -> bool {
         is_wanted(metadata)
     }
@@ -33,7 +33,7 @@ impl<S> Filter<S> for Wanted {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(wanted().into())
+        Some(max_level().into())
     }
 }
 

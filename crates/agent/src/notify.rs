@@ -21,7 +21,7 @@ use std::{
 };
 
 /// How long a send may block while systemd reads earlier messages.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends notifications to systemd. Does nothing if systemd did not start the agent.
 #[derive(Clone, Debug, Default)]
@@ -38,11 +38,11 @@ struct Inner {
 impl Supervisor {
     /// Reads the settings from this process's environment.
     pub(crate) fn from_environment() -> Self {
-        Self::of(|name| std::env::var_os(name), std::process::id())
+        Self::from_vars(|name| std::env::var_os(name), std::process::id())
     }
 
     /// Reads the settings through `variable`, for the process `pid`.
-    fn of(variable: impl Fn(&str) -> Option<OsString>, process: u32) -> Self {
+    fn from_vars(variable: impl Fn(&str) -> Option<OsString>, pid: u32) -> Self {
         let Some(socket) = variable("NOTIFY_SOCKET").filter(|s| !s.is_empty()) else { return Self(None) };
         let address = match socket.as_bytes().split_first() {
             Some((b'@', name)) => SocketAddr::from_abstract_name(name),
@@ -57,8 +57,8 @@ impl Supervisor {
         };
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
         // The variables may have been meant for a parent process.
-        let is_meant = variable("WATCHDOG_PID").is_none() || number("WATCHDOG_PID") == Some(u64::from(process));
-        let watchdog = number("WATCHDOG_USEC").filter(|usec| is_meant && *usec > 0).map(Duration::from_micros);
+        let is_for_us = variable("WATCHDOG_PID").is_none() || number("WATCHDOG_PID") == Some(u64::from(pid));
+        let watchdog = number("WATCHDOG_USEC").filter(|usec| is_for_us && *usec > 0).map(Duration::from_micros);
         Self(Some(Arc::new(Inner { address, watchdog, is_ready: AtomicBool::new(false) })))
     }
 
@@ -67,14 +67,14 @@ impl Supervisor {
     pub(crate) fn ready(&self, status: &str) {
         let Some(inner) = &self.0 else { return };
         let first = if inner.is_ready.swap(true, Ordering::Relaxed) { "" } else { "READY=1\n" };
-        inner.say(&format!("{first}STATUS={}", one_line(status)));
+        inner.notify(&format!("{first}STATUS={}", one_line(status)));
     }
 
     /// The process is about to exit with this error.
     pub(crate) fn failed(&self, error: &str) {
         if let Some(inner) = &self.0 {
             // systemd drops a message of more than 4 KiB.
-            inner.say(&format!("STATUS={}", one_line(error).chars().take(900).collect::<String>()));
+            inner.notify(&format!("STATUS={}", one_line(error).chars().take(900).collect::<String>()));
         }
     }
 
@@ -83,49 +83,49 @@ impl Supervisor {
         let Some(inner) = &self.0 else { return };
         // systemd compares the timestamp with the monotonic clock.
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
-        inner.say(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()));
+        inner.notify(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()));
     }
 
     /// Reports that the reload has finished.
     pub(crate) fn reloaded(&self, status: &str) {
         if let Some(inner) = &self.0 {
-            inner.say(&format!("READY=1\nSTATUS={}", one_line(status)));
+            inner.notify(&format!("READY=1\nSTATUS={}", one_line(status)));
         }
     }
 
     /// Reports an orderly shutdown.
     pub(crate) fn stopping(&self) {
         if let Some(inner) = &self.0 {
-            inner.say("STOPPING=1\nSTATUS=stopping; tasks keep running");
+            inner.notify("STOPPING=1\nSTATUS=stopping; tasks keep running");
         }
     }
 
     /// Reports that shutdown is waiting for `status`, and extends the stop timeout by `timeout`.
-    pub(crate) fn departing(&self, status: &str, within: Duration) {
+    pub(crate) fn extend_stop(&self, status: &str, timeout: Duration) {
         if let Some(inner) = &self.0 {
-            inner.say(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS={}", within.as_micros(), one_line(status)));
+            inner.notify(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS={}", timeout.as_micros(), one_line(status)));
         }
     }
 
     /// Sends two keepalives per watchdog period, as long as the runtime still runs tasks. Never returns.
     pub(crate) async fn keep_alive(self) {
-        let Some((inner, within)) = self.0.as_ref().and_then(|inner| Some((inner, inner.watchdog?))) else {
+        let Some((inner, timeout)) = self.0.as_ref().and_then(|inner| Some((inner, inner.watchdog?))) else {
             return std::future::pending().await;
         };
-        let mut beats = tokio::time::interval(within / 2);
-        beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut keepalive = tokio::time::interval(timeout / 2);
+        keepalive.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            beats.tick().await;
+            keepalive.tick().await;
             // A new task needs a free worker, so no keepalive is sent when all workers are stuck.
             if tokio::spawn(async {}).await.is_ok() {
-                inner.say("WATCHDOG=1");
+                inner.notify("WATCHDOG=1");
             }
         }
     }
 }
 
 impl Inner {
-    fn say(&self, message: &str) {
+    fn notify(&self, message: &str) {
         if let Err(error) = self.send(message) {
             tracing::warn!(%error, message = message.lines().next(), "failed to notify systemd");
         }
@@ -133,7 +133,7 @@ impl Inner {
 
     fn send(&self, message: &str) -> io::Result<()> {
         let socket = UnixDatagram::unbound()?;
-        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
         socket.send_to_addr(message.as_bytes(), &self.address).map(drop)
     }
 }
@@ -157,62 +157,62 @@ mod tests {
         (dir, socket, path.into_os_string())
     }
 
-    fn heard(socket: &UnixDatagram) -> String {
+    fn receive(socket: &UnixDatagram) -> String {
         let mut bytes = [0; 512];
         let length = socket.recv(&mut bytes).unwrap();
         String::from_utf8(bytes.get(..length).unwrap().to_vec()).unwrap()
     }
 
     fn supervisor(variables: &[(&str, OsString)]) -> Supervisor {
-        Supervisor::of(|name| variables.iter().find(|(n, _)| *n == name).map(|(_, value)| value.clone()), 7)
+        Supervisor::from_vars(|name| variables.iter().find(|(n, _)| *n == name).map(|(_, value)| value.clone()), 7)
     }
 
     #[test]
-    fn it_is_ready_once_and_a_status_is_one_line() {
+    fn ready_is_sent_once_and_status_is_one_line() {
         let (_dir, socket, path) = listen();
-        let to = supervisor(&[("NOTIFY_SOCKET", path)]);
-        to.ready("waits for\nSTOPPING=1");
-        to.ready("runs");
-        to.departing("one is left", Duration::from_secs(2));
-        to.stopping();
-        assert_eq!(heard(&socket), "READY=1\nSTATUS=waits for STOPPING=1");
-        assert_eq!(heard(&socket), "STATUS=runs");
-        assert_eq!(heard(&socket), "STOPPING=1\nEXTEND_TIMEOUT_USEC=2000000\nSTATUS=one is left");
-        assert_eq!(heard(&socket), "STOPPING=1\nSTATUS=stopping; tasks keep running");
+        let systemd = supervisor(&[("NOTIFY_SOCKET", path)]);
+        systemd.ready("waits for\nSTOPPING=1");
+        systemd.ready("runs");
+        systemd.extend_stop("one is left", Duration::from_secs(2));
+        systemd.stopping();
+        assert_eq!(receive(&socket), "READY=1\nSTATUS=waits for STOPPING=1");
+        assert_eq!(receive(&socket), "STATUS=runs");
+        assert_eq!(receive(&socket), "STOPPING=1\nEXTEND_TIMEOUT_USEC=2000000\nSTATUS=one is left");
+        assert_eq!(receive(&socket), "STOPPING=1\nSTATUS=stopping; tasks keep running");
     }
 
     #[test]
-    fn a_reload_begins_and_ends() {
+    fn reload_start_and_end_are_reported() {
         let (_dir, socket, path) = listen();
-        let to = supervisor(&[("NOTIFY_SOCKET", path)]);
-        to.reloading();
-        to.reloaded("runs\nWATCHDOG=1");
-        let begun = heard(&socket);
-        let since: u64 = begun.strip_prefix("RELOADING=1\nMONOTONIC_USEC=").unwrap().parse().unwrap();
+        let systemd = supervisor(&[("NOTIFY_SOCKET", path)]);
+        systemd.reloading();
+        systemd.reloaded("runs\nWATCHDOG=1");
+        let message = receive(&socket);
+        let since: u64 = message.strip_prefix("RELOADING=1\nMONOTONIC_USEC=").unwrap().parse().unwrap();
         assert!(since > 0);
-        assert_eq!(heard(&socket), "READY=1\nSTATUS=runs WATCHDOG=1");
+        assert_eq!(receive(&socket), "READY=1\nSTATUS=runs WATCHDOG=1");
     }
 
     #[test]
-    fn an_abstract_socket_is_one_too() {
+    fn abstract_sockets_are_supported() {
         let name = format!("floe-notify-test-{}", std::process::id());
         let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         supervisor(&[("NOTIFY_SOCKET", format!("@{name}").into())]).ready("runs");
-        assert_eq!(heard(&socket), "READY=1\nSTATUS=runs");
+        assert_eq!(receive(&socket), "READY=1\nSTATUS=runs");
     }
 
     #[tokio::test]
-    async fn it_says_that_it_is_alive_again_and_again() {
+    async fn watchdog_keepalives_repeat() {
         let (_dir, socket, path) = listen();
-        let to = supervisor(&[("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", "20000".into()), ("WATCHDOG_PID", "7".into())]);
-        let beats = tokio::spawn(to.keep_alive());
-        let three = tokio::task::spawn_blocking(move || [heard(&socket), heard(&socket), heard(&socket)]).await.unwrap();
-        beats.abort();
+        let systemd = supervisor(&[("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", "20000".into()), ("WATCHDOG_PID", "7".into())]);
+        let keepalive = tokio::spawn(systemd.keep_alive());
+        let three = tokio::task::spawn_blocking(move || [receive(&socket), receive(&socket), receive(&socket)]).await.unwrap();
+        keepalive.abort();
         assert_eq!(three, ["WATCHDOG=1"; 3]);
     }
 
     #[test]
-    fn what_is_not_for_this_process_is_left_alone() {
+    fn invalid_or_foreign_variables_are_ignored() {
         assert!(supervisor(&[]).0.is_none());
         assert!(supervisor(&[("NOTIFY_SOCKET", "".into())]).0.is_none());
         assert!(supervisor(&[("NOTIFY_SOCKET", "/".repeat(200).into())]).0.is_none());
@@ -222,7 +222,7 @@ mod tests {
             supervisor(&variables).0.unwrap().watchdog
         };
         assert_eq!(watchdog("3000000", None), Some(Duration::from_secs(3)));
-        assert_eq!(watchdog("3000000", Some("8")), None, "it is another process's");
+        assert_eq!(watchdog("3000000", Some("8")), None, "the watchdog is for another process");
         assert_eq!((watchdog("0", None), watchdog("soon", None)), (None, None));
         // A socket without a listener only causes a log message.
         supervisor(&[("NOTIFY_SOCKET", "/nonexistent/notify".into())]).ready("runs");

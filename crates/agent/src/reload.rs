@@ -5,7 +5,7 @@ use super::{
     config::{AgentConfig, ConfigFile},
     logging::LogLevel,
     run::Agent,
-    waiting::Around,
+    waiting::Lifecycle,
 };
 use crate::args::AgentArgs;
 use anyhow::Context;
@@ -36,17 +36,17 @@ pub(super) const RELOADABLE: &[&str] = &[
 ];
 
 /// The sources of reload requests: SIGHUP and the API.
-pub(super) struct Requests {
+pub(super) struct ReloadRequests {
     hangup: Option<Signal>,
-    asked: mpsc::Receiver<ReloadRequest>,
+    api: mpsc::Receiver<ReloadRequest>,
 }
 
-impl Requests {
+impl ReloadRequests {
     /// Installs the SIGHUP handler, unless the agent has no configuration file, in which case it exits with its terminal. A signal that
     /// arrives during startup is handled afterwards.
-    pub(super) fn listen(args: &AgentArgs, asked: mpsc::Receiver<ReloadRequest>) -> anyhow::Result<Self> {
+    pub(super) fn listen(args: &AgentArgs, api: mpsc::Receiver<ReloadRequest>) -> anyhow::Result<Self> {
         let hangup = (!args.config.is_empty()).then(|| signal(SignalKind::hangup())).transpose().context("install the SIGHUP handler")?;
-        Ok(Self { hangup, asked })
+        Ok(Self { hangup, api })
     }
 
     /// Waits for the next request. Returns `None` for a signal, which needs no reply.
@@ -59,7 +59,7 @@ impl Requests {
         };
         tokio::select! {
             _ = hangup => None,
-            Some(request) = self.asked.recv() => Some(request),
+            Some(request) = self.api.recv() => Some(request),
         }
     }
 }
@@ -68,50 +68,50 @@ impl Requests {
 pub(super) struct Reloader<'a> {
     args: &'a AgentArgs,
     /// The options currently in effect.
-    present: Value,
+    current: Value,
     log_level: LogLevel,
 }
 
 impl<'a> Reloader<'a> {
     pub(super) fn new(args: &'a AgentArgs, config: &AgentConfig, log_level: LogLevel) -> anyhow::Result<Self> {
-        Ok(Self { args, present: options(config)?, log_level })
+        Ok(Self { args, current: options(config)?, log_level })
     }
 
     /// Reloads the configuration, applies the reloadable options, and reports the result to the log, systemd and the caller.
-    pub(super) async fn carry_out(&mut self, agent: &Agent, around: &Around, request: Option<ReloadRequest>) {
-        around.supervisor.reloading();
+    pub(super) async fn handle(&mut self, agent: &Agent, lifecycle: &Lifecycle, request: Option<ReloadRequest>) {
+        lifecycle.supervisor.reloading();
         let result = self.reload(agent).await.map_err(|error| format!("{error:#}"));
         match &result {
-            Ok(reloaded) => tracing::info!("{}", words(reloaded)),
+            Ok(reloaded) => tracing::info!("{}", summary(reloaded)),
             Err(error) => tracing::error!(error, "the configuration is rejected; the agent keeps its previous configuration"),
         }
         // systemd resumes on this message, so it is notified before the caller.
-        around.supervisor.reloaded(&match &result {
+        lifecycle.supervisor.reloaded(&match &result {
             Ok(reloaded) if reloaded.need_restart.is_empty() => agent.status(),
-            Ok(reloaded) => format!("{}; {}", agent.status(), words(reloaded)),
+            Ok(reloaded) => format!("{}; {}", agent.status(), summary(reloaded)),
             Err(error) => format!("{}; its new configuration is rejected: {error}", agent.status()),
         });
         if let Some(request) = request {
-            request.answer(result);
+            request.respond(result);
         }
     }
 
     async fn reload(&mut self, agent: &Agent) -> anyhow::Result<AgentReloaded> {
-        let wanted = AgentConfig::load(self.args)?;
-        wanted.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let options = options(&wanted)?;
-        let differ = differing(&self.present, &options);
-        let (changed, need_restart) = differ.into_iter().partition(|option| RELOADABLE.contains(&option.as_str()));
+        let config = AgentConfig::load(self.args)?;
+        config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let options = options(&config)?;
+        let diff = changed_options(&self.current, &options);
+        let (changed, need_restart) = diff.into_iter().partition(|option| RELOADABLE.contains(&option.as_str()));
         // The last fallible step: after it, the whole reload is applied.
-        agent.reconfigure(&wanted).await?;
-        self.log_level.set(&wanted.log_level);
-        RELOADABLE.iter().for_each(|option| take(&mut self.present, &options, option));
+        agent.reconfigure(&config).await?;
+        self.log_level.set(&config.log_level);
+        RELOADABLE.iter().for_each(|option| copy_option(&mut self.current, &options, option));
         Ok(AgentReloaded { changed, need_restart })
     }
 }
 
 /// Describes the result of a reload for the operator.
-pub fn words(reloaded: &AgentReloaded) -> String {
+pub fn summary(reloaded: &AgentReloaded) -> String {
     let changed = match reloaded.changed.as_slice() {
         [] => "configuration reloaded".to_owned(),
         options => format!("configuration reloaded: {} changed", options.join(", ")),
@@ -124,23 +124,23 @@ pub fn words(reloaded: &AgentReloaded) -> String {
 
 /// Handles a reload while the agent is waiting to join. Nothing is running yet, so the agent restarts, unless the new configuration is
 /// invalid.
-pub(super) fn while_waiting(args: &AgentArgs, around: &Around, request: Option<ReloadRequest>) {
+pub(super) fn while_waiting(args: &AgentArgs, lifecycle: &Lifecycle, request: Option<ReloadRequest>) {
     let result = AgentConfig::load(args).map(|_| AgentReloaded::default()).map_err(|error| format!("{error:#}"));
     match &result {
         Ok(_) => {
             tracing::info!("restarting with the current configuration");
-            around.supervisor.reloading();
-            around.anew.cancel();
+            lifecycle.supervisor.reloading();
+            lifecycle.restart.cancel();
         }
         Err(error) => tracing::error!(error, "the configuration is rejected; the agent keeps waiting with its previous configuration"),
     }
     if let Some(request) = request {
-        request.answer(result);
+        request.respond(result);
     }
 }
 
 /// Re-executes the agent under the same process ID. Returns only on failure.
-pub(super) fn begin_anew() -> anyhow::Error {
+pub(super) fn reexec() -> anyhow::Error {
     let mut args = std::env::args_os();
     let error = Command::new("/proc/self/exe").arg0(args.next().unwrap_or_else(|| "floe".into())).args(args).exec();
     anyhow::Error::new(error).context("restart the agent")
@@ -160,16 +160,16 @@ fn options(config: &AgentConfig) -> anyhow::Result<Value> {
 }
 
 /// Lists the options that differ. A difference nested in a reloadable option is reported under that option's name.
-fn differing(old: &Value, new: &Value) -> Vec<String> {
+fn changed_options(old: &Value, new: &Value) -> Vec<String> {
     let mut found = Vec::new();
-    let mut open = vec![(String::new(), Some(old), Some(new))];
-    while let Some((name, old, new)) = open.pop() {
+    let mut stack = vec![(String::new(), Some(old), Some(new))];
+    while let Some((name, old, new)) = stack.pop() {
         match (old.and_then(Value::as_object), new.and_then(Value::as_object)) {
             _ if old == new => {}
             (Some(old), Some(new)) if !RELOADABLE.contains(&name.as_str()) => {
-                let below = |key: &String| if name.is_empty() { key.clone() } else { format!("{name}.{key}") };
+                let child = |key: &String| if name.is_empty() { key.clone() } else { format!("{name}.{key}") };
                 let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-                open.extend(keys.into_iter().map(|key| (below(key), old.get(key), new.get(key))));
+                stack.extend(keys.into_iter().map(|key| (child(key), old.get(key), new.get(key))));
             }
             _ => found.push(name),
         }
@@ -179,7 +179,7 @@ fn differing(old: &Value, new: &Value) -> Vec<String> {
 }
 
 /// Copies one option, including everything nested in it.
-pub(super) fn take(into: &mut Value, from: &Value, option: &str) {
+pub(super) fn copy_option(into: &mut Value, from: &Value, option: &str) {
     let pointer = format!("/{}", option.replace('.', "/"));
     if let (Some(old), Some(new)) = (into.pointer_mut(&pointer), from.pointer(&pointer)) {
         old.clone_from(new);
@@ -193,21 +193,21 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_differs_is_named_as_in_the_configuration() {
+    fn changes_are_reported_by_option_name() {
         let old = json!({ "log_level": "info", "client": { "meta": { "a": "1" }, "reserved": { "cpu": 1, "disk": 2 } }, "name": "x" });
         let mut new = old.clone();
-        assert!(differing(&old, &new).is_empty());
+        assert!(changed_options(&old, &new).is_empty());
         new["client"]["meta"]["b"] = json!("2");
         new["client"]["reserved"]["cpu"] = json!(3);
         new["client"]["images"] = json!({ "max_mb": 1 });
-        assert_eq!(differing(&old, &new), ["client.images", "client.meta", "client.reserved.cpu"]);
-        let mut present = old.clone();
-        RELOADABLE.iter().for_each(|option| take(&mut present, &new, option));
-        assert_eq!(differing(&present, &new), ["client.images", "client.reserved.cpu"], "they are named until the agent starts again");
+        assert_eq!(changed_options(&old, &new), ["client.images", "client.meta", "client.reserved.cpu"]);
+        let mut current = old.clone();
+        RELOADABLE.iter().for_each(|option| copy_option(&mut current, &new, option));
+        assert_eq!(changed_options(&current, &new), ["client.images", "client.reserved.cpu"], "they are reported until the agent restarts");
     }
 
     #[test]
-    fn every_reloadable_option_is_one() {
+    fn every_reloadable_option_exists() {
         let all = serde_json::to_value(ConfigFile::default()).unwrap();
         for option in RELOADABLE {
             assert!(all.pointer(&format!("/{}", option.replace('.', "/"))).is_some(), "{option}");
@@ -215,12 +215,12 @@ mod tests {
     }
 
     #[test]
-    fn words_say_what_is_left_to_do() {
-        let of = |changed: &[&str], need_restart: &[&str]| {
+    fn summary_lists_options_that_need_a_restart() {
+        let summarize = |changed: &[&str], need_restart: &[&str]| {
             let owned = |list: &[&str]| list.iter().map(ToString::to_string).collect();
-            words(&AgentReloaded { changed: owned(changed), need_restart: owned(need_restart) })
+            summary(&AgentReloaded { changed: owned(changed), need_restart: owned(need_restart) })
         };
-        assert_eq!(of(&[], &[]), "configuration reloaded");
-        assert_eq!(of(&["a", "b"], &["c"]), "configuration reloaded: a, b changed; a restart is needed for c");
+        assert_eq!(summarize(&[], &[]), "configuration reloaded");
+        assert_eq!(summarize(&["a", "b"], &["c"]), "configuration reloaded: a, b changed; a restart is needed for c");
     }
 }

@@ -1,21 +1,21 @@
 //! Starts and stops the agent's server and client.
 
 use super::{
-    api::{self, Ports},
-    config::{AgentConfig, ApiTls, Mode},
-    departure::Departure,
-    host::BridgeLock,
+    api::{self, Listeners},
+    bridge_lock::BridgeLock,
+    config::{AgentConfig, ApiTls, ShutdownMode},
+    departure::ShutdownDrain,
     identity::{self, Identity},
     notify::Supervisor,
-    operator, reload,
-    temporary::Temporary,
-    waiting::{Around, Meanwhile},
+    operator_token, reload,
+    temp_dir::TempDataDir,
+    waiting::{Lifecycle, PendingJoin},
 };
 use crate::VERSION;
 use anyhow::{Context, bail};
 use floe_api::{NodeApi, types::DrainSpec};
-use floe_client::{Client, ClientConfig, Description, Override, Reserve, TaskConnection};
-use floe_consensus::{Config, Consensus, DataFolder, ServerAddress, ServerId, Start, StopReason};
+use floe_client::{Client, ClientConfig, ReloadableConfig, Reserve, ResourceOverrides, TaskConnection};
+use floe_consensus::{Config, Consensus, DataDir, ServerAddress, ServerId, Start, StopReason};
 use floe_model::{Nanos, node::parse_core_list};
 use floe_rpc::{Acceptor, Channels, Security, Servers};
 use floe_server::{
@@ -23,7 +23,7 @@ use floe_server::{
     http::{self, AccessControl},
     listen,
     peers::{Peers, announce},
-    rpc::{self, Doorkeeper},
+    rpc::{self, JoinHandler},
     serve,
 };
 use nix::sys::stat::{Mode as FileMode, umask};
@@ -45,11 +45,11 @@ const DEFAULT_MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
 
 /// How an agent shuts down.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum Shutdown {
     /// Tasks keep running.
-    Leave,
+    KeepTasks,
     /// Tasks are stopped, and all state is removed.
-    Everything,
+    StopTasks,
     /// A component failed. Tasks keep running.
     Failed(String),
 }
@@ -58,33 +58,33 @@ pub enum Ending {
 pub struct Agent {
     server: Option<Server>,
     client: Option<Client>,
-    servings: Vec<Serving>,
+    listeners: Vec<Serving>,
     /// Cancels the agent's background tasks.
     stop: CancellationToken,
     /// The local address of the HTTP API.
     pub http: SocketAddr,
-    folder: PathBuf,
-    mode: Mode,
-    temporary: Option<Temporary>,
+    data_dir: PathBuf,
+    shutdown_mode: ShutdownMode,
+    temp_dir: Option<TempDataDir>,
     /// A server's configured join addresses.
     retry_join: watch::Sender<Vec<String>>,
     /// The servers that this agent calls.
     servers: Option<Servers>,
     /// The drain to start when the machine shuts down, if configured.
-    departs: watch::Sender<Option<DrainSpec>>,
+    drain_spec: watch::Sender<Option<DrainSpec>>,
     /// The token that authenticates local root, if ACLs are enabled.
-    operator: Option<String>,
+    operator_token: Option<String>,
     /// The configuration that `/v1/agent/self` returns.
-    shown: Arc<RwLock<serde_json::Value>>,
+    public_config: Arc<RwLock<serde_json::Value>>,
     _bridge: Option<BridgeLock>,
     /// Keeps other agents and offline commands out of the data directory.
-    _lock: DataFolder,
+    _lock: DataDir,
 }
 
 /// State shared by the server and the client during startup.
-struct Common<'a> {
+struct Shared<'a> {
     config: &'a AgentConfig,
-    folder: &'a DataFolder,
+    data_dir: &'a DataDir,
     identity: Option<Arc<Identity>>,
     security: Security,
     channels: Channels,
@@ -95,28 +95,28 @@ struct Common<'a> {
 
 impl Agent {
     /// Starts the configured components. Reports through `lifecycle` when startup has to wait for other machines.
-    pub async fn start(config: &AgentConfig, around: &Around) -> anyhow::Result<Agent> {
+    pub async fn start(config: &AgentConfig, lifecycle: &Lifecycle) -> anyhow::Result<Agent> {
         if config.client {
             Self::check_host()?;
             // A unit's UMask=0077 would make directories that tasks traverse (/run/floe, their root file systems) inaccessible, and tasks
             // would inherit it. Secret files are created with an explicit mode.
             umask(FileMode::from_bits_truncate(0o022));
         }
-        let bridge = config.client.then(|| BridgeLock::take(&config.network.bridge)).transpose()?;
-        let (path, temporary) = data_folder(config)?;
-        let folder = DataFolder::open(&path)?;
-        let ports = Ports::open(SocketAddr::new(config.http_bind, config.http_port), config.api.as_ref()).await?;
+        let bridge = config.client.then(|| BridgeLock::acquire(&config.network.bridge)).transpose()?;
+        let (path, temp_dir) = prepare_data_dir(config)?;
+        let data_dir = DataDir::open(&path)?;
+        let ports = Listeners::open(SocketAddr::new(config.http_bind, config.http_port), config.api.as_ref()).await?;
         let rpc_listener = listen(SocketAddr::new(config.bind, config.rpc_port), "RPC").await?;
         // Written before the agent may wait to join, because callers query it as soon as it reports readiness.
-        let operator = operator_of(config, ports.here.address.port());
+        let operator_token = init_operator_token(config, ports.primary.address.port());
         let identity = match config.tls {
             true => {
-                let meanwhile = Meanwhile::new(&rpc_listener, &ports.here, around);
-                let identity = around.anew.run_until_cancelled(identity::open(config, &path, &meanwhile)).await.transpose()?;
-                meanwhile.end().await;
+                let pending = PendingJoin::new(&rpc_listener, &ports.primary, lifecycle);
+                let identity = lifecycle.restart.run_until_cancelled(identity::open(config, &path, &pending)).await.transpose()?;
+                pending.finish().await;
                 // A restart may have been promised to a caller just as the wait ended.
-                let identity = identity.filter(|_| !around.anew.is_cancelled());
-                Some(Arc::new(identity.ok_or_else(reload::begin_anew)?))
+                let identity = identity.filter(|_| !lifecycle.restart.is_cancelled());
+                Some(Arc::new(identity.ok_or_else(reload::reexec)?))
             }
             false => None,
         };
@@ -125,56 +125,63 @@ impl Agent {
         let mut agent = Agent {
             server: None,
             client: None,
-            servings: Vec::new(),
+            listeners: Vec::new(),
             stop: CancellationToken::new(),
             http,
-            mode: config.mode,
-            temporary,
+            shutdown_mode: config.shutdown_mode,
+            temp_dir,
             retry_join: watch::Sender::new(config.retry_join.clone()),
             servers: None,
-            departs: watch::Sender::new(config.drain_on_shutdown()),
-            operator,
-            shown: Arc::new(RwLock::new(shown_config(config, &path))),
-            folder: path,
+            drain_spec: watch::Sender::new(config.drain_on_shutdown()),
+            operator_token,
+            public_config: Arc::new(RwLock::new(build_public_config(config, &path))),
+            data_dir: path,
             _bridge: bridge,
-            _lock: folder.clone(),
+            _lock: data_dir.clone(),
         };
         let rpc = config.advertised(rpc_listener.address);
-        let common = Common { config, folder: &folder, identity, channels: Channels::new(security.clone()), security, http, rpc };
-        match agent.start_parts(&common, ports, rpc_listener, around).await {
+        let shared = Shared { config, data_dir: &data_dir, identity, channels: Channels::new(security.clone()), security, http, rpc };
+        match agent.start_components(&shared, ports, rpc_listener, lifecycle).await {
             Ok(()) => Ok(agent),
             Err(error) => {
-                agent.stop(Ending::Failed(String::new())).await;
+                agent.stop(Shutdown::Failed(String::new())).await;
                 Err(error)
             }
         }
     }
 
-    async fn start_parts(&mut self, common: &Common<'_>, ports: Ports, rpc_listener: Listener, around: &Around) -> anyhow::Result<()> {
-        let config = common.config;
-        let peers = Peers::new(common.channels.clone(), &common.rpc);
+    async fn start_components(
+        &mut self,
+        shared: &Shared<'_>,
+        ports: Listeners,
+        rpc_listener: Listener,
+        lifecycle: &Lifecycle,
+    ) -> anyhow::Result<()> {
+        let config = shared.config;
+        let peers = Peers::new(shared.channels.clone(), &shared.rpc);
         if config.server {
-            let keks = config.open_keks(&self.folder)?.map(Arc::new);
+            let keks = config.open_keks(&self.data_dir)?.map(Arc::new);
             if let Some(keks) = &keks {
                 tracing::info!(keks = keks.ids().join(", "), "loaded key-encryption keys");
             }
-            let consensus = open_consensus(common, &peers).await?;
+            let consensus = open_consensus(shared, &peers).await?;
             let secret = || config.bootstrap_secret.clone();
-            let door = common.identity.as_ref().and_then(|i| Some(Doorkeeper::new(i.signers.clone()?, i.credentials.clone(), secret())));
-            let server = Server::start(ServerConfig { keks, ..server_config(config) }, consensus, door);
+            let join_handler =
+                shared.identity.as_ref().and_then(|i| Some(JoinHandler::new(i.signers.clone()?, i.credentials.clone(), secret())));
+            let server = Server::start(ServerConfig { keks, ..server_config(config) }, consensus, join_handler);
             server.declare_hosts(config.hosts.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
             self.server = Some(server.clone());
-            if let Some(identity) = &common.identity {
-                identity.name_founders(&server).await?;
+            if let Some(identity) = &shared.identity {
+                identity.record_initial_servers(&server).await?;
             }
         }
-        let servers = Servers::new(common.channels.clone(), known_servers(common));
+        let servers = Servers::new(shared.channels.clone(), known_servers(shared));
         self.servers = Some(servers.clone());
-        let mut access = self.operator.as_deref().map_or_else(AccessControl::off, AccessControl::with_operator);
+        let mut access = self.operator_token.as_deref().map_or_else(AccessControl::off, AccessControl::with_operator);
         (access.open_bootstrap, access.public_workload_metrics) = (config.open_bootstrap, config.public_workload_metrics);
         if let Some(audit) = &config.audit {
-            let path = self.folder.join(&audit.path);
+            let path = self.data_dir.join(&audit.path);
             let log = floe_server::AuditLog::open(floe_server::AuditConfig { path: path.clone(), ..audit.clone() });
             access.audit = Some(log.with_context(|| format!("open the audit log {}", path.display()))?);
         }
@@ -182,9 +189,9 @@ impl Agent {
             server: self.server.clone(),
             node: Arc::default(),
             servers: servers.clone(),
-            security: common.security.clone(),
-            config: self.shown.clone(),
-            reloads: around.reloads.clone(),
+            security: shared.security.clone(),
+            config: self.public_config.clone(),
+            reloads: lifecycle.reloads.clone(),
             access,
             version: VERSION,
         };
@@ -193,32 +200,32 @@ impl Agent {
             Some(server) => rpc::router(server.clone(), peers.clone(), agent.clone()),
             None => rpc::node_router(agent.clone()),
         };
-        self.servings.push(serve(rpc_listener, http::refuse_browsers(router), Acceptor::new(common.security.clone())));
-        self.look_after(common, &peers, &servers);
-        self.server.iter().for_each(|server| server.attach_volumes(agent.clone()));
+        self.listeners.push(serve(rpc_listener, http::refuse_browsers(router), Acceptor::new(shared.security.clone())));
+        self.spawn_maintenance(shared, &peers, &servers);
+        self.server.iter().for_each(|server| server.start_csi_attacher(agent.clone()));
         if let (Some(server), Some(autoscaler)) = (&self.server, &config.autoscaler) {
-            server.scale_groups(agent.clone(), autoscaler.clone());
+            server.start_autoscaler(agent.clone(), autoscaler.clone());
         }
         if let (Some(server), Some(floating_ip)) = (self.server.clone(), config.floating_ip.clone()) {
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(floe_server::floating_ip::run(server, floating_ip)));
         }
         if config.client {
-            let client = Client::start(client_config(common, servers, self.serve_tasks(agent.clone())), common.folder).await?;
+            let client = Client::start(client_config(shared, servers, self.serve_tasks(agent.clone())), shared.data_dir).await?;
             self.client = Some(client.clone());
             let _ = agent.node.set(Arc::new(client));
         }
-        let known = common.rpc.parse::<SocketAddr>().ok().map(|known| known.ip());
-        let users = api::acceptor(config.api.as_ref(), self.server.as_ref(), known)?;
+        let advertised = shared.rpc.parse::<SocketAddr>().ok().map(|advertised| advertised.ip());
+        let acceptor = api::acceptor(config.api.as_ref(), self.server.as_ref(), advertised)?;
         for port in ports.all() {
-            self.servings.push(serve(port, http::user_router(agent.clone(), config.has_ui()), users.clone()));
+            self.listeners.push(serve(port, http::user_router(agent.clone(), config.has_ui()), acceptor.clone()));
         }
-        if let (Some(client), Some(departure)) = (self.client.clone(), self.departure()?) {
-            let (terms, supervisor, usual) = (self.departs.subscribe(), around.supervisor.clone(), self.status());
-            let back = async move {
+        if let (Some(client), Some(shutdown_drain)) = (self.client.clone(), self.shutdown_drain()?) {
+            let (spec, supervisor, idle_status) = (self.drain_spec.subscribe(), lifecycle.supervisor.clone(), self.status());
+            let watch_shutdown = async move {
                 client.wait_registered().await;
-                departure.attend(terms, |status| supervisor.ready(status.unwrap_or(&usual))).await;
+                shutdown_drain.run(spec, |status| supervisor.ready(status.unwrap_or(&idle_status))).await;
             };
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(back));
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(watch_shutdown));
         }
         Ok(())
     }
@@ -236,46 +243,46 @@ impl Agent {
     }
 
     /// The shutdown drain for this agent's node; `None` without a client.
-    fn departure(&self) -> anyhow::Result<Option<Departure>> {
-        self.client.as_ref().map(|client| Departure::of(client.node_id(), self.http, &self.folder)).transpose()
+    fn shutdown_drain(&self) -> anyhow::Result<Option<ShutdownDrain>> {
+        self.client.as_ref().map(|client| ShutdownDrain::new(client.node_id(), self.http, &self.data_dir)).transpose()
     }
 
     /// Drains the node if the machine is shutting down and a drain is configured. Returns immediately on a further signal.
-    pub(super) async fn depart(&self, supervisor: &Supervisor, hurry: &mut Interrupts) {
-        let terms = self.departs.borrow().clone();
-        if let (Some(terms), Ok(Some(departure))) = (terms, self.departure()) {
-            departure.begin(&terms, supervisor, hurry).await;
+    pub(super) async fn drain_before_shutdown(&self, supervisor: &Supervisor, interrupts: &mut Interrupts) {
+        let spec = self.drain_spec.borrow().clone();
+        if let (Some(spec), Ok(Some(shutdown_drain))) = (spec, self.shutdown_drain()) {
+            shutdown_drain.drain_if_shutting_down(&spec, supervisor, interrupts).await;
         }
     }
 
     /// Spawns the tasks that keep the certificate, the CAs and the cluster membership current.
-    fn look_after(&self, common: &Common<'_>, peers: &Peers, servers: &Servers) {
-        let Some(identity) = common.identity.clone() else { return };
-        tokio::spawn(identity::renew_in_time(identity.clone(), servers.clone(), self.stop.clone()));
-        tokio::spawn(identity::follow_authorities(identity.clone(), servers.clone(), self.server.clone(), self.stop.clone()));
+    fn spawn_maintenance(&self, shared: &Shared<'_>, peers: &Peers, servers: &Servers) {
+        let Some(identity) = shared.identity.clone() else { return };
+        tokio::spawn(identity::run_renewal(identity.clone(), servers.clone(), self.stop.clone()));
+        tokio::spawn(identity::run_ca_sync(identity.clone(), servers.clone(), self.server.clone(), self.stop.clone()));
         if let Some(server) = &self.server {
-            let (consensus, config) = (server.consensus().clone(), common.config);
+            let (consensus, config) = (server.consensus().clone(), shared.config);
             tokio::spawn(announce(consensus.clone(), peers.clone(), config.name.clone(), self.retry_join.subscribe(), self.stop.clone()));
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(note_membership(consensus, identity)));
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(record_membership(consensus, identity)));
         }
     }
 
     /// Logs the agent's roles, API address and data directory.
-    pub(crate) fn say_where(&self) {
+    pub(crate) fn log_started(&self) {
         let address = format!("http://{}", self.http);
-        tracing::info!(%address, data = %self.folder.display(), version = VERSION, "floe agent started: {}", self.parts());
+        tracing::info!(%address, data = %self.data_dir.display(), version = VERSION, "floe agent started: {}", self.roles());
     }
 
     /// Applies the reloadable parts of `config`, either all or none.
     pub(super) async fn reconfigure(&self, config: &AgentConfig) -> anyhow::Result<()> {
         if let Some(server) = &self.server {
             // A temporary agent keeps its throwaway key unless a key is configured.
-            if self.temporary.is_none() || !config.keks.is_empty() {
-                let (config, folder) = (config.clone(), self.folder.clone());
-                let keks = tokio::task::spawn_blocking(move || config.open_keks(&folder)).await.context("load the keyring")??;
-                server.use_keks(keks.map(Arc::new));
+            if self.temp_dir.is_none() || !config.keks.is_empty() {
+                let (config, data_dir) = (config.clone(), self.data_dir.clone());
+                let keks = tokio::task::spawn_blocking(move || config.open_keks(&data_dir)).await.context("load the keyring")??;
+                server.set_keks(keks.map(Arc::new));
             }
-            server.keep_snapshots(config.snapshots());
+            server.configure_snapshots(config.snapshots());
             server.declare_hosts(config.hosts.clone());
             server.declare_ingress_nodes(config.file.server.ingress_nodes.clone());
         }
@@ -284,21 +291,22 @@ impl Agent {
             servers.configure(config.file.client.servers.clone());
         }
         if let Some(client) = &self.client {
-            client.describe(description(config));
+            client.reload(description(config));
         }
-        self.departs.send_replace(config.drain_on_shutdown());
-        let (mut shown, now) = (self.shown.write().unwrap_or_else(PoisonError::into_inner), shown_config(config, &self.folder));
-        ["LogLevel", "Client.NodeClass", "Client.Meta"].iter().for_each(|option| reload::take(&mut shown, &now, option));
+        self.drain_spec.send_replace(config.drain_on_shutdown());
+        let (mut public_config, updated) =
+            (self.public_config.write().unwrap_or_else(PoisonError::into_inner), build_public_config(config, &self.data_dir));
+        ["LogLevel", "Client.NodeClass", "Client.Meta"].iter().for_each(|option| reload::copy_option(&mut public_config, &updated, option));
         Ok(())
     }
 
     /// The agent's roles and API address, for systemd's status line.
     pub(super) fn status(&self) -> String {
-        format!("{} at http://{}", self.parts(), self.http)
+        format!("{} at http://{}", self.roles(), self.http)
     }
 
     /// The agent's roles.
-    pub(crate) fn parts(&self) -> &'static str {
+    pub(crate) fn roles(&self) -> &'static str {
         match (&self.server, &self.client) {
             (Some(_), Some(_)) => "server and client",
             (Some(_), None) => "server",
@@ -314,8 +322,8 @@ impl Agent {
     }
 
     /// The agent's data directory.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn data_dir(&self) -> &Path {
+        &self.data_dir
     }
 
     /// Waits until a component fails, and returns the reason.
@@ -333,42 +341,42 @@ impl Agent {
     }
 
     /// Stops all components, each before those that it depends on.
-    pub async fn stop(&self, ending: Ending) {
+    pub async fn stop(&self, shutdown: Shutdown) {
         self.stop.cancel();
         if let Some(client) = &self.client {
             // Tasks cannot be reattached once their data directory is removed.
-            if ending == Ending::Everything || self.temporary.is_some() {
-                client.end("the agent is stopping").await;
+            if shutdown == Shutdown::StopTasks || self.temp_dir.is_some() {
+                client.shut_down("the agent is stopping").await;
             } else {
-                let ((), shuts_down) = tokio::join!(client.leave(), super::departure::machine_goes_down());
+                let ((), is_shutting_down) = tokio::join!(client.detach(), super::departure::is_machine_shutting_down());
                 // Tasks end with their machine, so a grace would only delay their replacement.
-                if !shuts_down {
+                if !is_shutting_down {
                     client.announce_restart().await;
                 }
             }
         }
         if let Some(server) = &self.server {
-            server.begin_stop();
+            server.begin_shutdown();
             server.consensus().step_down().await;
         }
-        for serving in &self.servings {
-            serving.stop().await;
+        for listener in &self.listeners {
+            listener.stop().await;
         }
         if let Some(server) = &self.server {
             server.stop().await;
         }
-        if let Some(temporary) = &self.temporary {
-            temporary.remove();
+        if let Some(temp_dir) = &self.temp_dir {
+            temp_dir.remove();
         }
     }
 }
 
 /// Waits for a stop signal or a component failure.
-pub(super) async fn wait_for_end(agent: &Agent, interrupts: &mut Interrupts) -> Ending {
-    let end = if agent.mode == Mode::Everything { Ending::Everything } else { Ending::Leave };
+pub(super) async fn wait_for_shutdown(agent: &Agent, interrupts: &mut Interrupts) -> Shutdown {
+    let shutdown = if agent.shutdown_mode == ShutdownMode::StopTasks { Shutdown::StopTasks } else { Shutdown::KeepTasks };
     tokio::select! {
-        () = interrupts.next() => end,
-        reason = agent.failure() => Ending::Failed(reason),
+        () = interrupts.next() => shutdown,
+        reason = agent.failure() => Shutdown::Failed(reason),
     }
 }
 
@@ -379,15 +387,15 @@ pub struct Interrupts(Vec<Signal>);
 impl Interrupts {
     /// Installs the signal handlers.
     pub fn listen() -> anyhow::Result<Self> {
-        Self::to(&[SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()])
+        Self::install(&[SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()])
     }
 
     /// Like [`Interrupts::listen`], for an agent that reloads on SIGHUP.
-    pub(super) fn but_hangup() -> anyhow::Result<Self> {
-        Self::to(&[SignalKind::interrupt(), SignalKind::terminate()])
+    pub(super) fn listen_without_sighup() -> anyhow::Result<Self> {
+        Self::install(&[SignalKind::interrupt(), SignalKind::terminate()])
     }
 
-    fn to(kinds: &[SignalKind]) -> anyhow::Result<Self> {
+    fn install(kinds: &[SignalKind]) -> anyhow::Result<Self> {
         kinds.iter().map(|kind| signal(*kind).context("install signal handlers")).collect::<anyhow::Result<_>>().map(Self)
     }
 
@@ -398,36 +406,36 @@ impl Interrupts {
 }
 
 /// Creates the token for local root if ACLs are enabled, and removes any old one otherwise.
-fn operator_of(config: &AgentConfig, port: u16) -> Option<String> {
+fn init_operator_token(config: &AgentConfig, port: u16) -> Option<String> {
     if !config.acl {
-        operator::forget(port);
+        operator_token::remove(port);
     }
-    config.acl.then(|| operator::token(port))
+    config.acl.then(|| operator_token::token(port))
 }
 
 /// The servers that an agent may call: itself if it is a server, otherwise the configured ones and those from the join response.
-fn known_servers(common: &Common<'_>) -> Vec<String> {
-    if common.config.server {
-        return vec![common.rpc.clone()];
+fn known_servers(shared: &Shared<'_>) -> Vec<String> {
+    if shared.config.server {
+        return vec![shared.rpc.clone()];
     }
-    let mut servers = common.config.file.client.servers.clone();
-    let told = common.identity.iter().flat_map(|i| i.servers.iter()).filter(|s| !servers.contains(s)).cloned().collect::<Vec<_>>();
-    servers.extend(told);
+    let mut servers = shared.config.file.client.servers.clone();
+    let learned = shared.identity.iter().flat_map(|i| i.servers.iter()).filter(|s| !servers.contains(s)).cloned().collect::<Vec<_>>();
+    servers.extend(learned);
     servers
 }
 
-async fn open_consensus(common: &Common<'_>, peers: &Peers) -> anyhow::Result<Consensus> {
-    let address = ServerAddress::new(common.config.name.clone(), common.rpc.clone());
-    let Some(identity) = &common.identity else {
-        let folder = common.folder.clone();
-        let id = tokio::task::spawn_blocking(move || ServerId::kept_in(&folder)).await.context("read the server's id")??;
-        return Ok(Consensus::open(Config::single(id, common.folder.clone(), address)).await?);
+async fn open_consensus(shared: &Shared<'_>, peers: &Peers) -> anyhow::Result<Consensus> {
+    let address = ServerAddress::new(shared.config.name.clone(), shared.rpc.clone());
+    let Some(identity) = &shared.identity else {
+        let data_dir = shared.data_dir.clone();
+        let id = tokio::task::spawn_blocking(move || ServerId::load_or_generate(&data_dir)).await.context("read the server's id")??;
+        return Ok(Consensus::open(Config::single(id, shared.data_dir.clone(), address)).await?);
     };
     let was_member = identity.file.was_member()?;
     let id = ServerId::from(identity.credentials.me().id.to_string());
-    let single = Config::single(id, common.folder.clone(), address);
-    let start = if identity.is_founder && !was_member { single.start.clone() } else { Start::Join };
-    let config = Config { start, transport: Arc::new(peers.clone()), timings: common.config.timings(), ..single };
+    let single = Config::single(id, shared.data_dir.clone(), address);
+    let start = if identity.is_first_server && !was_member { single.start.clone() } else { Start::Join };
+    let config = Config { start, transport: Arc::new(peers.clone()), timings: shared.config.timings(), ..single };
     let consensus = Consensus::open(config).await?;
     if was_member && consensus.members().is_empty() {
         consensus.shutdown().await;
@@ -441,11 +449,11 @@ async fn open_consensus(common: &Common<'_>, peers: &Peers) -> anyhow::Result<Co
 }
 
 /// Records Raft membership in the identity file as soon as this server becomes a member.
-async fn note_membership(consensus: Consensus, identity: Arc<Identity>) {
+async fn record_membership(consensus: Consensus, identity: Arc<Identity>) {
     let mut changes = consensus.watch();
     loop {
         if consensus.members().iter().any(|m| m.id == *consensus.id()) {
-            if let Err(error) = identity.file.note_membership() {
+            if let Err(error) = identity.file.record_membership() {
                 tracing::error!(error = format!("{error:#}"), "failed to record cluster membership");
             }
             return;
@@ -456,15 +464,15 @@ async fn note_membership(consensus: Consensus, identity: Arc<Identity>) {
     }
 }
 
-fn data_folder(config: &AgentConfig) -> anyhow::Result<(PathBuf, Option<Temporary>)> {
+fn prepare_data_dir(config: &AgentConfig) -> anyhow::Result<(PathBuf, Option<TempDataDir>)> {
     match &config.data_dir {
         Some(path) => {
-            crate::files::make_private_folder(path).with_context(|| format!("create data directory {}", path.display()))?;
+            crate::files::create_private_dir(path).with_context(|| format!("create data directory {}", path.display()))?;
             Ok((path.canonicalize().with_context(|| format!("data directory {}", path.display()))?, None))
         }
         None => {
-            let temporary = Temporary::take(config.temporary_name)?;
-            Ok((temporary.path().to_owned(), Some(temporary)))
+            let temp_dir = TempDataDir::create(config.temp_dir_name)?;
+            Ok((temp_dir.path().to_owned(), Some(temp_dir)))
         }
     }
 }
@@ -478,7 +486,7 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
         datacenter: config.datacenter.clone(),
         workers: config.file.server.num_schedulers.map_or(default.workers, usize::from),
         heartbeat: config.heartbeat(),
-        keep: config.keep(),
+        gc_thresholds: config.gc_thresholds(),
         autopilot: config.autopilot(),
         snapshots: config.snapshots(),
         keyring: config.root_keys(),
@@ -488,9 +496,9 @@ fn server_config(config: &AgentConfig) -> ServerConfig {
 }
 
 /// The node settings that can change while the client runs.
-fn description(config: &AgentConfig) -> Description {
+fn description(config: &AgentConfig) -> ReloadableConfig {
     let client = &config.file.client;
-    Description {
+    ReloadableConfig {
         node_class: client.node_class.clone(),
         meta: client.meta.clone(),
         host_volumes: config.host_volumes.clone(),
@@ -498,9 +506,9 @@ fn description(config: &AgentConfig) -> Description {
     }
 }
 
-fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<TaskConnection>) -> ClientConfig {
-    let config = common.config;
-    let Description { node_class, meta, host_volumes, log_forwarders } = description(config);
+fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<TaskConnection>) -> ClientConfig {
+    let config = shared.config;
+    let ReloadableConfig { node_class, meta, host_volumes, log_forwarders } = description(config);
     let client = &config.file.client;
     let text = |t: &str, default: &str| if t.is_empty() { default.to_owned() } else { t.to_owned() };
     ClientConfig {
@@ -511,9 +519,9 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
         node_class,
         meta,
         version: VERSION,
-        http_addr: common.http.to_string(),
-        rpc_addr: common.rpc.clone(),
-        node_id: common.identity.as_ref().map(|i| i.credentials.me().id.to_string().into()),
+        http_addr: shared.http.to_string(),
+        rpc_addr: shared.rpc.clone(),
+        node_id: shared.identity.as_ref().map(|i| i.credentials.me().id.to_string().into()),
         servers,
         advertise_ip: client.advertise_ip.parse().ok(),
         network: config.network.clone(),
@@ -522,13 +530,13 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
         host_namespaces: config.host_namespaces,
         containers: config.containers.clone(),
         cni: config.cni.clone(),
-        dns: config.dns.clone().map(|dns| floe_client::DnsSettings { standby: config.mode == Mode::Leave, ..dns }),
+        dns: config.dns.clone().map(|dns| floe_client::DnsSettings { standby: config.shutdown_mode == ShutdownMode::KeepTasks, ..dns }),
         ingress: config.ingress.clone(),
-        security: common.security.clone(),
+        security: shared.security.clone(),
         external_drivers: config.external_drivers.clone(),
-        cdi_folders: match &client.cdi_spec_dirs {
-            Some(folders) => folders.iter().map(PathBuf::from).collect(),
-            None => floe_client::DEFAULT_CDI_FOLDERS.iter().map(PathBuf::from).collect(),
+        cdi_dirs: match &client.cdi_spec_dirs {
+            Some(dirs) => dirs.iter().map(PathBuf::from).collect(),
+            None => floe_client::DEFAULT_CDI_DIRS.iter().map(PathBuf::from).collect(),
         },
         images: config.images.clone(),
         trusts_nodes: client.nix.trust_nodes.unwrap_or(false),
@@ -542,7 +550,7 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
         host_volume_plugin_dir: config.host_volume_plugin_dir.clone(),
         gc_disk_percent: client.gc_disk_usage_threshold.unwrap_or(DEFAULT_GC_DISK_PERCENT),
         max_kill_timeout: client.max_kill_timeout.unwrap_or(DEFAULT_MAX_KILL_TIMEOUT),
-        host_view: client.chroot_env.iter().map(|(there, seen)| (there.into(), seen.into())).collect(),
+        host_view: client.chroot_env.iter().map(|(source, target)| (source.into(), target.into())).collect(),
         cgroup_parent: text(&client.cgroup_parent, floe_runtime::DEFAULT_CGROUP_PARENT),
         reserve: Reserve {
             cpu_mhz: client.reserved.cpu,
@@ -552,7 +560,7 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
             disk_mb: client.reserved.disk,
             ports: client.reserved.reserved_ports.clone(),
         },
-        total: Override {
+        total: ResourceOverrides {
             cpu_mhz: client.cpu_total_compute,
             memory_mb: client.memory_total_mb,
             disk_mb: client.disk_total_mb,
@@ -564,12 +572,12 @@ fn client_config(common: &Common<'_>, servers: Servers, task_api: mpsc::Sender<T
 }
 
 /// The configuration that `/v1/agent/self` returns.
-fn shown_config(config: &AgentConfig, folder: &Path) -> serde_json::Value {
+fn build_public_config(config: &AgentConfig, data_dir: &Path) -> serde_json::Value {
     serde_json::json!({
         "Region": config.region,
         "Datacenter": config.datacenter,
         "NodeName": config.name,
-        "DataDir": folder,
+        "DataDir": data_dir,
         "BindAddr": config.bind.to_string(),
         "LogLevel": config.log_level,
         "Server": { "Enabled": config.server, "BootstrapExpect": config.bootstrap_expect },

@@ -3,7 +3,7 @@
 use crate::files;
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
-use floe_https::service::{Service, Terms, base_url};
+use floe_https::service::{Service, ServiceOptions, base_url};
 use floe_pki::{JoinToken, Name};
 use hyper::Method;
 use serde_json::{Map, Value, json};
@@ -41,7 +41,7 @@ pub async fn install_user_data(args: &UserDataArgs) -> anyhow::Result<String> {
     let data = read(&args.source).await.and_then(|bytes| parse(&bytes)).with_context(|| format!("user data at {}", args.source));
     let name = match data {
         Ok(UserData { name, node_pool, join_token, servers }) => {
-            files::make_private_folder(&directory).with_context(|| format!("create {}", directory.display()))?;
+            files::create_private_dir(&directory).with_context(|| format!("create {}", directory.display()))?;
             let config = json!({ "name": name, "join_token_file": token_file, "client": { "node_pool": node_pool, "servers": servers } });
             write_if_changed(&token_file, &join_token)?;
             write_if_changed(&config_file, &config.to_string())?;
@@ -50,7 +50,7 @@ pub async fn install_user_data(args: &UserDataArgs) -> anyhow::Result<String> {
         // A member must be able to restart while the metadata service is away.
         Err(error) => {
             let Some(name) = stored_name(&config_file) else { return Err(error).inspect_err(crate::report_failure) };
-            crate::warning(&format!("{error:#}; keeping {}", config_file.display()));
+            crate::print_warning(&format!("{error:#}; keeping {}", config_file.display()));
             name
         }
     };
@@ -67,24 +67,24 @@ fn stored_name(config_file: &Path) -> Option<String> {
 
 /// An unchanged file is not written, so that the agent can restart on a full disk.
 fn write_if_changed(path: &Path, text: &str) -> anyhow::Result<()> {
-    if std::fs::read(path).is_ok_and(|old| old == text.as_bytes()) { Ok(()) } else { files::write_whole(path, text.as_bytes(), true) }
+    if std::fs::read(path).is_ok_and(|old| old == text.as_bytes()) { Ok(()) } else { files::write_atomic(path, text.as_bytes(), true) }
 }
 
 async fn read(source: &str) -> anyhow::Result<Vec<u8>> {
     if source.starts_with('/') {
         return Ok(files::read_bounded(Path::new(source), MAX_USER_DATA_BYTES)?);
     }
-    let terms = Terms {
+    let options = ServiceOptions {
         token_header: "authorization",
         token_file: None,
         headers: Vec::new(),
-        connect_deadline: DEADLINE,
-        deadline: DEADLINE,
-        max_answer_bytes: MAX_USER_DATA_BYTES,
-        keeps_connections: false,
+        connect_timeout: DEADLINE,
+        timeout: DEADLINE,
+        max_response_bytes: MAX_USER_DATA_BYTES,
+        keep_alive: false,
     };
     let url = base_url(source, None).map_err(|_| anyhow!("use an absolute path, or an HTTP URL without a query or password"))?;
-    let response = Service::new(url, None, &Default::default(), terms)?.call(Method::GET, "", Bytes::new()).await?;
+    let response = Service::new(url, None, &Default::default(), options)?.call(Method::GET, "", Bytes::new()).await?;
     ensure!((200..300).contains(&response.status), "the server responded with status {}", response.status);
     Ok(response.body.to_vec())
 }

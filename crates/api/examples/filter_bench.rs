@@ -1,5 +1,5 @@
 //! Measures how long a filter takes over 10,000 allocations.
-#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark that prints its results")]
 
 use floe_api::{Filter, types::AllocationListStub};
 use floe_model::{AllocClientStatus, TaskState, alloc::TaskPhase};
@@ -22,32 +22,32 @@ fn row(n: usize) -> AllocationListStub {
 
 fn main() {
     let rows: Vec<_> = (0..ROWS).map(row).collect();
-    let began = Instant::now();
+    let start = Instant::now();
     let bytes = serde_json::to_vec(&rows).unwrap().len();
-    println!("{ROWS} rows as JSON ({bytes} bytes), without a filter: {:?}", began.elapsed());
+    println!("{ROWS} rows as JSON ({bytes} bytes), without a filter: {:?}", start.elapsed());
     let filters = [
         "ClientStatus == running",
         "Name matches `\\[[0-9]+7\\]$` and JobID == web",
         "any TaskStates as name, state { name == web and state.State == running }",
     ];
     for text in filters {
-        let began = Instant::now();
+        let start = Instant::now();
         let filter = Filter::parse(text).unwrap();
-        let parsed = began.elapsed();
+        let parsed = start.elapsed();
         let mut selection = filter.selection();
         let kept = rows.iter().filter(|row| selection.keeps(row).unwrap()).count();
         selection.finish().unwrap();
-        println!("{text}: {kept} rows in {:?}, of that {parsed:?} to parse", began.elapsed());
+        println!("{text}: {kept} rows in {:?}, of that {parsed:?} to parse", start.elapsed());
     }
-    worst();
+    worst_case();
 }
 
 /// Runs the most expensive pattern on its worst-case input until the step budget is exhausted.
-fn worst() {
+fn worst_case() {
     let filter = Filter::parse("T matches `(?:[01]*1){220}x`").unwrap();
     let row = serde_json::json!({"T": "0110100".repeat(100)});
-    let began = Instant::now();
+    let start = Instant::now();
     let mut selection = filter.selection();
     let rows = (0..).take_while(|_| selection.keeps(&row).is_ok()).count();
-    println!("the most expensive filter gives up after {rows} rows of 700 bytes and {:?}", began.elapsed());
+    println!("the most expensive filter gives up after {rows} rows of 700 bytes and {:?}", start.elapsed());
 }

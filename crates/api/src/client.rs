@@ -33,12 +33,12 @@ use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 /// Timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Response timeout, in addition to the wait time of a blocking query.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of attempts for a write whose response was lost.
-const WRITE_TRIES: usize = 4;
+const WRITE_ATTEMPTS: usize = 4;
 /// Delay between write attempts.
-const WRITE_PAUSE: Duration = Duration::from_millis(500);
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 const SEGMENT: &AsciiSet = &CONTROLS
     .add(b' ')
@@ -86,10 +86,10 @@ impl<'a> Rows<'a> {
         Self { prefix: "", filter }
     }
     /// Returns the selection as query parameters, followed by `extra`.
-    fn query<'q>(&self, others: &[(&'q str, &str)]) -> Vec<(&'q str, String)> {
+    fn query<'q>(&self, extra: &[(&'q str, &str)]) -> Vec<(&'q str, String)> {
         let own = [("prefix", (!self.prefix.is_empty()).then_some(self.prefix)), ("filter", self.filter)];
         let own = own.into_iter().filter_map(|(k, v)| Some((k, v?.to_owned())));
-        own.chain(others.iter().map(|(k, v)| (*k, (*v).to_owned()))).collect()
+        own.chain(extra.iter().map(|(k, v)| (*k, (*v).to_owned()))).collect()
     }
 }
 
@@ -103,7 +103,7 @@ pub struct ApiClient {
     region: Option<String>,
     token: Option<String>,
     /// Operator token file of a local agent. It is read for each request, because the agent may start later or restart.
-    operator: Option<PathBuf>,
+    token_file: Option<PathBuf>,
     is_stale: bool,
     http: reqwest::Client,
 }
@@ -151,23 +151,23 @@ impl ApiClient {
         tls: Option<ClientConfig>,
     ) -> Result<Self, String> {
         let address = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-        let is_spoken = address.starts_with("http://") || address.starts_with("https://") && tls.is_some();
-        if !is_spoken {
+        let is_supported = address.starts_with("http://") || address.starts_with("https://") && tls.is_some();
+        if !is_supported {
             return Err(format!("address {address:?}: not supported yet: anything but http://HOST:PORT and https://HOST:PORT"));
         }
         let url = reqwest::Url::parse(&address).map_err(|e| format!("address {address:?}: {e}; write http://HOST:PORT"))?;
-        let operator = if token.is_none() { operator_of(&url) } else { None };
+        let token_file = if token.is_none() { local_token_file(&url) } else { None };
         let http = reqwest::Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .no_proxy()
-            .tls_backend_preconfigured(tls.map_or_else(trust_nobody, Ok)?)
+            .tls_backend_preconfigured(tls.map_or_else(empty_tls_config, Ok)?)
             .build()
             .map_err(|e| format!("create an HTTP client: {e}"))?;
         Ok(Self {
             address: address.trim_end_matches('/').to_owned(),
             namespace,
             token,
-            operator,
+            token_file,
             narrowed: std::sync::OnceLock::new(),
             region: None,
             is_stale: false,
@@ -204,13 +204,13 @@ impl ApiClient {
             }
             request.send()
         };
-        let token = self.shown_token();
+        let token = self.current_token();
         let mut response = send().await.map_err(|source| self.unreachable(source))?;
         // An agent that restarted in the meantime has a new operator token.
-        if response.status() == StatusCode::FORBIDDEN && self.shown_token() != token {
+        if response.status() == StatusCode::FORBIDDEN && self.current_token() != token {
             response = send().await.map_err(|source| self.unreachable(source))?;
         }
-        if response.status().is_success() { Ok(response) } else { Err(refusal(response, path).await) }
+        if response.status().is_success() { Ok(response) } else { Err(error_from_response(response, path).await) }
     }
 
     /// Builds a request with the shared query parameters and the token.
@@ -226,45 +226,45 @@ impl ApiClient {
             query.push(("stale", "true".to_owned()));
         }
         let request = self.http.request(method, format!("{}{path}", self.address)).query(&query);
-        match self.shown_token() {
+        match self.current_token() {
             Some(token) => request.header(crate::TOKEN_HEADER, token),
             None => request,
         }
     }
 
     /// The token to send: the configured one, or else the current operator token.
-    fn shown_token(&self) -> Option<String> {
-        let operator = || std::fs::read_to_string(self.operator.as_ref()?).ok();
-        self.token.clone().or_else(operator)
+    fn current_token(&self) -> Option<String> {
+        let operator_token = || std::fs::read_to_string(self.token_file.as_ref()?).ok();
+        self.token.clone().or_else(operator_token)
     }
 
     /// Sends a write with a new idempotency token and retries if the response is lost. The write is applied at most once.
     async fn write(&self, method: Method, path: &str, query: &[(&str, String)], body: Option<Body>) -> Result<Response, ApiError> {
-        let mut with_id = query.to_vec();
-        with_id.push(("idempotency_token", uuid::Uuid::new_v4().to_string()));
-        let mut doubt = None;
-        for turn in 1..=WRITE_TRIES {
-            match self.send(method.clone(), path, &with_id, body.clone(), Some(ANSWER_TIMEOUT)).await {
-                Err(error) if error.is_in_doubt() => doubt = Some(error),
+        let mut query_with_token = query.to_vec();
+        query_with_token.push(("idempotency_token", uuid::Uuid::new_v4().to_string()));
+        let mut in_doubt = None;
+        for attempt in 1..=WRITE_ATTEMPTS {
+            match self.send(method.clone(), path, &query_with_token, body.clone(), Some(RESPONSE_TIMEOUT)).await {
+                Err(error) if error.is_in_doubt() => in_doubt = Some(error),
                 // This attempt was not accepted, but an earlier one may still be applied.
-                Err(error) if doubt.is_some() && error.is_no_verdict() => {}
-                Err(error) if error.is_ahead_of_cluster() && doubt.is_none() => {
-                    return self.send(method, path, query, body, Some(ANSWER_TIMEOUT)).await;
+                Err(error) if in_doubt.is_some() && error.is_inconclusive() => {}
+                Err(error) if error.is_ahead_of_cluster() && in_doubt.is_none() => {
+                    return self.send(method, path, query, body, Some(RESPONSE_TIMEOUT)).await;
                 }
-                answered => return answered,
+                result => return result,
             }
-            if turn < WRITE_TRIES {
-                tokio::time::sleep(WRITE_PAUSE).await;
+            if attempt < WRITE_ATTEMPTS {
+                tokio::time::sleep(WRITE_RETRY_DELAY).await;
             }
         }
         // The loop only finishes without returning if an attempt is in doubt.
-        Err(doubt.unwrap_or_else(|| ApiError::BadAnswer { path: path.to_owned(), cause: "there was none".to_owned() }))
+        Err(in_doubt.unwrap_or_else(|| ApiError::BadAnswer { path: path.to_owned(), cause: "there was none".to_owned() }))
     }
 
     /// As [`ApiClient::put`], but safe to retry. For routes that accept an idempotency token.
-    async fn put_once<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<Answer<T>, ApiError> {
+    async fn put_idempotent<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<Answer<T>, ApiError> {
         let body = Body::json(path, body)?;
-        answer(path, self.write(Method::PUT, path, &[], Some(body)).await?).await
+        decode(path, self.write(Method::PUT, path, &[], Some(body)).await?).await
     }
 
     fn unreachable(&self, source: reqwest::Error) -> ApiError {
@@ -281,8 +281,8 @@ impl ApiClient {
     /// # Errors
     /// If the agent is unreachable, rejects the request, or sends an invalid response.
     pub async fn get<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<Answer<T>, ApiError> {
-        let response = self.send(Method::GET, path, query, None, Some(ANSWER_TIMEOUT)).await?;
-        answer(path, response).await
+        let response = self.send(Method::GET, path, query, None, Some(RESPONSE_TIMEOUT)).await?;
+        decode(path, response).await
     }
 
     /// Blocking query: gets JSON from `path` once its index exceeds `index`, or after `wait`.
@@ -299,8 +299,8 @@ impl ApiClient {
         let mut query = query.to_vec();
         query.push(("index", index.to_string()));
         query.push(("wait", wait.to_string()));
-        let response = self.send(Method::GET, path, &query, None, Some(wait.to_std() + ANSWER_TIMEOUT)).await?;
-        answer(path, response).await
+        let response = self.send(Method::GET, path, &query, None, Some(wait.to_std() + RESPONSE_TIMEOUT)).await?;
+        decode(path, response).await
     }
 
     /// Writes JSON to `path`.
@@ -314,7 +314,7 @@ impl ApiClient {
         body: &impl Serialize,
     ) -> Result<Answer<T>, ApiError> {
         let body = Body::json(path, body)?;
-        answer(path, self.send(Method::PUT, path, query, Some(body), Some(ANSWER_TIMEOUT)).await?).await
+        decode(path, self.send(Method::PUT, path, query, Some(body), Some(RESPONSE_TIMEOUT)).await?).await
     }
 
     /// Gets the response from `path` as raw JSON text, for `-json` and `operator api`.
@@ -322,7 +322,7 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn get_text(&self, path: &str, query: &[(&str, String)]) -> Result<String, ApiError> {
-        let response = self.send(Method::GET, path, query, None, Some(ANSWER_TIMEOUT)).await?;
+        let response = self.send(Method::GET, path, query, None, Some(RESPONSE_TIMEOUT)).await?;
         response.text().await.map_err(|e| self.unreachable(e))
     }
 
@@ -331,7 +331,7 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn register_job(&self, request: &JobRegisterRequest) -> Result<JobRegisterResponse, ApiError> {
-        Ok(self.put_once("/v1/jobs", request).await?.value)
+        Ok(self.put_idempotent("/v1/jobs", request).await?.value)
     }
 
     /// Validates a job without registering it.
@@ -359,7 +359,7 @@ impl ApiClient {
     pub async fn stop_job(&self, id: &str, query: &[(&str, String)]) -> Result<JobDeregisterResponse, ApiError> {
         let path = format!("/v1/job/{}", escape(id));
         let response = self.write(Method::DELETE, &path, query, None).await?;
-        Ok(answer(&path, response).await?.value)
+        Ok(decode(&path, response).await?.value)
     }
 
     /// Lists jobs.
@@ -458,7 +458,7 @@ impl ApiClient {
     /// As [`ApiClient::get`].
     pub async fn stop_allocation(&self, id: &str, no_shutdown_delay: bool) -> Result<AllocStopResponse, ApiError> {
         let path = format!("/v1/allocation/{}/stop?no_shutdown_delay={no_shutdown_delay}", escape(id));
-        Ok(self.put_once(&path, &serde_json::json!({})).await?.value)
+        Ok(self.put_idempotent(&path, &serde_json::json!({})).await?.value)
     }
 
     /// Lists nodes with their resources.
@@ -506,7 +506,7 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn delete(&self, path: &str, query: &[(&str, String)]) -> Result<(), ApiError> {
-        self.send(Method::DELETE, path, query, None, Some(ANSWER_TIMEOUT)).await.map(drop)
+        self.send(Method::DELETE, path, query, None, Some(RESPONSE_TIMEOUT)).await.map(drop)
     }
 
     /// Restarts the requested task of an allocation in place, or all running tasks.
@@ -515,7 +515,7 @@ impl ApiClient {
     /// As [`ApiClient::get`].
     pub async fn restart_tasks(&self, alloc: &str, request: AllocRestartRequest) -> Result<(), ApiError> {
         let path = format!("/v1/client/allocation/{}/restart", escape(alloc));
-        let timeout = crate::node::RESTART_WAIT + ANSWER_TIMEOUT;
+        let timeout = crate::node::RESTART_WAIT + RESPONSE_TIMEOUT;
         self.send(Method::PUT, &path, &[], Some(Body::json(&path, &request)?), Some(timeout)).await.map(drop)
     }
 
@@ -552,7 +552,7 @@ impl ApiClient {
         let path = format!("/v1/var/{}", escape(&variable.path));
         let body = Body::json(&path, variable)?;
         let response = self.write(Method::PUT, &path, &cas(check_index), Some(body)).await?;
-        Ok(answer(&path, response).await?.value)
+        Ok(decode(&path, response).await?.value)
     }
 
     /// Deletes a variable. `check_index` works as in [`ApiClient::put_variable`].
@@ -614,25 +614,25 @@ impl ApiClient {
         let mut query = query.to_vec();
         query.push(("plain", "true".to_owned()));
         let response = self.send(Method::GET, &path, &query, None, None).await?;
-        Ok(response.bytes_stream().map(move |piece| piece.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() })))
+        Ok(response.bytes_stream().map(move |chunk| chunk.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() })))
     }
 }
 
 /// The operator token file for `url`, if it is a loopback address.
-fn operator_of(url: &reqwest::Url) -> Option<PathBuf> {
+fn local_token_file(url: &reqwest::Url) -> Option<PathBuf> {
     let host = url.host_str()?.trim_matches(['[', ']']);
-    let is_here = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    is_here.then(|| url.port_or_known_default().map(crate::operator_token_file))?
+    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    is_local.then(|| url.port_or_known_default().map(crate::operator_token_file))?
 }
 
 /// TLS configuration without trust roots, for plain HTTP. The HTTP library requires one.
-fn trust_nobody() -> Result<ClientConfig, String> {
+fn empty_tls_config() -> Result<ClientConfig, String> {
     let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider())).with_safe_default_protocol_versions();
     Ok(tls.map_err(|e| e.to_string())?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }
 
 /// Converts an error response into an [`ApiError`].
-async fn refusal(response: Response, path: &str) -> ApiError {
+async fn error_from_response(response: Response, path: &str) -> ApiError {
     let status = response.status();
     let reason = response.headers().get(REASON_HEADER).and_then(|v| v.to_str().ok()).and_then(Reason::parse);
     let message = response.text().await.unwrap_or_default();
@@ -640,12 +640,12 @@ async fn refusal(response: Response, path: &str) -> ApiError {
     ApiError::Refused { status: status.as_u16(), reason, message }
 }
 
-async fn answer<T: DeserializeOwned>(path: &str, response: Response) -> Result<Answer<T>, ApiError> {
+async fn decode<T: DeserializeOwned>(path: &str, response: Response) -> Result<Answer<T>, ApiError> {
     let index = response.headers().get(crate::INDEX_HEADER).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok()).unwrap_or(0);
-    let bad = |cause: String| ApiError::BadAnswer { path: path.to_owned(), cause };
+    let invalid = |cause: String| ApiError::BadAnswer { path: path.to_owned(), cause };
     let status = response.status();
-    let body = response.bytes().await.map_err(|e| bad(e.to_string()))?;
+    let body = response.bytes().await.map_err(|e| invalid(e.to_string()))?;
     let body: &[u8] = if status == StatusCode::NO_CONTENT { b"null" } else { &body };
-    let value = serde_json::from_slice(body).map_err(|e| bad(e.to_string()))?;
+    let value = serde_json::from_slice(body).map_err(|e| invalid(e.to_string()))?;
     Ok(Answer { value, index })
 }

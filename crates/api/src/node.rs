@@ -235,13 +235,13 @@ pub trait NodeApi: Send + Sync + 'static {
     }
 
     /// Streams a file of the binary cache served from the node's Nix store.
-    fn package(&self, wanted: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, NodeError>>;
+    fn package(&self, file: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, NodeError>>;
 
     /// Restarts or signals running tasks. Returns once the operation has started.
     fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>>;
 
     /// Lists a directory of an allocation, sorted by name.
-    fn list_files(&self, folder: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>>;
+    fn list_files(&self, dir: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>>;
 
     /// Reads the metadata of a file or directory of an allocation.
     fn file_info(&self, file: FilePath) -> BoxFuture<'static, Result<AllocFileInfo, NodeError>>;
@@ -280,7 +280,7 @@ pub trait NodeApi: Send + Sync + 'static {
     }
 
     /// Applies `updates` to the node's dynamic metadata and returns the result. A `None` value unsets a key.
-    fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>>;
+    fn metadata(&self, updates: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>>;
 
     /// Removes the directory of the given terminal allocation, or of all terminal allocations. Returns the number removed.
     fn collect_folders(&self, only: Option<AllocId>) -> BoxFuture<'static, Result<usize, NodeError>>;

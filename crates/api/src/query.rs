@@ -36,11 +36,11 @@ impl Query {
         let (mut params, mut repeated) = (BTreeMap::new(), Vec::new());
         for pair in text.split('&').filter(|p| !p.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let plain = |s: &str| percent_encoding::percent_decode_str(&s.replace('+', " ")).decode_utf8_lossy().into_owned();
-            if let Entry::Vacant(first) = params.entry(plain(key)) {
-                first.insert(plain(value));
+            let decode = |s: &str| percent_encoding::percent_decode_str(&s.replace('+', " ")).decode_utf8_lossy().into_owned();
+            if let Entry::Vacant(first) = params.entry(decode(key)) {
+                first.insert(decode(value));
             } else {
-                repeated.push((plain(key), plain(value)));
+                repeated.push((decode(key), decode(value)));
             }
         }
         Ok(Query { params, repeated })
@@ -76,7 +76,7 @@ impl Query {
         match self.get(name) {
             None => Ok(false),
             Some("") => Ok(true),
-            Some(word) => parse_bool(word).ok_or_else(|| bad(name, format!("{word:?} is not a boolean"))),
+            Some(value) => parse_bool(value).ok_or_else(|| invalid(name, format!("{value:?} is not a boolean"))),
         }
     }
 
@@ -85,7 +85,7 @@ impl Query {
     /// # Errors
     /// If the value is not a number.
     pub fn number(&self, name: &str) -> Result<Option<u64>, QueryError> {
-        self.get(name).filter(|v| !v.is_empty()).map(|v| v.parse().map_err(|_| bad(name, format!("{v:?} is not a number")))).transpose()
+        self.get(name).filter(|v| !v.is_empty()).map(|v| v.parse().map_err(|_| invalid(name, format!("{v:?} is not a number")))).transpose()
     }
 
     /// The `wait` time of a blocking query, capped at [`MAX_WAIT`], which is also the default. Go's duration syntax requires a unit, so a
@@ -95,7 +95,7 @@ impl Query {
     /// If the value is not a duration.
     pub fn wait(&self) -> Result<Nanos, QueryError> {
         let Some(text) = self.get("wait").filter(|t| !t.is_empty()) else { return Ok(MAX_WAIT) };
-        let wait = Nanos::parse(text).map_err(|e| bad("wait", e.to_string()))?;
+        let wait = Nanos::parse(text).map_err(|e| invalid("wait", e.to_string()))?;
         Ok(if wait.0 <= 0 { MAX_WAIT } else { wait.min(MAX_WAIT) })
     }
 
@@ -106,15 +106,15 @@ impl Query {
 }
 
 /// Parses a boolean like Go's `strconv.ParseBool`.
-pub(crate) fn parse_bool(word: &str) -> Option<bool> {
-    match word {
+pub(crate) fn parse_bool(value: &str) -> Option<bool> {
+    match value {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
         _ => None,
     }
 }
 
-fn bad(name: &str, reason: String) -> QueryError {
+fn invalid(name: &str, reason: String) -> QueryError {
     QueryError { name: name.to_owned(), reason }
 }
 
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn switches_are_read_like_gos() {
+    fn flags_parse_like_go_booleans() {
         let q = Query::parse("stale&pretty=&a=t&b=False&c=maybe").unwrap();
         assert_eq!(
             [q.flag("stale"), q.flag("pretty"), q.flag("a"), q.flag("b"), q.flag("none")],
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_unescaped_and_the_length_is_bounded() {
+    fn values_are_decoded_and_length_is_bounded() {
         let q = Query::parse("filter=Tags+contains+%22a%22&namespace=*").unwrap();
         assert_eq!(q.get("filter"), Some("Tags contains \"a\""));
         assert_eq!(q.namespace().as_str(), "*");

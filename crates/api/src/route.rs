@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_of_jobs_may_hold_slashes_raw_or_escaped() {
+    fn job_ids_may_contain_raw_or_escaped_slashes() {
         let id = "a/dispatch-1".to_owned();
         assert_eq!(get("/v1/job/a/dispatch-1"), Ok(Route::Job(id.clone())));
         assert_eq!(get("/v1/job/a%2Fdispatch-1"), Ok(Route::Job(id.clone())));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn put_and_post_write_alike() {
+    fn put_and_post_are_equivalent() {
         for name in ["PUT", "POST"] {
             let method = Method::parse(name).unwrap_or(Method::Get);
             assert_eq!(Route::parse(method, "/v1/jobs"), Ok(Route::RegisterJob));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_says_why() {
+    fn unmatched_requests_get_specific_errors() {
         assert_eq!(get("/v1/jobs/parse"), Err(RouteError::MethodNotAllowed));
         assert_eq!(Route::parse(Method::Put, "/v1/quota/a"), Err(RouteError::NotSupportedYet));
         assert_eq!(Route::parse(Method::Put, "/v1/job/a/scale"), Ok(Route::ScaleJob("a".to_owned())));
@@ -177,7 +177,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_path_is_routed_or_refused(path in "(/v1)?(/[a-z%0-9]{0,8}){0,5}|.{0,40}") {
+        fn arbitrary_paths_never_panic(path in "(/v1)?(/[a-z%0-9]{0,8}){0,5}|.{0,40}") {
             for m in [Method::Get, Method::Put, Method::Delete] {
                 let _ = Route::parse(m, &path);
             }

@@ -432,12 +432,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_survive_any_cut(messages in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 0..10), cut in 1usize..20) {
+        fn frames_survive_any_chunking(messages in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 0..10), chunk_size in 1usize..20) {
             let stream: Vec<u8> = messages.iter().flat_map(|m| frame(m).unwrap()).collect();
             let mut d = Deframer::default();
             let mut got = Vec::new();
-            for piece in stream.chunks(cut) {
-                d.push(piece);
+            for chunk in stream.chunks(chunk_size) {
+                d.push(chunk);
                 while let Some(m) = d.next_frame().unwrap() {
                     got.push(m.to_vec());
                 }
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn the_length_is_bounded_before_anything_is_kept() {
+    fn length_is_checked_before_buffering() {
         let mut d = Deframer::default();
         d.push(&u32::try_from(crate::MAX_RPC_FRAME_BYTES).unwrap().to_be_bytes());
         assert!(d.next_frame().unwrap().is_none());

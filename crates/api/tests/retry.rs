@@ -8,25 +8,25 @@ use tokio::{
 };
 
 /// Reads a request and returns its idempotency token.
-async fn id_of(stream: &mut TcpStream) -> Option<String> {
+async fn read_token(stream: &mut TcpStream) -> Option<String> {
     let mut bytes = Vec::new();
     while !bytes.windows(4).any(|w| w == b"\r\n\r\n") {
-        let mut piece = [0; 4096];
-        let read = stream.read(&mut piece).await.unwrap();
+        let mut chunk = [0; 4096];
+        let read = stream.read(&mut chunk).await.unwrap();
         assert!(read > 0, "the request ended early");
-        bytes.extend_from_slice(&piece[..read]);
+        bytes.extend_from_slice(&chunk[..read]);
     }
     let text = String::from_utf8(bytes).unwrap();
     let line = text.lines().next().unwrap();
     Some(line.split_once("idempotency_token=")?.1.split(['&', ' ']).next().unwrap().to_owned())
 }
 
-async fn answer(stream: TcpStream, status: &str, body: &str) {
-    answer_with(stream, status, "", body).await;
+async fn respond(stream: TcpStream, status: &str, body: &str) {
+    respond_with_reason(stream, status, "", body).await;
 }
 
 /// Sends a response, with an `X-Floe-Reason` header unless `reason` is empty.
-async fn answer_with(mut stream: TcpStream, status: &str, reason: &str, body: &str) {
+async fn respond_with_reason(mut stream: TcpStream, status: &str, reason: &str, body: &str) {
     let reason = if reason.is_empty() { String::new() } else { format!("X-Floe-Reason: {reason}\r\n") };
     let text = format!("HTTP/1.1 {status}\r\n{reason}Content-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
     stream.write_all(text.as_bytes()).await.unwrap();
@@ -34,52 +34,52 @@ async fn answer_with(mut stream: TcpStream, status: &str, reason: &str, body: &s
 }
 
 #[tokio::test]
-async fn a_lost_answer_and_a_doubt_are_asked_about_again_under_one_id() {
+async fn lost_and_in_doubt_writes_retry_with_same_token() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = ApiClient::new(&listener.local_addr().unwrap().to_string(), None, None).unwrap();
     let agent = tokio::spawn(async move {
-        let mut ids = Vec::new();
+        let mut tokens = Vec::new();
         let (mut lost, _) = listener.accept().await.unwrap();
-        ids.push(id_of(&mut lost).await.unwrap());
+        tokens.push(read_token(&mut lost).await.unwrap());
         drop(lost);
-        let (mut doubt, _) = listener.accept().await.unwrap();
-        ids.push(id_of(&mut doubt).await.unwrap());
-        answer_with(doubt, "500 Internal Server Error", "in-doubt", "the leader was lost meanwhile").await;
+        let (mut in_doubt, _) = listener.accept().await.unwrap();
+        tokens.push(read_token(&mut in_doubt).await.unwrap());
+        respond_with_reason(in_doubt, "500 Internal Server Error", "in-doubt", "the leader was lost meanwhile").await;
         let (mut done, _) = listener.accept().await.unwrap();
-        ids.push(id_of(&mut done).await.unwrap());
-        answer(done, "200 OK", "{\"EvalID\": \"e\", \"Index\": 7}").await;
-        ids
+        tokens.push(read_token(&mut done).await.unwrap());
+        respond(done, "200 OK", "{\"EvalID\": \"e\", \"Index\": 7}").await;
+        tokens
     });
     let response = client.register_job(&JobRegisterRequest::default()).await.unwrap();
     assert_eq!(response.index, 7);
-    let ids = agent.await.unwrap();
-    assert!(ids.iter().all(|id| id.len() == 36 && *id == ids[0]), "{ids:?}");
+    let tokens = agent.await.unwrap();
+    assert!(tokens.iter().all(|token| token.len() == 36 && *token == tokens[0]), "{tokens:?}");
 }
 
 #[tokio::test]
-async fn what_the_cluster_cannot_remember_yet_is_sent_once_without_an_id() {
+async fn write_to_older_cluster_is_resent_without_token() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = ApiClient::new(&listener.local_addr().unwrap().to_string(), None, None).unwrap();
     let agent = tokio::spawn(async move {
         let (mut first, _) = listener.accept().await.unwrap();
-        assert!(id_of(&mut first).await.is_some());
-        answer_with(first, "500 Internal Server Error", "ahead-of-cluster", "propose register-job: too early").await;
+        assert!(read_token(&mut first).await.is_some());
+        respond_with_reason(first, "500 Internal Server Error", "ahead-of-cluster", "propose register-job: too early").await;
         let (mut second, _) = listener.accept().await.unwrap();
-        assert!(id_of(&mut second).await.is_none());
-        answer(second, "200 OK", "{}").await;
+        assert!(read_token(&mut second).await.is_none());
+        respond(second, "200 OK", "{}").await;
     });
     client.register_job(&JobRegisterRequest::default()).await.unwrap();
     agent.await.unwrap();
 }
 
 #[tokio::test]
-async fn words_alone_are_for_people() {
+async fn error_message_alone_does_not_cause_retry() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = ApiClient::new(&listener.local_addr().unwrap().to_string(), None, None).unwrap();
     let agent = tokio::spawn(async move {
         let (mut first, _) = listener.accept().await.unwrap();
-        assert!(id_of(&mut first).await.is_some());
-        answer(first, "500 Internal Server Error", "job x: it may still be carried out, and needs cluster version 2").await;
+        assert!(read_token(&mut first).await.is_some());
+        respond(first, "500 Internal Server Error", "job x: it may still be carried out, and needs cluster version 2").await;
     });
     let error = client.register_job(&JobRegisterRequest::default()).await.unwrap_err();
     assert!(matches!(&error, ApiError::Refused { status: 500, reason: None, .. }), "{error:?}");
@@ -87,7 +87,7 @@ async fn words_alone_are_for_people() {
 }
 
 #[tokio::test]
-async fn an_agent_that_is_not_there_is_not_waited_for() {
+async fn connection_failure_is_not_retried() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = ApiClient::new(&listener.local_addr().unwrap().to_string(), None, None).unwrap();
     drop(listener);

@@ -8,23 +8,27 @@ use sha2::{Digest, Sha256, Sha512};
 use std::{fs::File, io::Read, path::Path};
 
 /// Fails unless the file's digest equals `expected`, which must be lower-case hex.
-pub(crate) fn check(file: &Path, algorithm: Algorithm, wanted: &str) -> Result<(), FetchError> {
-    let found = match algorithm {
-        Algorithm::Md5 => of::<Md5>(file),
-        Algorithm::Sha1 => of::<Sha1>(file),
-        Algorithm::Sha256 => of::<Sha256>(file),
-        Algorithm::Sha512 => of::<Sha512>(file),
+pub(crate) fn verify(file: &Path, algorithm: Algorithm, expected: &str) -> Result<(), FetchError> {
+    let actual = match algorithm {
+        Algorithm::Md5 => hex_digest::<Md5>(file),
+        Algorithm::Sha1 => hex_digest::<Sha1>(file),
+        Algorithm::Sha256 => hex_digest::<Sha256>(file),
+        Algorithm::Sha512 => hex_digest::<Sha512>(file),
     };
-    let found = found.map_err(FetchError::io("read the download"))?;
-    if found == wanted { Ok(()) } else { Err(FetchError::Checksum { algorithm: algorithm.name(), found, wanted: wanted.to_owned() }) }
+    let actual = actual.map_err(FetchError::io("read the download"))?;
+    if actual == expected {
+        Ok(())
+    } else {
+        Err(FetchError::Checksum { algorithm: algorithm.name(), actual, expected: expected.to_owned() })
+    }
 }
 
-fn of<D: Digest>(file: &Path) -> std::io::Result<String> {
-    let (mut file, mut hash, mut piece) = (File::open(file)?, D::new(), vec![0; 64 << 10]);
+fn hex_digest<D: Digest>(file: &Path) -> std::io::Result<String> {
+    let (mut file, mut hash, mut buffer) = (File::open(file)?, D::new(), vec![0; 64 << 10]);
     loop {
-        match file.read(&mut piece)? {
+        match file.read(&mut buffer)? {
             0 => return Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()),
-            n => hash.update(piece.get(..n).unwrap_or_default()),
+            n => hash.update(buffer.get(..n).unwrap_or_default()),
         }
     }
 }
@@ -38,15 +42,15 @@ mod tests {
     fn all_algorithms() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "abc").unwrap();
-        for (algorithm, begins) in [
+        for (algorithm, prefix) in [
             (Algorithm::Md5, "900150983cd24fb0"),
             (Algorithm::Sha1, "a9993e364706816a"),
             (Algorithm::Sha256, "ba7816bf8f01cfea"),
             (Algorithm::Sha512, "ddaf35a193617aba"),
         ] {
-            let Err(FetchError::Checksum { found, .. }) = check(file.path(), algorithm, "") else { panic!("{algorithm:?}") };
-            assert!(found.starts_with(begins), "{found}");
-            check(file.path(), algorithm, &found).unwrap();
+            let Err(FetchError::Checksum { actual, .. }) = verify(file.path(), algorithm, "") else { panic!("{algorithm:?}") };
+            assert!(actual.starts_with(prefix), "{actual}");
+            verify(file.path(), algorithm, &actual).unwrap();
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Fetch errors. The messages appear in task events, so they omit URL query strings and passwords.
 
-use floe_model::artifact::BadSource;
+use floe_model::artifact::SourceError;
 use std::{io, time::Duration};
 
 /// Failure to fetch an artifact.
@@ -8,44 +8,44 @@ use std::{io, time::Duration};
 pub enum FetchError {
     /// The source is invalid.
     #[error(transparent)]
-    Source(#[from] BadSource),
+    Source(#[from] SourceError),
     /// No trusted CA certificates could be loaded.
     #[error(transparent)]
     Trust(#[from] floe_https::TrustError),
     /// The HTTP request failed.
-    #[error("{address}: {why}")]
-    Call {
+    #[error("{address}: {reason}")]
+    Request {
         /// The requested URL, or the step that failed.
         address: String,
         /// The cause.
-        why: String,
+        reason: String,
     },
     /// The download exceeds the node's size limit.
     #[error("it has more than {0} bytes, which is the node's client.artifact.http_max_size")]
     TooLarge(u64),
     /// The checksum does not match.
-    #[error("its {algorithm} is {found} and not {wanted}: the file was changed, or the checksum is for another one")]
+    #[error("its {algorithm} is {actual} and not {expected}: the file was changed, or the checksum is for another one")]
     Checksum {
         /// The digest algorithm.
         algorithm: &'static str,
         /// The digest of the download.
-        found: String,
+        actual: String,
         /// The digest that the job specifies.
-        wanted: String,
+        expected: String,
     },
     /// The archive cannot be unpacked.
     #[error("unpack: {0}")]
     Archive(String),
     /// The source or its contents do not fit the job's mode and options.
     #[error("{0}")]
-    Shape(String),
+    Invalid(String),
     /// A git command failed.
-    #[error("git {command}: {why}")]
+    #[error("git {command}: {reason}")]
     Git {
         /// The git subcommand.
         command: &'static str,
         /// Git's error output.
-        why: String,
+        reason: String,
     },
     /// The fetch timed out.
     #[error("it took longer than {} s, which is the node's client.artifact.{setting}", .after.as_secs())]

@@ -12,7 +12,7 @@ use std::{
 };
 
 /// The newest Landlock ABI that was tested: Linux 6.12.
-const KNOWN: ABI = ABI::V6;
+const TESTED_ABI: ABI = ABI::V6;
 
 /// Restricts this thread and everything it spawns: writes only under `writable`, no execution from there, no TCP binds, and no access to
 /// abstract sockets or processes outside the sandbox. Restrictions that the kernel does not support are skipped.
@@ -21,14 +21,14 @@ pub(crate) fn enter(writable: &[&Path]) -> io::Result<()> {
     if Ruleset::default().set_compatibility(CompatLevel::HardRequirement).handle_access(AccessFs::Refer).is_err() {
         return Ok(());
     }
-    let all = AccessFs::from_all(KNOWN);
-    let mut programs: Vec<PathBuf> = fs::read_dir("/")?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
-    programs.retain(|top| !writable.iter().any(|folder| folder.starts_with(top)));
+    let all = AccessFs::from_all(TESTED_ABI);
+    let mut read_only: Vec<PathBuf> = fs::read_dir("/")?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+    read_only.retain(|top| !writable.iter().any(|dir| dir.starts_with(top)));
     let restrict = || {
-        let closed = Ruleset::default().handle_access(all)?.handle_access(AccessNet::BindTcp)?.scope(Scope::from_all(KNOWN))?;
-        closed
+        let ruleset = Ruleset::default().handle_access(all)?.handle_access(AccessNet::BindTcp)?.scope(Scope::from_all(TESTED_ABI))?;
+        ruleset
             .create()?
-            .add_rules(path_beneath_rules(programs, AccessFs::from_read(KNOWN)))?
+            .add_rules(path_beneath_rules(read_only, AccessFs::from_read(TESTED_ABI)))?
             .add_rules(path_beneath_rules(["/dev/null"], all))?
             .add_rules(path_beneath_rules(writable, all & !AccessFs::Execute))?
             .restrict_self()

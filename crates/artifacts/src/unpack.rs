@@ -6,7 +6,7 @@
 use crate::{Limits, error::FetchError};
 use bzip2::read::MultiBzDecoder;
 use floe_images::{EntryKind, gunzip, read_tar, unzstd};
-use floe_model::artifact::{Compression, Packing};
+use floe_model::artifact::{ArchiveFormat, Compression};
 use lzma_rust2::XzReader;
 use std::{
     ffi::OsStr,
@@ -23,7 +23,7 @@ use std::{
 const MAX_LINK_BYTES: u64 = 4095;
 
 /// Extraction state for one archive.
-struct Tree<'a> {
+struct Extractor<'a> {
     root: &'a Path,
     limits: &'a Limits,
     files: u64,
@@ -32,19 +32,19 @@ struct Tree<'a> {
 }
 
 /// Extracts an archive into the new directory `to`, or decompresses a single file to the path `to`.
-pub(crate) fn unpack(packed: &Path, packing: Packing, to: &Path, limits: &Limits) -> Result<(), FetchError> {
-    let file = File::open(packed).map_err(FetchError::io("read the download"))?;
-    let mut tree = Tree { root: to, limits, files: 0, bytes: 0, links: Vec::new() };
-    let unpacked = match packing {
-        Packing::Single(compression) => tree.write(to, 0o644, &mut *opened(file, compression)).map(drop),
-        Packing::Tar(compression) => tree.tar(opened(file, compression)),
-        Packing::Zip => tree.zip(file),
-        Packing::File => Ok(()),
+pub(crate) fn unpack(archive: &Path, packing: ArchiveFormat, to: &Path, limits: &Limits) -> Result<(), FetchError> {
+    let file = File::open(archive).map_err(FetchError::io("read the download"))?;
+    let mut extractor = Extractor { root: to, limits, files: 0, bytes: 0, links: Vec::new() };
+    let result = match packing {
+        ArchiveFormat::Single(compression) => extractor.write(to, 0o644, &mut *decoder(file, compression)).map(drop),
+        ArchiveFormat::Tar(compression) => extractor.tar(decoder(file, compression)),
+        ArchiveFormat::Zip => extractor.zip(file),
+        ArchiveFormat::File => Ok(()),
     };
-    unpacked.and_then(|()| tree.make_links()).map_err(FetchError::Archive)
+    result.and_then(|()| extractor.create_symlinks()).map_err(FetchError::Archive)
 }
 
-fn opened(file: File, compression: Compression) -> Box<dyn Read> {
+fn decoder(file: File, compression: Compression) -> Box<dyn Read> {
     match compression {
         Compression::None => Box::new(BufReader::new(file)),
         Compression::Gzip => Box::new(gunzip(file)),
@@ -54,24 +54,24 @@ fn opened(file: File, compression: Compression) -> Box<dyn Read> {
     }
 }
 
-impl Tree<'_> {
+impl Extractor<'_> {
     fn tar(&mut self, archive: impl Read) -> Result<(), String> {
         fs::create_dir(self.root).map_err(|e| e.to_string())?;
         read_tar(archive, |entry| {
-            let Some(path) = self.place(&entry.path)? else { return Ok(()) };
+            let Some(path) = self.prepare_path(&entry.path)? else { return Ok(()) };
             match entry.kind {
-                EntryKind::Folder => fs::create_dir_all(&path).map_err(|e| told(&path, &e)),
+                EntryKind::Dir => fs::create_dir_all(&path).map_err(|e| describe(&path, &e)),
                 EntryKind::File => match self.write(&path, entry.mode, entry.content)? {
                     written if written == entry.size => Ok(()),
                     _ => Err("it was truncated".to_owned()),
                 },
-                EntryKind::Link => {
+                EntryKind::Symlink => {
                     self.links.push((path, OsStr::from_bytes(&entry.link).into()));
                     Ok(())
                 }
-                EntryKind::SameFile => {
-                    let Some(other) = self.place(&entry.link)? else { return Ok(()) };
-                    fs::hard_link(other, &path).map_err(|e| told(&path, &e))
+                EntryKind::HardLink => {
+                    let Some(other) = self.prepare_path(&entry.link)? else { return Ok(()) };
+                    fs::hard_link(other, &path).map_err(|e| describe(&path, &e))
                 }
                 // Skipped: tasks may not open devices, and a task that needs a FIFO creates it.
                 EntryKind::Special => Ok(()),
@@ -82,14 +82,14 @@ impl Tree<'_> {
     fn zip(&mut self, file: File) -> Result<(), String> {
         fs::create_dir(self.root).map_err(|e| e.to_string())?;
         let mut archive = zip::ZipArchive::new(BufReader::new(file)).map_err(|e| e.to_string())?;
-        for number in 0..archive.len() {
-            let mut entry = archive.by_index(number).map_err(|e| e.to_string())?;
-            let Some(path) = self.place(entry.name_raw())? else { continue };
+        for index in 0..archive.len() {
+            let mut entry = archive.by_index(index).map_err(|e| e.to_string())?;
+            let Some(path) = self.prepare_path(entry.name_raw())? else { continue };
             if entry.is_dir() {
-                fs::create_dir_all(&path).map_err(|e| told(&path, &e))?;
+                fs::create_dir_all(&path).map_err(|e| describe(&path, &e))?;
             } else if entry.is_symlink() {
                 let mut target = Vec::new();
-                entry.by_ref().take(MAX_LINK_BYTES).read_to_end(&mut target).map_err(|e| told(&path, &e))?;
+                entry.by_ref().take(MAX_LINK_BYTES).read_to_end(&mut target).map_err(|e| describe(&path, &e))?;
                 self.links.push((path, OsStr::from_bytes(&target).into()));
             } else {
                 self.write(&path, entry.unix_mode().unwrap_or(0o644), &mut entry)?;
@@ -99,11 +99,11 @@ impl Tree<'_> {
     }
 
     /// Resolves an entry's path and creates its parent directories; `None` for the root. Each call counts towards the file limit.
-    fn place(&mut self, raw: &[u8]) -> Result<Option<PathBuf>, String> {
+    fn prepare_path(&mut self, raw: &[u8]) -> Result<Option<PathBuf>, String> {
         self.files += 1;
         if self.files > self.limits.decompression_file_count_limit {
-            let most = self.limits.decompression_file_count_limit;
-            return Err(format!("it has more than {most} files, which is the node's client.artifact.decompression_file_count_limit"));
+            let max = self.limits.decompression_file_count_limit;
+            return Err(format!("it has more than {max} files, which is the node's client.artifact.decompression_file_count_limit"));
         }
         let mut path = self.root.to_owned();
         for part in raw.split(|b| *b == b'/').filter(|part| !matches!(*part, b"" | b".")) {
@@ -115,44 +115,44 @@ impl Tree<'_> {
         if path == self.root {
             return Ok(None);
         }
-        let above = path.parent().unwrap_or(self.root);
-        fs::create_dir_all(above).map_err(|e| told(above, &e))?;
+        let parent = path.parent().unwrap_or(self.root);
+        fs::create_dir_all(parent).map_err(|e| describe(parent, &e))?;
         Ok(Some(path))
     }
 
     /// Writes a file and returns its size.
     fn write(&mut self, path: &Path, mode: u32, content: &mut dyn Read) -> Result<u64, String> {
-        let told = |e: io::Error| told(path, &e);
+        let describe = |e: io::Error| describe(path, &e);
         // If an archive contains a path twice, the later entry wins.
         match fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(told(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(describe(error)),
             _ => {}
         }
-        let mut file = OpenOptions::new().write(true).create_new(true).open(path).map_err(told)?;
-        let (mut piece, before) = (vec![0; 64 << 10], self.bytes);
+        let mut file = OpenOptions::new().write(true).create_new(true).open(path).map_err(describe)?;
+        let (mut buffer, before) = (vec![0; 64 << 10], self.bytes);
         loop {
-            let n = content.read(&mut piece).map_err(told)?;
+            let n = content.read(&mut buffer).map_err(describe)?;
             if n == 0 {
                 break;
             }
             self.bytes = self.bytes.saturating_add(n as u64);
             if self.bytes > self.limits.decompression_size_limit {
-                let most = self.limits.decompression_size_limit;
-                return Err(format!("it unpacks to more than {most} bytes, which is the node's client.artifact.decompression_size_limit"));
+                let max = self.limits.decompression_size_limit;
+                return Err(format!("it unpacks to more than {max} bytes, which is the node's client.artifact.decompression_size_limit"));
             }
-            file.write_all(piece.get(..n).unwrap_or_default()).map_err(told)?;
+            file.write_all(buffer.get(..n).unwrap_or_default()).map_err(describe)?;
         }
-        file.set_permissions(Permissions::from_mode(mode & 0o777)).map_err(told)?;
+        file.set_permissions(Permissions::from_mode(mode & 0o777)).map_err(describe)?;
         Ok(self.bytes - before)
     }
 
-    fn make_links(&mut self) -> Result<(), String> {
-        self.links.drain(..).try_for_each(|(path, target)| symlink(target, &path).map_err(|e| told(&path, &e)))
+    fn create_symlinks(&mut self) -> Result<(), String> {
+        self.links.drain(..).try_for_each(|(path, target)| symlink(target, &path).map_err(|e| describe(&path, &e)))
     }
 }
 
 /// Formats an I/O error with the last path component only.
-fn told(path: &Path, error: &io::Error) -> String {
+fn describe(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.file_name().unwrap_or(path.as_os_str()).to_string_lossy())
 }
 

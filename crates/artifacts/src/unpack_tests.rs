@@ -35,7 +35,7 @@ fn entry(name: &str, kind: u8, link: &str, content: &[u8]) -> Vec<u8> {
     all
 }
 
-fn unpacked(archive: &[u8], packing: Packing) -> (tempfile::TempDir, Result<(), String>) {
+fn extract(archive: &[u8], packing: ArchiveFormat) -> (tempfile::TempDir, Result<(), String>) {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("packed"), archive).unwrap();
     let result = unpack(&dir.path().join("packed"), packing, &dir.path().join("tree"), &LIMITS).map_err(|e| e.to_string());
@@ -43,7 +43,7 @@ fn unpacked(archive: &[u8], packing: Packing) -> (tempfile::TempDir, Result<(), 
 }
 
 fn tar(entries: &[Vec<u8>]) -> (tempfile::TempDir, Result<(), String>) {
-    unpacked(&[entries.concat(), vec![0; 1024]].concat(), Packing::Tar(Compression::None))
+    extract(&[entries.concat(), vec![0; 1024]].concat(), ArchiveFormat::Tar(Compression::None))
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn hostile_archives_write_nothing_outside() {
 }
 
 #[test]
-fn absolute_paths_and_devices_are_tamed() {
+fn absolute_paths_are_confined_and_devices_skipped() {
     let (dir, result) =
         tar(&[entry("/etc/x", b'0', "", b"x"), entry("dev", b'3', "", b""), entry("pipe", b'6', "", b""), entry("l", b'2', "etc/x", b"")]);
     result.unwrap();
@@ -80,7 +80,7 @@ fn absolute_paths_and_devices_are_tamed() {
 }
 
 #[test]
-fn all_packings_are_unpacked() {
+fn all_formats_are_unpacked() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("d")).unwrap();
     fs::write(dir.path().join("d/file"), "content").unwrap();
@@ -92,23 +92,23 @@ fn all_packings_are_unpacked() {
     BzEncoder::new(File::open(dir.path().join("a.tar")).unwrap(), bzip2::Compression::fast()).read_to_end(&mut bzip2).unwrap();
     fs::write(dir.path().join("a.tar.bz2"), bzip2).unwrap();
     for (name, packing) in [
-        ("a.tar", Packing::Tar(Compression::None)),
-        ("a.tar.bz2", Packing::Tar(Compression::Bzip2)),
-        ("a.tar.gz", Packing::Tar(Compression::Gzip)),
-        ("a.tar.xz", Packing::Tar(Compression::Xz)),
-        ("a.tar.zst", Packing::Tar(Compression::Zstd)),
-        ("a.zip", Packing::Zip),
+        ("a.tar", ArchiveFormat::Tar(Compression::None)),
+        ("a.tar.bz2", ArchiveFormat::Tar(Compression::Bzip2)),
+        ("a.tar.gz", ArchiveFormat::Tar(Compression::Gzip)),
+        ("a.tar.xz", ArchiveFormat::Tar(Compression::Xz)),
+        ("a.tar.zst", ArchiveFormat::Tar(Compression::Zstd)),
+        ("a.zip", ArchiveFormat::Zip),
     ] {
         let archive = fs::read(dir.path().join(name)).unwrap();
-        let (there, result) = unpacked(&archive, packing);
+        let (output, result) = extract(&archive, packing);
         result.unwrap();
-        assert_eq!(fs::read_to_string(there.path().join("tree/d/link")).unwrap(), "content", "{name}");
+        assert_eq!(fs::read_to_string(output.path().join("tree/d/link")).unwrap(), "content", "{name}");
         // Cut the plain tar inside the file's data, because its second half is only zero padding.
         let half = if name == "a.tar" { 1027 } else { archive.len() / 2 };
-        let (_there, result) = unpacked(&archive[..half], packing);
+        let (_output, result) = extract(&archive[..half], packing);
         assert!(result.is_err(), "half of {name}");
     }
-    let (there, result) = unpacked(&fs::read(dir.path().join("file.gz")).unwrap(), Packing::Single(Compression::Gzip));
+    let (output, result) = extract(&fs::read(dir.path().join("file.gz")).unwrap(), ArchiveFormat::Single(Compression::Gzip));
     result.unwrap();
-    assert_eq!(fs::read_to_string(there.path().join("tree")).unwrap(), "content");
+    assert_eq!(fs::read_to_string(output.path().join("tree")).unwrap(), "content");
 }

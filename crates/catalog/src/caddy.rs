@@ -86,9 +86,10 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     let not_found = json!({ "handle": [route::respond(404, "no service has this host name and path\n")] });
     let mut routes: Vec<_> = inputs.routes.iter().collect();
     routes.sort_by_key(|((host, path), _)| (is_wildcard(host), Reverse(path.len())));
-    let proxied = routes.into_iter().map(|(key, route)| route::of(key, route, inputs));
+    let proxied = routes.into_iter().map(|(key, route)| route::build(key, route, inputs));
     let names: BTreeSet<&str> = inputs.routes.keys().map(|(host, _)| host.as_str()).collect();
-    let plain = inputs.issuer.map(forward_challenges).into_iter().chain((!names.is_empty()).then(|| to_https(&names, *https_port)));
+    let plain =
+        inputs.issuer.map(forward_challenges).into_iter().chain((!names.is_empty()).then(|| redirect_to_https(&names, *https_port)));
     let server = |port: &u16, routes: Vec<Value>| {
         json!({
             "listen": [format!(":{port}")],
@@ -132,7 +133,7 @@ fn forward_challenges(issuer: &str) -> Value {
     })
 }
 
-fn to_https(hosts: &BTreeSet<&str>, https_port: u16) -> Value {
+fn redirect_to_https(hosts: &BTreeSet<&str>, https_port: u16) -> Value {
     let port = if https_port == 443 { String::new() } else { format!(":{https_port}") };
-    json!({ "match": [{ "host": hosts }], "handle": [route::moved(308, &format!("https://{{http.request.host}}{port}{{http.request.uri}}"))] })
+    json!({ "match": [{ "host": hosts }], "handle": [route::redirect_response(308, &format!("https://{{http.request.host}}{port}{{http.request.uri}}"))] })
 }

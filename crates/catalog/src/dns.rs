@@ -144,7 +144,7 @@ fn response_to(query: &Message) -> Message {
 fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: &mut Message) -> Result<ResponseCode, Action> {
     let labels: Vec<_> = question.name.iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
     let labels: Vec<_> = labels.iter().map(String::as_str).collect();
-    if let Some(address) = name::reversed(&labels) {
+    if let Some(address) = name::parse_reverse(&labels) {
         return resolve_reverse(catalog, request.node, (question, address), response);
     }
     let (zone, lookup) = name::parse(&labels).ok_or(Action::Forward)?;
@@ -154,7 +154,7 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
     let to_consul = zone == Zone::Consul && request.has_consul;
     let exists = match lookup {
         Lookup::Address(address) => {
-            response.answers.extend(address_record(&question.name, address).filter(|record| is_asked(question, record)));
+            response.answers.extend(address_record(&question.name, address).filter(|record| matches_question(question, record)));
             true
         }
         Lookup::Service(mut service) => {
@@ -171,14 +171,14 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
             let address = service_address(catalog, if usable.is_empty() { &all } else { &usable }).filter(|_| zone == Zone::Floe);
             match address.filter(|_| question.query_type != RecordType::SRV) {
                 Some(address) => {
-                    response.answers.extend(address_record(&question.name, address).filter(|record| is_asked(question, record)))
+                    response.answers.extend(address_record(&question.name, address).filter(|record| matches_question(question, record)))
                 }
                 None => add_instances(response, question, zone, &usable),
             }
             address.is_some() || !usable.is_empty() || has_subdomains(catalog, zone, &service, &all)
         }
         Lookup::Ingress(route) => {
-            let exposed = catalog.behind_route(&route);
+            let exposed = catalog.route_instances(&route);
             let usable = select(catalog, exposed, zone, &ServiceName::default(), request.seed);
             let targets = crate::ingress::targets(&usable);
             add_records(response, question, zone, targets);
@@ -188,12 +188,12 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
         Lookup::Apex => {
             response
                 .answers
-                .extend(start_of_authority(zone).into_iter().chain(name_server(zone)).filter(|record| is_asked(question, record)));
+                .extend(start_of_authority(zone).into_iter().chain(name_server(zone)).filter(|record| matches_question(question, record)));
             true
         }
         Lookup::Server => {
             let record = request.node.address.and_then(|address| address_record(&question.name, address));
-            response.answers.extend(record.filter(|record| is_asked(question, record)));
+            response.answers.extend(record.filter(|record| matches_question(question, record)));
             true
         }
         Lookup::Parent { namespace, datacenter } => {
@@ -225,7 +225,7 @@ fn resolve_reverse(
     let labels = service.map(|(name, namespace)| [name.as_str(), namespace.as_str(), "service", Zone::Floe.label()].map(str::as_bytes));
     let Some(name) = labels.and_then(|labels| Name::from_labels(labels).ok()) else { return Ok(ResponseCode::NXDomain) };
     let record = Record::from_rdata(question.name.clone(), TTL, RData::PTR(PTR(name)));
-    response.answers.extend(is_asked(question, &record).then_some(record));
+    response.answers.extend(matches_question(question, &record).then_some(record));
     Ok(ResponseCode::NoError)
 }
 
@@ -238,30 +238,33 @@ fn means_whole_cluster(catalog: &Catalog, request: Request<'_>, datacenter: &str
 /// Whether a name that selects no instance is a suffix of one that might: as a namespace, or as the end of a dotted tag.
 fn has_subdomains(catalog: &Catalog, zone: Zone, service: &ServiceName<'_>, all: &[&Instance]) -> bool {
     match service.tag.as_ref().map(|tag| format!(".{tag}")) {
-        Some(end) => all.iter().flat_map(|one| &one.tags).any(|tag| tag.to_ascii_lowercase().ends_with(&end)),
+        Some(end) => all.iter().flat_map(|instance| &instance.tags).any(|tag| tag.to_ascii_lowercase().ends_with(&end)),
         None => zone == Zone::Floe && service.namespace.is_none() && catalog.has_namespace(service.name),
     }
 }
 
 /// The service's instances in the addressed namespace. Consul has one namespace for all jobs, so its names fall back to the default one.
-fn instances<'a>(catalog: &'a Catalog, zone: Zone, service: &ServiceName<'_>, own: &Namespace) -> Vec<&'a Instance> {
-    let of = |namespace: &Namespace| {
+fn instances<'a>(catalog: &'a Catalog, zone: Zone, service: &ServiceName<'_>, caller_namespace: &Namespace) -> Vec<&'a Instance> {
+    let in_namespace = |namespace: &Namespace| {
         let all = catalog.instances(service.name, namespace);
         all.filter(|instance| service.datacenter.is_none_or(|name| instance.datacenter.eq_ignore_ascii_case(name))).collect::<Vec<_>>()
     };
     match service.namespace {
-        Some(label) => catalog.namespace_named(service.name, label).map(of).unwrap_or_default(),
-        None if zone == Zone::Consul && catalog.instances(service.name, own).next().is_none() => of(&DEFAULT_NAMESPACE.into()),
-        None => of(own),
+        Some(label) => catalog.namespace_named(service.name, label).map(in_namespace).unwrap_or_default(),
+        None if zone == Zone::Consul && catalog.instances(service.name, caller_namespace).next().is_none() => {
+            in_namespace(&DEFAULT_NAMESPACE.into())
+        }
+        None => in_namespace(caller_namespace),
     }
 }
 
 /// The instances that may receive traffic, in rotating order. As in Consul, a warning does not exclude one from `.consul`.
 fn select<'a>(catalog: &Catalog, mut all: Vec<&'a Instance>, zone: Zone, service: &ServiceName<'_>, seed: usize) -> Vec<&'a Instance> {
-    let least = if zone == Zone::Consul { CheckStatus::Warning } else { CheckStatus::Passing };
-    let has_tag =
-        |instance: &Instance| service.tag.as_ref().is_none_or(|tag| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)));
-    all.retain(|instance| instance.status >= least && has_tag(instance));
+    let min_status = if zone == Zone::Consul { CheckStatus::Warning } else { CheckStatus::Passing };
+    let has_tag = |instance: &Instance| {
+        service.tag.as_ref().is_none_or(|tag| instance.tags.iter().any(|candidate| candidate.eq_ignore_ascii_case(tag)))
+    };
+    all.retain(|instance| instance.status >= min_status && has_tag(instance));
     catalog.prefer_reachable(&mut all);
     let first = seed.checked_rem(all.len()).unwrap_or(0);
     all.rotate_left(first);
@@ -271,15 +274,16 @@ fn select<'a>(catalog: &Catalog, mut all: Vec<&'a Instance>, zone: Zone, service
 
 /// The service address, if it routes to one of these instances.
 fn service_address(catalog: &Catalog, usable: &[&Instance]) -> Option<IpAddr> {
-    let routed = usable.iter().find(|one| one.routing.as_ref().is_some_and(|to| to.address.parse::<Ipv4Addr>().is_ok()))?;
+    let routed =
+        usable.iter().find(|instance| instance.routing.as_ref().is_some_and(|routing| routing.address.parse::<Ipv4Addr>().is_ok()))?;
     catalog.address_of(routed).map(IpAddr::V4)
 }
 
 /// A CNAME record cannot coexist with any other record, so instances with IP addresses take precedence.
 fn add_instances(response: &mut Message, question: &Query, zone: Zone, usable: &[&Instance]) {
-    if question.query_type == RecordType::SRV || usable.iter().any(|one| one.address.parse::<IpAddr>().is_ok()) {
-        add_records(response, question, zone, usable.iter().map(|one| (one.address.as_str(), one.port, one.weight)));
-    } else if let Some(mut target) = usable.iter().find_map(|one| Name::from_ascii(&one.address).ok()) {
+    if question.query_type == RecordType::SRV || usable.iter().any(|instance| instance.address.parse::<IpAddr>().is_ok()) {
+        add_records(response, question, zone, usable.iter().map(|instance| (instance.address.as_str(), instance.port, instance.weight)));
+    } else if let Some(mut target) = usable.iter().find_map(|instance| Name::from_ascii(&instance.address).ok()) {
         target.set_fqdn(true);
         response.answers.push(Record::from_rdata(question.name.clone(), TTL, RData::CNAME(CNAME(target))));
     }
@@ -293,7 +297,7 @@ fn add_records<'a>(response: &mut Message, question: &Query, zone: Zone, targets
         let new_address = address.filter(|address| seen.insert(*address));
         if question.query_type != RecordType::SRV {
             let record = new_address.and_then(|address| address_record(&question.name, address));
-            response.answers.extend(record.filter(|record| is_asked(question, record)));
+            response.answers.extend(record.filter(|record| matches_question(question, record)));
             continue;
         }
         let host = address.map_or_else(|| host.to_owned(), |address| format!("{}.addr.{}", name::hex(address), zone.label()));
@@ -304,7 +308,7 @@ fn add_records<'a>(response: &mut Message, question: &Query, zone: Zone, targets
     }
 }
 
-fn is_asked(question: &Query, record: &Record) -> bool {
+fn matches_question(question: &Query, record: &Record) -> bool {
     [record.record_type(), RecordType::ANY].contains(&question.query_type)
 }
 

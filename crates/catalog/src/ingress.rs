@@ -86,43 +86,52 @@ pub(crate) fn srv_name((host, path): &RouteKey, namespace: &Namespace) -> String
 impl Catalog {
     /// The routes that instances declare. Where their settings differ, those of the newest passing instance apply.
     pub fn routes(&self) -> Routes {
-        let rank = |one: &Instance| (one.status == CheckStatus::Passing, one.exposure.as_ref().map_or(0, |exposure| exposure.revision));
+        let rank = |instance: &Instance| {
+            (instance.status == CheckStatus::Passing, instance.exposure.as_ref().map_or(0, |exposure| exposure.revision))
+        };
         let (mut best, mut owners) = (BTreeMap::<(&str, &str), &Instance>::new(), BTreeMap::new());
-        for one in self.hosts.by_service.keys().flat_map(|(name, namespace)| self.instances(name, namespace)) {
+        for instance in self.hosts.by_service.keys().flat_map(|(name, namespace)| self.instances(name, namespace)) {
             // Before cluster version 14, a second namespace could claim a host name that was still being served.
-            for host in hostnames(one).iter().filter(|host| *owners.entry(*host).or_insert(&one.key.namespace) == &one.key.namespace) {
-                for path in prefixes(one) {
-                    let known = best.entry((host, path)).or_insert(one);
-                    if rank(one) > rank(known) {
-                        *known = one;
+            for host in
+                hostnames(instance).iter().filter(|host| *owners.entry(*host).or_insert(&instance.key.namespace) == &instance.key.namespace)
+            {
+                for path in prefixes(instance) {
+                    let known = best.entry((host, path)).or_insert(instance);
+                    if rank(instance) > rank(known) {
+                        *known = instance;
                     }
                 }
             }
         }
-        let route = |one: &Instance| Route {
-            namespace: one.key.namespace.clone(),
-            service: one.key.name.clone(),
-            settings: one.exposure.as_ref().map(|exposure| exposure.settings.clone()).unwrap_or_default(),
+        let route = |instance: &Instance| Route {
+            namespace: instance.key.namespace.clone(),
+            service: instance.key.name.clone(),
+            settings: instance.exposure.as_ref().map(|exposure| exposure.settings.clone()).unwrap_or_default(),
         };
         // The proxy expands placeholders in host names.
         let valid = best.into_iter().filter(|((host, _), _)| is_hostname(host));
-        valid.map(|((host, path), one)| ((host.to_owned(), path.to_owned()), route(one))).collect()
+        valid.map(|((host, path), instance)| ((host.to_owned(), path.to_owned()), route(instance))).collect()
     }
 
     /// The instances that declare a route, whatever their status. `labels` are those before `ingress.floe`.
-    pub(crate) fn behind_route(&self, labels: &[&str]) -> Vec<&Instance> {
+    pub(crate) fn route_instances(&self, labels: &[&str]) -> Vec<&Instance> {
         match labels {
             [] => Vec::new(),
             // Until an upgraded agent replaces it, the proxy's configuration names service addresses.
             [hex] => {
                 let address = u32::from_str_radix(hex, 16).ok().map(Ipv4Addr::from_bits);
-                address.into_iter().flat_map(|address| self.behind(address)).filter(|one| !one.hostnames.is_empty()).collect()
+                address
+                    .into_iter()
+                    .flat_map(|address| self.instances_at(address))
+                    .filter(|instance| !instance.hostnames.is_empty())
+                    .collect()
             }
             [id, host @ ..] => {
                 let host = host.join(".").replace('_', "*");
-                let services = self.hosts.by_host.range((host.clone(), ServiceKey::default())..).take_while(|(own, _)| *own == host);
-                let declares =
-                    |one: &&Instance| hostnames(one).contains(&host) && prefixes(one).any(|path| route_id(&one.key.namespace, path) == *id);
+                let services = self.hosts.by_host.range((host.clone(), ServiceKey::default())..).take_while(|(other, _)| *other == host);
+                let declares = |instance: &&Instance| {
+                    hostnames(instance).contains(&host) && prefixes(instance).any(|path| route_id(&instance.key.namespace, path) == *id)
+                };
                 services.flat_map(|(_, (name, namespace))| self.instances(name, namespace)).filter(declares).collect()
             }
         }
@@ -131,12 +140,12 @@ impl Catalog {
 
 /// The host, port and weight of each SRV record. Caddy ignores the weight and chooses at random, so records repeat in proportion to it.
 pub(crate) fn targets<'a>(usable: &[&'a Instance]) -> impl Iterator<Item = (&'a str, u16, u16)> {
-    let weight = |one: &Instance| usize::from(one.weight.max(1));
-    let unit = usable.iter().map(|one| weight(one)).fold(0, greatest_common_divisor).max(1);
-    let total: usize = usable.iter().map(|one| weight(one) / unit).sum();
-    usable.iter().filter_map(|one| Some((*one, one.routing.as_ref()?))).flat_map(move |(one, to)| {
-        let copies = weight(one) / unit * MAX_INSTANCES / total.max(MAX_INSTANCES);
-        std::iter::repeat_n((to.address.as_str(), to.port, one.weight), copies.max(1))
+    let weight = |instance: &Instance| usize::from(instance.weight.max(1));
+    let unit = usable.iter().map(|instance| weight(instance)).fold(0, greatest_common_divisor).max(1);
+    let total: usize = usable.iter().map(|instance| weight(instance) / unit).sum();
+    usable.iter().filter_map(|instance| Some((*instance, instance.routing.as_ref()?))).flat_map(move |(instance, routing)| {
+        let copies = weight(instance) / unit * MAX_INSTANCES / total.max(MAX_INSTANCES);
+        std::iter::repeat_n((routing.address.as_str(), routing.port, instance.weight), copies.max(1))
     })
 }
 
@@ -165,19 +174,19 @@ impl RouteTable {
     }
 
     /// Updates the table from the result of [`Catalog::routes`]. `now` is monotonic time. Returns whether the table changed.
-    pub fn update(&mut self, mut present: Routes, now: Duration) -> bool {
+    pub fn update(&mut self, mut current: Routes, now: Duration) -> bool {
         let mut gone_since = BTreeMap::new();
-        for (key, old) in self.routes.iter().filter(|(key, _)| !present.contains_key(*key)) {
-            let of_host = || present.range((key.0.clone(), String::new())..).take_while(|((host, _), _)| *host == key.0);
-            let is_withdrawn = of_host().any(|(_, other)| other.namespace != old.namespace || other.service == old.service);
+        for (key, old) in self.routes.iter().filter(|(key, _)| !current.contains_key(*key)) {
+            let same_host = || current.range((key.0.clone(), String::new())..).take_while(|((host, _), _)| *host == key.0);
+            let is_withdrawn = same_host().any(|(_, other)| other.namespace != old.namespace || other.service == old.service);
             let since = self.gone_since.get(key).copied().unwrap_or(now);
-            if !is_withdrawn && now.saturating_sub(since) < if of_host().next().is_some() { PATH_LINGER } else { HOST_LINGER } {
+            if !is_withdrawn && now.saturating_sub(since) < if same_host().next().is_some() { PATH_LINGER } else { HOST_LINGER } {
                 gone_since.insert(key.clone(), since);
             }
         }
-        present.extend(gone_since.keys().filter_map(|key| Some((key.clone(), self.routes.get(key)?.clone()))));
-        let has_changed = present != self.routes;
-        (self.routes, self.gone_since) = (present, gone_since);
+        current.extend(gone_since.keys().filter_map(|key| Some((key.clone(), self.routes.get(key)?.clone()))));
+        let has_changed = current != self.routes;
+        (self.routes, self.gone_since) = (current, gone_since);
         has_changed
     }
 }
@@ -210,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_has_the_instances_that_declare_it_and_the_newest_passing_settings() {
+    fn route_has_declaring_instances_and_newest_passing_settings() {
         let catalog = catalog(vec![
             instance("web", 1, "a.test", "/"),
             instance("renamed", 2, "a.test", "/"),
@@ -221,7 +230,7 @@ mod tests {
         let describe = |(key, route): (&RouteKey, &Route)| {
             let name = srv_name(key, &route.namespace);
             let labels: Vec<_> = name.strip_suffix(".ingress.floe.").unwrap().split('.').collect();
-            let ids: Vec<_> = catalog.behind_route(&labels).iter().map(|one| one.key.id.clone()).collect();
+            let ids: Vec<_> = catalog.route_instances(&labels).iter().map(|backend| backend.key.id.clone()).collect();
             format!("{}{} as {} to {}", key.0, key.1, route.settings.protocol, ids.join(","))
         };
         let all: Vec<_> = catalog.routes().iter().map(describe).collect();

@@ -53,11 +53,11 @@ pub(crate) fn parse<'a>(labels: &[&'a str]) -> Option<(Zone, Lookup<'a>)> {
     let lookup = match (zone, labels) {
         (_, []) => Some(Lookup::Apex),
         (_, ["ns"]) => Some(Lookup::Server),
-        (_, [hex, "addr"]) => address(hex).map(Lookup::Address),
+        (_, [hex, "addr"]) => parse_hex(hex).map(Lookup::Address),
         (Zone::Floe, [route @ .., "ingress"]) => Some(Lookup::Ingress(route.to_vec())),
-        (Zone::Floe, [service @ .., "service"]) => in_floe(service).map(Lookup::Service),
+        (Zone::Floe, [service @ .., "service"]) => parse_floe(service).map(Lookup::Service),
         (Zone::Floe, _) => None,
-        (Zone::Consul, _) => in_consul(labels).map(Lookup::Service),
+        (Zone::Consul, _) => parse_consul(labels).map(Lookup::Service),
     };
     Some((zone, parent(zone, labels).or(lookup).unwrap_or(Lookup::Unknown)))
 }
@@ -83,16 +83,16 @@ fn parent<'a>(zone: Zone, labels: &[&'a str]) -> Option<Lookup<'a>> {
 }
 
 /// Parses a reverse-lookup name under `in-addr.arpa` or `ip6.arpa`.
-pub(crate) fn reversed(labels: &[&str]) -> Option<IpAddr> {
+pub(crate) fn parse_reverse(labels: &[&str]) -> Option<IpAddr> {
     match labels {
         [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse::<Ipv4Addr>().ok().map(IpAddr::V4),
-        [digits @ .., "ip6", "arpa"] if digits.len() == 32 => address(&digits.iter().rev().copied().collect::<String>()),
+        [digits @ .., "ip6", "arpa"] if digits.len() == 32 => parse_hex(&digits.iter().rev().copied().collect::<String>()),
         _ => None,
     }
 }
 
 /// `NAME[.NAMESPACE]`, or `_NAME._tcp[.NAMESPACE]`.
-fn in_floe<'a>(labels: &[&'a str]) -> Option<ServiceName<'a>> {
+fn parse_floe<'a>(labels: &[&'a str]) -> Option<ServiceName<'a>> {
     let (name, rest) = match labels {
         [name, "_tcp" | "_udp", rest @ ..] => (name.strip_prefix('_')?, rest),
         [name, rest @ ..] => (*name, rest),
@@ -102,7 +102,7 @@ fn in_floe<'a>(labels: &[&'a str]) -> Option<ServiceName<'a>> {
 }
 
 /// `[TAG.]NAME` or `_NAME._TAG`, then `service`, then `DC`, or `NAMESPACE.ns` and `DC.dc`.
-fn in_consul<'a>(labels: &[&'a str]) -> Option<ServiceName<'a>> {
+fn parse_consul<'a>(labels: &[&'a str]) -> Option<ServiceName<'a>> {
     let (service, namespace, datacenter) = match labels {
         [service @ .., "service"] => (service, None, None),
         [service @ .., "service", dc] | [service @ .., "service", dc, "dc"] => (service, None, Some(*dc)),
@@ -128,7 +128,7 @@ pub(crate) fn hex(address: IpAddr) -> String {
     }
 }
 
-fn address(hex: &str) -> Option<IpAddr> {
+fn parse_hex(hex: &str) -> Option<IpAddr> {
     match hex.len() {
         8 => u32::from_str_radix(hex, 16).ok().map(|bits| Ipv4Addr::from_bits(bits).into()),
         32 => u128::from_str_radix(hex, 16).ok().map(|bits| Ipv6Addr::from_bits(bits).into()),

@@ -37,13 +37,13 @@ pub enum Probe {
 
 /// The outcome of a [`Probe::Dial`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialed {
+pub enum DialOutcome {
     /// The instance accepted the connection.
     Accepted,
     /// The host responded, but the port is closed.
     Refused,
     /// There was no response, or no route.
-    Silent,
+    NoResponse,
 }
 
 /// Probe results since the last round.
@@ -52,7 +52,7 @@ pub struct Evidence {
     /// The hosts that answered a ping.
     pub replies: BTreeSet<IpAddr>,
     /// The connection attempts that finished.
-    pub dialed: BTreeMap<IpAddr, Dialed>,
+    pub dialed: BTreeMap<IpAddr, DialOutcome>,
     /// Whether a server keeps the catalog current. Otherwise a rebooted host stays listed with instances that it no longer runs.
     pub is_catalog_current: bool,
 }
@@ -71,15 +71,16 @@ enum State {
 }
 
 impl State {
-    fn after(self, has_reply: bool, dialed: Option<Dialed>, is_catalog_current: bool) -> Self {
+    fn next(self, has_reply: bool, dialed: Option<DialOutcome>, is_catalog_current: bool) -> Self {
         match (self, dialed) {
             (Self::Unreachable { has_replied }, None) => Self::Unreachable { has_replied: has_replied || has_reply },
             (Self::Unreachable { has_replied }, Some(dialed)) => {
-                let is_back = dialed == Dialed::Accepted || (is_catalog_current && (has_replied || has_reply || dialed == Dialed::Refused));
+                let is_back =
+                    dialed == DialOutcome::Accepted || (is_catalog_current && (has_replied || has_reply || dialed == DialOutcome::Refused));
                 if is_back { Self::Unproven } else { Self::Unreachable { has_replied: false } }
             }
             _ if has_reply => Self::Responding { missed: 0 },
-            (Self::Suspect, Some(Dialed::Silent)) => Self::Unreachable { has_replied: false },
+            (Self::Suspect, Some(DialOutcome::NoResponse)) => Self::Unreachable { has_replied: false },
             (Self::Suspect, Some(_)) => Self::Unproven,
             _ => self,
         }
@@ -107,7 +108,7 @@ impl Peers {
         self.peers = hosts.into_iter().map(|host| (host, self.peers.get(&host).copied().unwrap_or_default())).collect();
         let (mut urgent, mut routine) = (Vec::new(), Vec::new());
         for (host, peer) in &mut self.peers {
-            peer.state = peer.state.after(evidence.replies.contains(host), evidence.dialed.get(host).copied(), evidence.is_catalog_current);
+            peer.state = peer.state.next(evidence.replies.contains(host), evidence.dialed.get(host).copied(), evidence.is_catalog_current);
             match peer.state {
                 State::Responding { missed: 1.. } | State::Suspect => urgent.push((*host, peer)),
                 _ if peer.due <= self.round => routine.push((*host, peer)),
@@ -141,24 +142,24 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::{Dialed::*, *};
+    use super::{DialOutcome::*, *};
     use std::net::Ipv4Addr;
 
     const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
 
     /// A simulated host, with the probes in flight to it.
     #[derive(Default)]
-    struct Wire {
+    struct Simulation {
         peers: Peers,
         has_reply: bool,
-        dials: BTreeMap<u64, Dialed>,
+        dials: BTreeMap<u64, DialOutcome>,
         dial_count: usize,
         is_catalog_current: bool,
     }
 
-    impl Wire {
+    impl Simulation {
         /// Runs rounds with the given host behaviour. Returns the number of rounds in which the host was avoided.
-        fn run(&mut self, rounds: usize, answers_pings: bool, dialed: Dialed) -> usize {
+        fn run(&mut self, rounds: usize, answers_pings: bool, dialed: DialOutcome) -> usize {
             let mut avoided = 0;
             for _ in 0..rounds {
                 let now = self.peers.round;
@@ -182,23 +183,23 @@ mod tests {
     #[test]
     fn a_dead_machine_is_avoided_after_six_rounds_at_most() {
         for (healthy_rounds, avoided) in [(9, 1), (10, 2)] {
-            let mut wire = Wire::default();
-            assert_eq!((wire.run(healthy_rounds, true, Accepted), wire.dial_count), (0, 0));
-            assert_eq!(wire.run(6, false, Silent), avoided);
+            let mut sim = Simulation::default();
+            assert_eq!((sim.run(healthy_rounds, true, Accepted), sim.dial_count), (0, 0));
+            assert_eq!(sim.run(6, false, NoResponse), avoided);
         }
     }
 
     #[test]
     fn lost_or_filtered_pings_drop_no_machine() {
-        let mut wire = Wire::default();
-        assert_eq!((wire.run(100, false, Silent), wire.dial_count), (0, 0), "it never answered");
+        let mut sim = Simulation::default();
+        assert_eq!((sim.run(100, false, NoResponse), sim.dial_count), (0, 0), "it never answered");
         for _ in 0..10 {
-            assert_eq!(wire.run(2, true, Silent) + wire.run(3, false, Silent), 0);
+            assert_eq!(sim.run(2, true, NoResponse) + sim.run(3, false, NoResponse), 0);
         }
         for outcome in [Accepted, Refused] {
-            wire.run(10, true, outcome);
-            wire.dial_count = 0;
-            assert_eq!((wire.run(100, false, outcome), wire.dial_count), (0, 1));
+            sim.run(10, true, outcome);
+            sim.dial_count = 0;
+            assert_eq!((sim.run(100, false, outcome), sim.dial_count), (0, 1));
         }
     }
 
@@ -208,23 +209,19 @@ mod tests {
             (false, true, Refused, false),
             (false, false, Accepted, true),
             (true, false, Refused, true),
-            (true, true, Silent, true),
-            (true, false, Silent, false),
+            (true, true, NoResponse, true),
+            (true, false, NoResponse, false),
         ] {
-            let mut wire = Wire { is_catalog_current, ..Wire::default() };
-            wire.run(4, true, Accepted);
-            assert!(wire.run(10, false, Silent) > 0);
-            wire.run(6, answers_pings, dialed);
-            assert_eq!(
-                wire.run(20, answers_pings, dialed),
-                if is_back { 0 } else { 20 },
-                "{is_catalog_current} {answers_pings} {dialed:?}"
-            );
+            let mut sim = Simulation { is_catalog_current, ..Simulation::default() };
+            sim.run(4, true, Accepted);
+            assert!(sim.run(10, false, NoResponse) > 0);
+            sim.run(6, answers_pings, dialed);
+            assert_eq!(sim.run(20, answers_pings, dialed), if is_back { 0 } else { 20 }, "{is_catalog_current} {answers_pings} {dialed:?}");
         }
     }
 
     #[test]
-    fn many_machines_take_turns() {
+    fn routine_probes_rotate_through_many_hosts() {
         let (mut peers, mut pinged) = (Peers::default(), Vec::new());
         let hosts: Vec<IpAddr> = (0..).take(MAX_ROUTINE_PROBES * 4).map(|n| Ipv4Addr::from_bits(n).into()).collect();
         for _ in 0..4 {

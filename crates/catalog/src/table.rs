@@ -81,17 +81,20 @@ impl Catalog {
             touched.extend(frame.put.into_iter().map(|instance| self.put(instance)));
             self.version = frame.version;
         }
-        touched.into_iter().filter_map(|key| self.settle(key)).collect()
+        touched.into_iter().filter_map(|key| self.reindex(key)).collect()
     }
 
     /// The update that reproduces this catalog, with its addresses.
     pub fn snapshot(&self) -> Vec<CatalogFrame> {
-        let all: Vec<_> = self.services.values().flat_map(|service| service.instances.values().map(|one| (service.address, one))).collect();
-        let saved =
-            |(address, one): &(Option<Ipv4Addr>, &Instance)| Instance { service_address: address.map(Ipv4Addr::to_bits), ..(*one).clone() };
+        let all: Vec<_> =
+            self.services.values().flat_map(|service| service.instances.values().map(|instance| (service.address, instance))).collect();
+        let saved = |(address, instance): &(Option<Ipv4Addr>, &Instance)| Instance {
+            service_address: address.map(Ipv4Addr::to_bits),
+            ..(*instance).clone()
+        };
         let chunks = all
             .chunks(SNAPSHOT_FRAME_INSTANCES)
-            .map(|some| CatalogFrame { put: some.iter().map(saved).collect(), ..CatalogFrame::default() });
+            .map(|chunk| CatalogFrame { put: chunk.iter().map(saved).collect(), ..CatalogFrame::default() });
         let first = CatalogFrame { reset: true, ..CatalogFrame::default() };
         let last = CatalogFrame { version: self.version, ..CatalogFrame::default() };
         [first].into_iter().chain(chunks).chain([last]).collect()
@@ -104,7 +107,7 @@ impl Catalog {
 
     /// The address of an instance's service.
     pub fn address_of(&self, instance: &Instance) -> Option<Ipv4Addr> {
-        self.services.get(&service_of(&instance.key))?.address
+        self.services.get(&service_key(&instance.key))?.address
     }
 
     /// All service addresses.
@@ -113,15 +116,15 @@ impl Catalog {
     }
 
     /// The instances of the service with this address, whatever their status.
-    pub fn behind(&self, address: Ipv4Addr) -> impl Iterator<Item = &Instance> + use<'_> {
+    pub fn instances_at(&self, address: Ipv4Addr) -> impl Iterator<Item = &Instance> + use<'_> {
         self.by_address.get(&address).and_then(|key| self.services.get(key)).into_iter().flat_map(|service| service.instances.values())
     }
 
     /// Finds the service's namespace that matches a DNS label. The lower-case one wins over others that differ only in case.
     pub(crate) fn namespace_named(&self, name: &str, label: &str) -> Option<&Namespace> {
         let from: ServiceKey = (name.to_owned(), Namespace::default());
-        let of_name = self.services.range(from..).take_while(|((own, _), _)| own == name);
-        of_name.map(|((_, namespace), _)| namespace).filter(|namespace| namespace.as_str().eq_ignore_ascii_case(label)).last()
+        let same_name = self.services.range(from..).take_while(|((other, _), _)| other == name);
+        same_name.map(|((_, namespace), _)| namespace).filter(|namespace| namespace.as_str().eq_ignore_ascii_case(label)).last()
     }
 
     /// The service with this address.
@@ -153,15 +156,15 @@ impl Catalog {
     pub fn port_on(&self, host: IpAddr) -> Option<SocketAddr> {
         let services = self.by_peer.get(&host)?.iter().filter_map(|key| self.services.get(key));
         let instances = services.flat_map(|service| service.instances.values());
-        let there = instances.filter_map(|one| Some((one.status, endpoint(one).filter(|to| to.ip() == host)?)));
-        there.max().map(|(_, to)| to)
+        let on_host = instances.filter_map(|instance| Some((instance.status, endpoint(instance).filter(|address| address.ip() == host)?)));
+        on_host.max().map(|(_, address)| address)
     }
 
     /// The endpoints on a host to which ingress sends requests.
     pub fn ingress_ports_on(&self, host: IpAddr) -> BTreeSet<SocketAddr> {
         let instances = self.services.values().flat_map(|service| service.instances.values());
-        let public = instances.filter(|one| one.exposure.is_some() || !one.hostnames.is_empty());
-        public.filter_map(endpoint).filter(|to| to.ip() == host).collect()
+        let public = instances.filter(|instance| instance.exposure.is_some() || !instance.hostnames.is_empty());
+        public.filter_map(endpoint).filter(|address| address.ip() == host).collect()
     }
 
     /// Sets the hosts that this node cannot reach. Returns the service addresses whose backends may have changed.
@@ -174,7 +177,7 @@ impl Catalog {
 
     /// Removes the instances on unreachable hosts, unless none would remain: trying them is then better than failing.
     pub fn prefer_reachable(&self, instances: &mut Vec<&Instance>) {
-        let is_reachable = |one: &&Instance| endpoint(one).is_none_or(|to| !self.unreachable.contains(&to.ip()));
+        let is_reachable = |instance: &&Instance| endpoint(instance).is_none_or(|address| !self.unreachable.contains(&address.ip()));
         if !self.unreachable.is_empty() && instances.iter().any(is_reachable) {
             instances.retain(is_reachable);
         }
@@ -205,7 +208,7 @@ impl Catalog {
         if self.for_consul.contains_key(&instance.id) {
             Arc::make_mut(&mut self.for_consul).remove(&instance.id);
         }
-        let key = service_of(instance);
+        let key = service_key(instance);
         if let Some(removed) = self.service_mut(&key).instances.remove(&instance.id) {
             self.count(&removed, -1);
         }
@@ -219,7 +222,7 @@ impl Catalog {
 
     fn index_peers(&mut self, key: &ServiceKey) {
         let service = self.service_mut(key);
-        let hosts: BTreeSet<_> = service.instances.values().filter_map(endpoint).map(|to| to.ip()).collect();
+        let hosts: BTreeSet<_> = service.instances.values().filter_map(endpoint).map(|address| address.ip()).collect();
         let hosts = if hosts.len() > 1 { hosts } else { BTreeSet::new() };
         let before = std::mem::replace(&mut service.peers, hosts.clone());
         for host in hosts.difference(&before) {
@@ -245,7 +248,7 @@ impl Catalog {
     }
 
     /// Updates the indexes at the end of an update, so that a service whose instances are all replaced keeps its address.
-    fn settle(&mut self, key: ServiceKey) -> Option<Ipv4Addr> {
+    fn reindex(&mut self, key: ServiceKey) -> Option<Ipv4Addr> {
         self.index_peers(&key);
         let instances = &self.services.get(&key)?.instances;
         let is_empty = instances.is_empty();
@@ -262,10 +265,10 @@ impl Catalog {
 
 /// The address at which other nodes reach an instance. `None` for an instance outside the cluster.
 fn endpoint(instance: &Instance) -> Option<SocketAddr> {
-    let routed = instance.routing.as_ref().and_then(|to| Some(SocketAddr::new(to.address.parse().ok()?, to.port)));
+    let routed = instance.routing.as_ref().and_then(|routing| Some(SocketAddr::new(routing.address.parse().ok()?, routing.port)));
     routed.or_else(|| instance.connect.as_ref()?.address.parse().ok())
 }
 
-fn service_of(key: &InstanceKey) -> ServiceKey {
+fn service_key(key: &InstanceKey) -> ServiceKey {
     (key.name.to_ascii_lowercase(), key.namespace.clone())
 }

@@ -55,7 +55,7 @@ fn node() -> Responder {
     Responder { address: "172.26.64.1".parse().ok(), datacenter: "fsn1".to_owned(), subnets: subnets.to_vec() }
 }
 
-fn act(catalog: &Catalog, packet: &[u8], edit: impl FnOnce(&mut Request<'_>)) -> Action {
+fn dispatch(catalog: &Catalog, packet: &[u8], edit: impl FnOnce(&mut Request<'_>)) -> Action {
     let mut request = Request { packet, namespace: &"default".into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
     edit(&mut request);
     handle(catalog, request)
@@ -67,17 +67,17 @@ fn message(action: Action) -> Message {
 }
 
 /// Resolves a name and formats the answers or the error code.
-fn ask(namespace: &str, name: &str, kind: RecordType) -> String {
+fn resolve(namespace: &str, name: &str, kind: RecordType) -> String {
     let request =
         Request { packet: &query(name, kind), namespace: &namespace.into(), is_tcp: false, has_consul: false, seed: 0, node: &node() };
-    shown(&message(handle(&catalog(), request)))
+    format_response(&message(handle(&catalog(), request)))
 }
 
-fn ask_in(catalog: &Catalog, name: &str, kind: RecordType) -> String {
-    shown(&message(act(catalog, &query(name, kind), |_| {})))
+fn resolve_in(catalog: &Catalog, name: &str, kind: RecordType) -> String {
+    format_response(&message(dispatch(catalog, &query(name, kind), |_| {})))
 }
 
-fn shown(response: &Message) -> String {
+fn format_response(response: &Message) -> String {
     match response.metadata.response_code {
         ResponseCode::NoError => response.answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>().join(", "),
         code => format!("{code:?}"),
@@ -112,7 +112,7 @@ fn names_select_usable_instances() {
         ("team", "db.service.consul", A, "10.0.1.1"),
         ("default", "floe", RecordType::AXFR, "Refused"),
     ] {
-        assert_eq!(ask(caller, name, kind), expected, "{name} {kind} in {caller}");
+        assert_eq!(resolve(caller, name, kind), expected, "{name} {kind} in {caller}");
     }
 }
 
@@ -122,28 +122,28 @@ fn names_above_a_service_exist() {
     let consul =
         ["dc1", "service.dc1", "_tcp.service.dc1", "_tag.service", "dc", "dc1.dc", "ns.dc1.dc", "team.ns", "service.team.ns.dc1.dc"];
     for name in floe.into_iter().chain(consul.into_iter().chain(["warning.web.service"]).map(|name| format!("{name}.consul"))) {
-        assert_eq!(ask("default", &name, A), "", "{name}");
+        assert_eq!(resolve("default", &name, A), "", "{name}");
     }
     for name in ["other.service.floe", "_tcp.other.service.floe", "other.floe", "redis.consul", "service.dc2.consul", "other.ns.consul"] {
-        assert_eq!(ask("default", name, A), "NXDomain", "{name}");
+        assert_eq!(resolve("default", name, A), "NXDomain", "{name}");
     }
-    assert_eq!([ask("default", "floe", RecordType::NS), ask("default", "ns.floe", A)], ["ns.floe.", "172.26.64.1"]);
-    assert!(ask("default", "consul", RecordType::SOA).starts_with("ns.consul. hostmaster.consul. "));
+    assert_eq!([resolve("default", "floe", RecordType::NS), resolve("default", "ns.floe", A)], ["ns.floe.", "172.26.64.1"]);
+    assert!(resolve("default", "consul", RecordType::SOA).starts_with("ns.consul. hostmaster.consul. "));
     let named_service =
         catalog_of(vec![instance("default", "service", "10.0.0.1", Passing), instance("default", "ns", "10.0.0.2", Passing)]);
     for (name, expected) in
         [("service.service.floe", "10.0.0.1"), ("service.service.dc1.consul", "10.0.0.1"), ("ns.service.consul", "10.0.0.2")]
     {
-        assert_eq!(ask_in(&named_service, name, A), expected, "{name}");
+        assert_eq!(resolve_in(&named_service, name, A), expected, "{name}");
     }
 }
 
 #[test]
 fn an_unknown_edns_version_is_refused() {
-    let (mut asked, mut edns) = (Message::from_vec(&query("db.service.floe", A)).unwrap(), Edns::new());
+    let (mut request, mut edns) = (Message::from_vec(&query("db.service.floe", A)).unwrap(), Edns::new());
     edns.set_version(1);
-    asked.set_edns(edns);
-    let response = message(act(&catalog(), &asked.to_vec().unwrap(), |_| {}));
+    request.set_edns(edns);
+    let response = message(dispatch(&catalog(), &request.to_vec().unwrap(), |_| {}));
     assert_eq!((u16::from(response.metadata.response_code), response.answers.len(), response.edns.unwrap().version()), (16, 0, 0));
 }
 
@@ -151,7 +151,7 @@ fn an_unknown_edns_version_is_refused() {
 fn consuls_default_datacenter_is_the_whole_cluster_unless_it_is_a_real_one() {
     let at = |datacenter: &str, name| Instance { datacenter: datacenter.to_owned(), ..instance("default", name, "10.0.0.1", Passing) };
     let mut catalog = catalog_of(vec![at("fsn1", "web")]);
-    let answers = |catalog: &Catalog| ["dc1", "fsn1", "hel1"].map(|dc| ask_in(catalog, &format!("web.service.{dc}.consul"), A));
+    let answers = |catalog: &Catalog| ["dc1", "fsn1", "hel1"].map(|dc| resolve_in(catalog, &format!("web.service.{dc}.consul"), A));
     assert_eq!(answers(&catalog), ["10.0.0.1", "10.0.0.1", "NXDomain"]);
     update(&mut catalog, vec![at("dc1", "db")], &[]);
     assert_eq!(answers(&catalog), ["NXDomain", "10.0.0.1", "NXDomain"]);
@@ -161,30 +161,30 @@ fn consuls_default_datacenter_is_the_whole_cluster_unless_it_is_a_real_one() {
 
 #[test]
 fn a_host_name_as_address_is_an_alias() {
-    assert_eq!(ask("default", "rds.service.floe", RecordType::CNAME), "db.example.com.");
-    let Action::Follow(alias) = act(&catalog(), &query("rds.service.consul", A), |_| {}) else { panic!("no alias") };
+    assert_eq!(resolve("default", "rds.service.floe", RecordType::CNAME), "db.example.com.");
+    let Action::Follow(alias) = dispatch(&catalog(), &query("rds.service.consul", A), |_| {}) else { panic!("no alias") };
     assert_eq!(Message::from_vec(&alias.query).unwrap().queries[0].to_string(), "db.example.com. IN A");
     let completed = |name: Option<&str>| {
-        let of_target = name.map(|name| message(act(&catalog(), &query(name, A), |_| {})).to_vec().unwrap());
-        shown(&Message::from_vec(&alias.complete(of_target.as_deref()).unwrap()).unwrap())
+        let target_response = name.map(|name| message(dispatch(&catalog(), &query(name, A), |_| {})).to_vec().unwrap());
+        format_response(&Message::from_vec(&alias.complete(target_response.as_deref()).unwrap()).unwrap())
     };
     assert_eq!([Some("db.service.floe"), Some("no.floe"), None].map(completed), ["db.example.com., 10.0.1.1", "NXDomain", "ServFail"]);
 }
 
 #[test]
 fn other_names_are_forwarded() {
-    let decide = |name, has_consul| act(&catalog(), &query(name, A), |request| request.has_consul = has_consul);
+    let decide = |name, has_consul| dispatch(&catalog(), &query(name, A), |request| request.has_consul = has_consul);
     assert_eq!(decide("floe.example.com", false), Action::Forward);
     assert_eq!([decide("vm.service.consul", true), decide("a.node.consul", true)], [Action::ForwardToConsul, Action::ForwardToConsul]);
     assert_eq!(message(decide("db.service.consul", true)).answers.len(), 1);
     assert_eq!(message(decide("vm.service.floe", true)).metadata.response_code, ResponseCode::NXDomain);
-    let (asked, failure) = (query("example.com", A), server_failure(&query("example.com", A)).unwrap());
-    assert!(is_response_to(&asked, &failure) && is_failure(&failure) && !is_response_to(&asked, &asked));
+    let (request_packet, failure) = (query("example.com", A), server_failure(&query("example.com", A)).unwrap());
+    assert!(is_response_to(&request_packet, &failure) && is_failure(&failure) && !is_response_to(&request_packet, &request_packet));
 }
 
 #[test]
-fn no_name_is_denied_before_the_first_update() {
-    let response = message(act(&Catalog::default(), &query("web.service.floe", A), |_| {}));
+fn lookup_before_first_update_returns_servfail() {
+    let response = message(dispatch(&Catalog::default(), &query("web.service.floe", A), |_| {}));
     assert_eq!(response.metadata.response_code, ResponseCode::ServFail);
 }
 
@@ -192,21 +192,21 @@ fn no_name_is_denied_before_the_first_update() {
 fn large_responses_are_truncated_and_rotate() {
     let catalog = catalog_of((0..=MAX_INSTANCES).map(|n| instance("default", "big", &format!("fd00::{n:x}"), Passing)).collect());
     let packet = query("big.service.floe", SRV);
-    let [first, second] = [0, 1].map(|seed| message(act(&catalog, &packet, |request| request.seed = seed)));
+    let [first, second] = [0, 1].map(|seed| message(dispatch(&catalog, &packet, |request| request.seed = seed)));
     assert!(first.metadata.truncation && first.to_vec().unwrap().len() <= 512);
     assert_eq!(first.answers[1], second.answers[0]);
-    let whole = message(act(&catalog, &packet, |request| request.is_tcp = true));
+    let whole = message(dispatch(&catalog, &packet, |request| request.is_tcp = true));
     assert_eq!((whole.metadata.truncation, whole.answers.len(), whole.additionals.len()), (false, MAX_INSTANCES, MAX_INSTANCES));
 }
 
 #[test]
 fn responses_and_oversized_packets_are_dropped() {
     let mut packet = query("example.com", A);
-    assert_eq!(act(&catalog(), &server_failure(&packet).unwrap(), |_| {}), Action::Drop);
+    assert_eq!(dispatch(&catalog(), &server_failure(&packet).unwrap(), |_| {}), Action::Drop);
     packet.resize(MAX_QUERY_BYTES, 0);
-    assert_eq!(act(&catalog(), &packet, |_| {}), Action::Forward);
+    assert_eq!(dispatch(&catalog(), &packet, |_| {}), Action::Forward);
     packet.push(0);
-    assert_eq!(act(&catalog(), &packet, |_| {}), Action::Drop);
+    assert_eq!(dispatch(&catalog(), &packet, |_| {}), Action::Drop);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn update(catalog: &mut Catalog, put: Vec<Instance>, removed: &[Instance]) -> Ve
 }
 
 #[test]
-fn floe_names_give_the_service_address_and_other_lookups_the_instances() {
+fn floe_zone_returns_service_address_and_other_lookups_return_instances() {
     let mut catalog = Catalog::new(Some(AddressRange::new([240, 0, 0, 0].into(), 12)));
     let exposed = Instance { hostnames: vec!["shop.test".to_owned()], ..routed("shop", "10.0.0.1") };
     // Running tasks cache addresses across upgrades, so this one must never change.
@@ -249,13 +249,13 @@ fn floe_names_give_the_service_address_and_other_lookups_the_instances() {
         ("six.service.floe", AAAA, "fd00::1"),
         ("outside.service.floe", A, "10.9.9.9"),
     ] {
-        let answers = message(act(&catalog, &query(name, kind), |_| {})).answers;
+        let answers = message(dispatch(&catalog, &query(name, kind), |_| {})).answers;
         assert_eq!(answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>().join(", "), expected, "{name} {kind}");
     }
 }
 
 #[test]
-fn a_service_keeps_its_address_without_a_passing_instance_and_in_reverse() {
+fn service_address_resolves_both_ways_without_a_passing_instance() {
     let mut catalog = Catalog::new(Some(AddressRange::new([240, 0, 0, 0].into(), 12)));
     update(&mut catalog, vec![Instance { status: Critical, ..routed("shop", "10.0.0.1") }], &[]);
     let inside_v6 = format!("2.{}6.2.0.0.0.0.d.f.ip6.arpa", "0.".repeat(23));
@@ -268,9 +268,9 @@ fn a_service_keeps_its_address_without_a_passing_instance_and_in_reverse() {
         ("2.64.26.172.in-addr.arpa", RecordType::PTR, "NXDomain"),
         (&inside_v6, RecordType::PTR, "NXDomain"),
     ] {
-        assert_eq!(ask_in(&catalog, name, kind), expected, "{name} {kind}");
+        assert_eq!(resolve_in(&catalog, name, kind), expected, "{name} {kind}");
     }
-    assert_eq!(act(&catalog, &query("2.80.26.172.in-addr.arpa", RecordType::PTR), |_| {}), Action::Forward);
+    assert_eq!(dispatch(&catalog, &query("2.80.26.172.in-addr.arpa", RecordType::PTR), |_| {}), Action::Forward);
 }
 
 #[test]
@@ -281,10 +281,10 @@ fn instances_on_unreachable_machines_are_used_only_if_there_is_no_other() {
     let hosts: Vec<_> = catalog.peers().collect();
     assert_eq!(format!("{hosts:?} {:?}", catalog.port_on(hosts[1])), "[10.0.0.1, 10.0.0.2] Some(10.0.0.2:20000)");
     assert_eq!(format!("{:?}", catalog.set_unreachable([hosts[0]].into())), "{240.5.118.116}");
-    assert_eq!(ask_in(&catalog, "shop.service.consul", A), "10.0.0.2");
-    assert_eq!(ask_in(&catalog, "f0057674.ingress.floe", SRV), "1 3 20000 0a000002.addr.floe.");
+    assert_eq!(resolve_in(&catalog, "shop.service.consul", A), "10.0.0.2");
+    assert_eq!(resolve_in(&catalog, "f0057674.ingress.floe", SRV), "1 3 20000 0a000002.addr.floe.");
     catalog.set_unreachable(hosts.into_iter().collect());
-    assert_eq!(ask_in(&catalog, "shop.service.consul", A), "10.0.0.1, 10.0.0.2");
+    assert_eq!(resolve_in(&catalog, "shop.service.consul", A), "10.0.0.1, 10.0.0.2");
     update(&mut catalog, vec![], &shop[..1]);
     assert_eq!(catalog.peers().count(), 0);
 }
@@ -293,8 +293,8 @@ fn instances_on_unreachable_machines_are_used_only_if_there_is_no_other() {
 fn colliding_services_keep_their_addresses_through_resets_and_restarts() {
     let range = Some(AddressRange::new([240, 0, 0, 0].into(), 29));
     let (mut catalog, all) = (Catalog::new(range), (0..7).rev().map(|n| routed(&format!("s{n}"), "10.0.0.1")).collect::<Vec<_>>());
-    let addresses = |catalog: &Catalog| all.iter().map(|one| catalog.address_of(one)).collect::<Vec<_>>();
-    all.iter().for_each(|one| drop(update(&mut catalog, vec![one.clone()], &[])));
+    let addresses = |catalog: &Catalog| all.iter().map(|backend| catalog.address_of(backend)).collect::<Vec<_>>();
+    all.iter().for_each(|backend| drop(update(&mut catalog, vec![backend.clone()], &[])));
     let before = addresses(&catalog);
     assert_eq!((catalog.addresses().count(), before[6]), (6, None), "the range is full");
     let mut restarted = Catalog::new(range);
@@ -303,7 +303,7 @@ fn colliding_services_keep_their_addresses_through_resets_and_restarts() {
     update(&mut catalog, vec![routed("s6", "10.0.0.2")], &all[..1]);
     assert_eq!([addresses(&catalog), addresses(&restarted)], [before.clone(), before.clone()]);
     assert_eq!(update(&mut catalog, vec![], &all[1..2]), [before[1].unwrap().to_string()]);
-    assert_eq!(catalog.behind(before[1].unwrap()).count(), 0);
+    assert_eq!(catalog.instances_at(before[1].unwrap()).count(), 0);
 }
 
 proptest! {
@@ -312,7 +312,7 @@ proptest! {
         let mut packet = query("web.service.floe", SRV);
         edits.into_iter().for_each(|(at, byte)| packet[at] = byte);
         packet.truncate(length);
-        if let Action::Respond(response) = act(&catalog(), &packet, |_| {}) {
+        if let Action::Respond(response) = dispatch(&catalog(), &packet, |_| {}) {
             prop_assert!(is_response_to(&packet, &response) && response.len() <= 512);
         }
     }

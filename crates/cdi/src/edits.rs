@@ -1,8 +1,8 @@
 //! The container edits that floe supports, in the runtime's terms. Any other edit is rejected with a reason.
 
 use crate::{
-    check::quoted,
     specification::{RawEdits, RawHook, RawMount, RawNode},
+    validate::quoted,
 };
 use std::collections::BTreeMap;
 
@@ -78,14 +78,14 @@ pub struct Hook {
 }
 
 /// The only hook stage that floe supports.
-const HOOK: &str = "createContainer";
+const SUPPORTED_HOOK: &str = "createContainer";
 
 impl Edits {
     /// Converts the edits of a specification file.
     ///
     /// # Errors
     /// If an edit is not supported.
-    pub(crate) fn of(raw: &RawEdits) -> Result<Edits, String> {
+    pub(crate) fn from_raw(raw: &RawEdits) -> Result<Edits, String> {
         let RawEdits { env, device_nodes, net_devices, mounts, hooks, additional_gids, intel_rdt } = raw;
         if intel_rdt.is_some() {
             return Err("not supported yet: intelRdt".to_owned());
@@ -105,38 +105,38 @@ impl Edits {
 
     /// Merges another device's edits. As in CDI's reference library, the last value for a variable or a path wins, and outer mounts come
     /// first.
-    pub(crate) fn add(&mut self, more: &Edits) {
-        self.env.extend(more.env.clone());
-        add_all(&mut self.nodes, &more.nodes, |n| &n.path);
-        add_all(&mut self.mounts, &more.mounts, |m| &m.container_path);
+    pub(crate) fn merge(&mut self, other: &Edits) {
+        self.env.extend(other.env.clone());
+        merge_by_key(&mut self.nodes, &other.nodes, |n| &n.path);
+        merge_by_key(&mut self.mounts, &other.mounts, |m| &m.container_path);
         self.mounts.sort_by_key(|m| m.container_path.split('/').filter(|part| !part.is_empty()).count());
-        self.hooks.extend(more.hooks.iter().filter(|h| !self.hooks.contains(h)).cloned().collect::<Vec<_>>());
-        self.groups.extend(more.groups.iter().filter(|g| !self.groups.contains(g)).copied().collect::<Vec<_>>());
+        self.hooks.extend(other.hooks.iter().filter(|h| !self.hooks.contains(h)).cloned().collect::<Vec<_>>());
+        self.groups.extend(other.groups.iter().filter(|g| !self.groups.contains(g)).copied().collect::<Vec<_>>());
     }
 }
 
-fn add_all<T: Clone>(all: &mut Vec<T>, more: &[T], place: fn(&T) -> &String) {
-    for one in more {
-        match all.iter_mut().find(|o| place(o) == place(one)) {
-            Some(earlier) => earlier.clone_from(one),
-            None => all.push(one.clone()),
+fn merge_by_key<T: Clone>(items: &mut Vec<T>, added: &[T], key: fn(&T) -> &String) {
+    for item in added {
+        match items.iter_mut().find(|o| key(o) == key(item)) {
+            Some(existing) => existing.clone_from(item),
+            None => items.push(item.clone()),
         }
     }
 }
 
 fn node(raw: &RawNode) -> Result<DeviceNode, String> {
     let RawNode { path, host_path, kind, major, minor, file_mode, permissions, uid, gid } = raw;
-    let within = |why: &str| format!("device node {}: {why}", quoted(path));
+    let context = |reason: &str| format!("device node {}: {reason}", quoted(path));
     let node_type = match kind.as_str() {
         "" => None,
         "b" => Some(NodeType::Block),
         "c" | "u" => Some(NodeType::Character),
-        _ => return Err(within("not supported yet: pipes")),
+        _ => return Err(context("not supported yet: pipes")),
     };
     if !path.starts_with("/dev/") {
-        return Err(within("not supported yet: device nodes outside of /dev"));
+        return Err(context("not supported yet: device nodes outside of /dev"));
     }
-    let number = |n: i64| u32::try_from(n).map_err(|_| within("its numbers must not be negative"));
+    let number = |n: i64| u32::try_from(n).map_err(|_| context("its numbers must not be negative"));
     let numbers = match (major, minor) {
         (None, None) => None,
         // Go's encoders omit zero values.
@@ -156,9 +156,9 @@ fn node(raw: &RawNode) -> Result<DeviceNode, String> {
 
 fn mount(raw: &RawMount) -> Result<Mount, String> {
     let RawMount { host_path, container_path, options, kind } = raw;
-    let within = |why: String| format!("mount {}: {why}", quoted(container_path));
+    let context = |reason: String| format!("mount {}: {reason}", quoted(container_path));
     if !matches!(kind.as_str(), "" | "bind" | "none") {
-        return Err(within(format!("not supported yet: type {}", quoted(kind))));
+        return Err(context(format!("not supported yet: type {}", quoted(kind))));
     }
     let mut mount = Mount { host_path: host_path.clone(), container_path: container_path.clone(), read_only: false, no_exec: false };
     for option in options {
@@ -168,7 +168,7 @@ fn mount(raw: &RawMount) -> Result<Mount, String> {
             "noexec" => mount.no_exec = true,
             // These options are accepted and ignored: floe's standard mount flags apply.
             "bind" | "rbind" | "nosuid" | "nodev" | "private" | "rprivate" | "slave" | "rslave" | "exec" | "relatime" => {}
-            other => return Err(within(format!("not supported yet: option {}", quoted(other)))),
+            other => return Err(context(format!("not supported yet: option {}", quoted(other)))),
         }
     }
     Ok(mount)
@@ -176,8 +176,8 @@ fn mount(raw: &RawMount) -> Result<Mount, String> {
 
 fn hook(raw: &RawHook) -> Result<Hook, String> {
     let RawHook { hook_name, path, args, env, timeout } = raw;
-    if hook_name != HOOK {
-        return Err(format!("not supported yet: hook {hook_name} ({}); floe only runs {HOOK}", quoted(path)));
+    if hook_name != SUPPORTED_HOOK {
+        return Err(format!("not supported yet: hook {hook_name} ({}); floe only runs {SUPPORTED_HOOK}", quoted(path)));
     }
     Ok(Hook { path: path.clone(), args: args.clone(), env: env.clone(), timeout_s: timeout.and_then(|t| u64::try_from(t).ok()) })
 }

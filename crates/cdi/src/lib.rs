@@ -10,11 +10,11 @@
 //! specification cannot disable the node's other devices.
 #![forbid(unsafe_code)]
 
-mod check;
 mod edits;
 mod registry;
 mod specification;
+mod validate;
 
 pub use edits::{DeviceNode, Edits, Hook, Mount, NodeType};
-pub use registry::{Device, Folder, Kind, MAX_DEVICES, Registry};
-pub use specification::{Format, MAX_FILE_BYTES, MAX_LIST, MAX_TEXT_BYTES, Specification, read};
+pub use registry::{Device, Kind, MAX_DEVICES, Registry, SpecDir};
+pub use specification::{Format, MAX_FILE_BYTES, MAX_LIST_LEN, MAX_TEXT_BYTES, Specification, parse};

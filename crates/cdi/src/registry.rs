@@ -1,9 +1,9 @@
 //! The devices of all specification files: precedence between files, deduplication, and the combined edits for a set of devices.
 
 use crate::{
-    check::{is_name, quoted},
     edits::Edits,
     specification::{RawEdits, Specification},
+    validate::{is_name, quoted},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ impl std::fmt::Display for Kind {
 }
 
 /// The specification files of one directory: each file's name with its parse result.
-pub type Folder = Vec<(String, Result<Specification, String>)>;
+pub type SpecDir = Vec<(String, Result<Specification, String>)>;
 
 /// A device that can be assigned to a container.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,11 +49,11 @@ pub struct Device {
     /// The file's annotations, overridden by the device's own.
     pub annotations: BTreeMap<String, String>,
     /// Why the device cannot be assigned, if it needs an unsupported edit.
-    pub obstacle: Option<String>,
+    pub unsupported_reason: Option<String>,
     /// The defining file, as directory index and file index.
     file: (usize, usize),
     /// The device's edits, excluding those shared by all devices of the file.
-    own: Edits,
+    own_edits: Edits,
     /// The host paths of the device's own nodes.
     node_paths: BTreeSet<String>,
 }
@@ -70,13 +70,13 @@ pub struct Registry {
 
 impl Registry {
     /// Merges the directories. Later directories take precedence.
-    pub fn of(folders: &[Folder]) -> Registry {
+    pub fn new(dirs: &[SpecDir]) -> Registry {
         let mut registry = Registry::default();
-        for (i, folder) in folders.iter().enumerate() {
-            registry.add_folder(i, folder);
+        for (i, dir) in dirs.iter().enumerate() {
+            registry.add_dir(i, dir);
         }
-        registry.leave_out_what_is_given_twice();
-        registry.bound();
+        registry.remove_aliases();
+        registry.enforce_limit();
         registry
     }
 
@@ -90,100 +90,100 @@ impl Registry {
     /// # Errors
     /// If a device is unknown or unsupported.
     pub fn edits<'a>(&self, wanted: impl IntoIterator<Item = (&'a Kind, &'a str)>) -> Result<Edits, String> {
-        let mut all = Edits::default();
+        let mut combined = Edits::default();
         let mut files = BTreeSet::new();
         for (kind, name) in wanted {
-            let within = |why: &str| format!("device {kind}={name}: {why}");
-            let device = self.devices.get(&(kind.clone(), name.to_owned())).ok_or_else(|| within("no CDI file defines it any more"))?;
-            if let Some(obstacle) = &device.obstacle {
-                return Err(within(obstacle));
+            let context = |reason: &str| format!("device {kind}={name}: {reason}");
+            let device = self.devices.get(&(kind.clone(), name.to_owned())).ok_or_else(|| context("no CDI file defines it any more"))?;
+            if let Some(unsupported_reason) = &device.unsupported_reason {
+                return Err(context(unsupported_reason));
             }
             if let Some(shared) = self.shared.get(&device.file).filter(|_| files.insert(device.file)) {
-                all.add(shared);
+                combined.merge(shared);
             }
-            all.add(&device.own);
+            combined.merge(&device.own_edits);
         }
-        Ok(all)
+        Ok(combined)
     }
 
     /// The host paths of the device's nodes, including the shared ones.
     pub fn host_paths<'a>(&'a self, device: &'a Device) -> impl Iterator<Item = &'a str> {
         let shared = self.shared.get(&device.file).into_iter().flat_map(|edits| &edits.nodes);
-        device.own.nodes.iter().chain(shared).map(|n| n.host_path.as_str())
+        device.own_edits.nodes.iter().chain(shared).map(|n| n.host_path.as_str())
     }
 
-    fn add_folder(&mut self, folder: usize, files: &Folder) {
-        let mut here: BTreeMap<(Kind, String), Device> = BTreeMap::new();
+    fn add_dir(&mut self, dir: usize, files: &SpecDir) {
+        let mut defined: BTreeMap<(Kind, String), Device> = BTreeMap::new();
         let mut conflicts = BTreeSet::new();
-        for (place, (file, read)) in files.iter().enumerate() {
-            let specification = match read {
+        for (index, (file, parsed)) in files.iter().enumerate() {
+            let specification = match parsed {
                 Ok(specification) => specification,
-                Err(why) => {
-                    self.problems.push(format!("{file} {why}"));
+                Err(reason) => {
+                    self.problems.push(format!("{file} {reason}"));
                     continue;
                 }
             };
-            let shared = Edits::of(&specification.edits);
-            for device in devices_of(specification, shared.as_ref().err(), (folder, place)) {
+            let shared = Edits::from_raw(&specification.edits);
+            for device in build_devices(specification, shared.as_ref().err(), (dir, index)) {
                 let key = (device.kind.clone(), device.name.clone());
-                if let Some(other) = here.insert(key.clone(), device) {
+                if let Some(other) = defined.insert(key.clone(), device) {
                     let other = files.get(other.file.1).map_or("another file", |(name, _)| name.as_str());
                     self.problems.push(format!("{file} and {other} both have device {}={}: neither is used", key.0, key.1));
                     conflicts.insert(key);
                 }
             }
-            self.shared.insert((folder, place), shared.unwrap_or_default());
+            self.shared.insert((dir, index), shared.unwrap_or_default());
         }
-        here.retain(|key, _| !conflicts.contains(key));
+        defined.retain(|key, _| !conflicts.contains(key));
         // A device that two files in this directory define is ambiguous, even if an earlier directory also defines it.
         self.devices.retain(|key, _| !conflicts.contains(key));
-        self.devices.extend(here);
+        self.devices.extend(defined);
     }
 
     /// Vendors list a device under several names: by index, by ID and as part of `all`. If one device's nodes include another's, only the
     /// smaller
     /// is kept (the first, on a tie). Otherwise two containers could be assigned the same hardware.
-    fn leave_out_what_is_given_twice(&mut self) {
+    fn remove_aliases(&mut self) {
         let mut order: Vec<_> = self.devices.iter().filter(|(_, d)| !d.node_paths.is_empty()).map(|(key, d)| (d, key)).collect();
         order.sort_by_key(|(d, (_, name))| (d.node_paths.len(), name == "all", d.file, name.clone()));
         let mut kept: Vec<&Device> = Vec::new();
-        let mut twice = Vec::new();
+        let mut aliases = Vec::new();
         for (device, key) in order {
             if kept.iter().any(|k| k.node_paths.is_subset(&device.node_paths)) {
-                twice.push(key.clone());
+                aliases.push(key.clone());
             } else {
                 kept.push(device);
             }
         }
-        for key in twice {
+        for key in aliases {
             self.devices.remove(&key);
         }
     }
 
-    fn bound(&mut self) {
-        let beyond: Vec<_> = self.devices.keys().skip(MAX_DEVICES).cloned().collect();
-        if !beyond.is_empty() {
-            self.problems.push(format!("{} devices are skipped: a node has at most {MAX_DEVICES}", beyond.len()));
+    fn enforce_limit(&mut self) {
+        let excess: Vec<_> = self.devices.keys().skip(MAX_DEVICES).cloned().collect();
+        if !excess.is_empty() {
+            self.problems.push(format!("{} devices are skipped: a node has at most {MAX_DEVICES}", excess.len()));
         }
-        for key in beyond {
+        for key in excess {
             self.devices.remove(&key);
         }
     }
 }
 
-fn devices_of(specification: &Specification, shared: Option<&String>, file: (usize, usize)) -> Vec<Device> {
+fn build_devices(specification: &Specification, shared_error: Option<&String>, file: (usize, usize)) -> Vec<Device> {
     let device = |raw: &crate::specification::RawDevice| {
-        let own = Edits::of(&raw.container_edits);
+        let own_edits = Edits::from_raw(&raw.container_edits);
         let mut annotations = specification.annotations.clone();
         annotations.extend(raw.annotations.clone());
         Device {
             kind: specification.kind.clone(),
             name: raw.name.clone(),
             annotations,
-            obstacle: shared.or(own.as_ref().err()).cloned(),
+            unsupported_reason: shared_error.or(own_edits.as_ref().err()).cloned(),
             file,
             node_paths: node_paths(&raw.container_edits),
-            own: own.unwrap_or_default(),
+            own_edits: own_edits.unwrap_or_default(),
         }
     };
     specification.devices.iter().map(device).collect()

@@ -1,13 +1,13 @@
 //! The specification file format. Unknown fields are errors, because the file's author relies on their effect.
 
-use crate::{check, registry::Kind};
+use crate::{registry::Kind, validate};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// Maximum file size in bytes. The file for a machine with eight GPUs is about 100 kB.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
 /// Maximum length of any list in a file.
-pub const MAX_LIST: usize = 1_024;
+pub const MAX_LIST_LEN: usize = 1_024;
 /// Maximum length of a name, path, argument or value in bytes. Matches the kernel's path limit.
 pub const MAX_TEXT_BYTES: usize = 4_096;
 
@@ -107,7 +107,7 @@ pub enum Format {
 ///
 /// # Errors
 /// A description of the problem, to which the caller prepends the file name.
-pub fn read(text: &str, format: Format) -> Result<Specification, String> {
+pub fn parse(text: &str, format: Format) -> Result<Specification, String> {
     if text.len() > MAX_FILE_BYTES {
         return Err(format!("is larger than {MAX_FILE_BYTES} bytes"));
     }
@@ -117,10 +117,10 @@ pub fn read(text: &str, format: Format) -> Result<Specification, String> {
         Format::Yaml => serde_saphyr::from_str(text).map_err(|e| e.without_snippet().to_string()),
     };
     let raw = raw.map_err(|e| format!("is not a CDI specification: {e}"))?;
-    check::version(&raw.cdi_version)?;
+    validate::version(&raw.cdi_version)?;
     let kind = Kind::parse(&raw.kind)?;
-    check::edits(&raw.container_edits)?;
-    check::annotations(&raw.annotations)?;
-    check::devices(&raw.devices)?;
+    validate::edits(&raw.container_edits)?;
+    validate::annotations(&raw.annotations)?;
+    validate::devices(&raw.devices)?;
     Ok(Specification { kind, annotations: raw.annotations, devices: raw.devices, edits: raw.container_edits })
 }

@@ -1,12 +1,12 @@
 //! CDI specifications: parsing, error messages, and precedence between files.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
-use floe_cdi::{Folder, Format, MAX_DEVICES, MAX_FILE_BYTES, MAX_LIST, MAX_TEXT_BYTES, NodeType, Registry, Specification};
+use floe_cdi::{Format, MAX_DEVICES, MAX_FILE_BYTES, MAX_LIST_LEN, MAX_TEXT_BYTES, NodeType, Registry, SpecDir, Specification};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-fn read(text: &str) -> Result<Specification, String> {
-    floe_cdi::read(text, Format::Json)
+fn parse(text: &str) -> Result<Specification, String> {
+    floe_cdi::parse(text, Format::Json)
 }
 
 fn device(name: &str, node: &str) -> Value {
@@ -17,8 +17,8 @@ fn file(kind: &str, devices: &[Value]) -> Value {
     json!({"cdiVersion": "0.6.0", "kind": kind, "devices": devices})
 }
 
-fn folder(files: &[Value]) -> Folder {
-    files.iter().enumerate().map(|(i, f)| (format!("f{i}.json"), read(&f.to_string()))).collect()
+fn spec_dir(files: &[Value]) -> SpecDir {
+    files.iter().enumerate().map(|(i, f)| (format!("f{i}.json"), parse(&f.to_string()))).collect()
 }
 
 fn names(registry: &Registry) -> Vec<String> {
@@ -26,10 +26,10 @@ fn names(registry: &Registry) -> Vec<String> {
 }
 
 /// Parses a minimal file with `key` set to `value` in the object at `pointer`.
-fn with(pointer: &str, key: &str, value: Value) -> Result<(), String> {
+fn parse_with(pointer: &str, key: &str, value: Value) -> Result<(), String> {
     let mut file = file("vendor.com/class", &[device("0", "/dev/d0")]);
     file.pointer_mut(pointer).unwrap().as_object_mut().unwrap().insert(key.to_owned(), value);
-    read(&file.to_string()).map(drop)
+    parse(&file.to_string()).map(drop)
 }
 
 /// Abridged output of NVIDIA's generator for a machine with two GPUs.
@@ -54,8 +54,8 @@ fn nvidia() -> Value {
 }
 
 #[test]
-fn one_device_under_several_names_is_given_once() {
-    let registry = Registry::of(&[folder(&[nvidia()])]);
+fn device_with_several_names_is_listed_once() {
+    let registry = Registry::new(&[spec_dir(&[nvidia()])]);
     assert_eq!(names(&registry), ["nvidia.com/gpu=0", "nvidia.com/gpu=1"]);
     assert_eq!(registry.problems, Vec::<String>::new());
     // Partitions of one device share a node but are separate devices.
@@ -63,13 +63,13 @@ fn one_device_under_several_names_is_given_once() {
         let nodes = json!([{"path": "/dev/nvidia0"}, {"path": format!("/dev/nvidia-caps/nvidia-cap{n}")}]);
         json!({"name": name, "containerEdits": {"deviceNodes": nodes}})
     };
-    let registry = Registry::of(&[folder(&[file("nvidia.com/gpu", &[part("0:0", 1), part("0:1", 2)])])]);
+    let registry = Registry::new(&[spec_dir(&[file("nvidia.com/gpu", &[part("0:0", 1), part("0:1", 2)])])]);
     assert_eq!(names(&registry).len(), 2);
 }
 
 #[test]
-fn a_container_gets_what_its_devices_need_together() {
-    let registry = Registry::of(&[folder(&[nvidia()])]);
+fn edits_of_several_devices_are_combined() {
+    let registry = Registry::new(&[spec_dir(&[nvidia()])]);
     let devices: Vec<_> = registry.devices().collect();
     let edits = registry.edits(devices.iter().map(|d| (&d.kind, d.name.as_str()))).unwrap();
     let nodes: Vec<&str> = edits.nodes.iter().map(|n| n.host_path.as_str()).collect();
@@ -90,37 +90,37 @@ fn the_last_edit_wins_and_outer_mounts_come_first() {
         file["devices"][i]["containerEdits"]["env"] = json!([format!("DEVICE={i}")]);
     }
     file["devices"][1]["containerEdits"]["deviceNodes"][0]["permissions"] = json!("none");
-    let registry = Registry::of(&[folder(&[file])]);
+    let registry = Registry::new(&[spec_dir(&[file])]);
     let edits = registry.edits(registry.devices().map(|d| (&d.kind, d.name.as_str()))).unwrap();
     assert_eq!(edits.mounts.iter().map(|m| m.host_path.as_str()).collect::<Vec<_>>(), ["/2", "/3"]);
     assert_eq!((edits.env["DEVICE"].as_str(), edits.nodes[1].read, edits.nodes[1].write), ("1", false, false));
 }
 
 #[test]
-fn a_later_folder_counts_and_two_files_of_one_folder_do_not() {
+fn later_dir_wins_and_conflicts_within_a_dir_are_dropped() {
     let (old, new) = (file("v.com/c", &[device("0", "/dev/old"), device("1", "/dev/one")]), file("v.com/c", &[device("0", "/dev/new")]));
-    let registry = Registry::of(&[folder(std::slice::from_ref(&old)), folder(std::slice::from_ref(&new))]);
+    let registry = Registry::new(&[spec_dir(std::slice::from_ref(&old)), spec_dir(std::slice::from_ref(&new))]);
     assert_eq!(names(&registry), ["v.com/c=0", "v.com/c=1"]);
     let zero = registry.devices().next().unwrap();
     assert_eq!(registry.host_paths(zero).collect::<Vec<_>>(), ["/dev/new"]);
     // Within one directory, a device that both files define is dropped.
-    let registry = Registry::of(&[folder(&[old, new])]);
+    let registry = Registry::new(&[spec_dir(&[old, new])]);
     assert_eq!(names(&registry), ["v.com/c=1"]);
     assert_eq!(registry.problems, ["f1.json and f0.json both have device v.com/c=0: neither is used"]);
 }
 
 #[test]
-fn a_broken_file_is_named_and_the_others_count() {
-    let mut files = folder(&[file("v.com/c", &[device("0", "/dev/d0")])]);
-    files.push(("broken.json".to_owned(), read("{\"cdiVersion\": \"1.0.0\"")));
-    let registry = Registry::of(&[files]);
+fn invalid_file_is_reported_and_others_are_used() {
+    let mut files = spec_dir(&[file("v.com/c", &[device("0", "/dev/d0")])]);
+    files.push(("broken.json".to_owned(), parse("{\"cdiVersion\": \"1.0.0\"")));
+    let registry = Registry::new(&[files]);
     assert_eq!(names(&registry), ["v.com/c=0"]);
     let [problem] = registry.problems.as_slice() else { panic!("{:?}", registry.problems) };
     assert!(problem.starts_with("broken.json is not a CDI specification: EOF while parsing"), "{problem}");
 }
 
 #[test]
-fn yaml_says_the_same_as_json() {
+fn yaml_and_json_parse_identically() {
     // As nvidia-ctk writes it.
     let yaml = r#"---
 cdiVersion: 0.5.0
@@ -151,66 +151,69 @@ kind: nvidia.com/gpu
         },
         "devices": [{"name": "0", "containerEdits": {"deviceNodes": [{"path": "/dev/nvidia0", "major": 195, "fileMode": 438}]}}],
     });
-    assert_eq!(floe_cdi::read(yaml, Format::Yaml), read(&json.to_string()));
-    let refused = |text: &str| floe_cdi::read(text, Format::Yaml).unwrap_err();
+    assert_eq!(floe_cdi::parse(yaml, Format::Yaml), parse(&json.to_string()));
+    let parse_error = |text: &str| floe_cdi::parse(text, Format::Yaml).unwrap_err();
     for text in ["", "kind: x", "kind: [", "cdiVersion: 0.5.0\nkind: v.com/c\ndevices: []\nbelongsTo: me\n"] {
-        let why = refused(text);
-        assert!(why.starts_with("is not a CDI specification: ") && !why.contains('\n'), "{why}");
+        let error = parse_error(text);
+        assert!(error.starts_with("is not a CDI specification: ") && !error.contains('\n'), "{error}");
     }
     // YAML aliases could expand exponentially ("billion laughs").
     let lists =
         (1..30).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}]\n", n - 1)).collect::<String>();
-    refused(&format!("a0: &a0 [x]\n{lists}"));
+    parse_error(&format!("a0: &a0 [x]\n{lists}"));
 }
 
 #[test]
-fn what_floe_does_not_do_is_refused_by_name_device_by_device() {
-    let obstacle = |at: &str, key: &str, value: Value| {
+fn unsupported_edits_are_reported_per_device() {
+    let unsupported_reason = |pointer: &str, key: &str, value: Value| {
         let mut file = file("v.com/c", &[device("0", "/dev/d0"), device("1", "/dev/d1")]);
-        let shared = at == "/containerEdits";
+        let shared = pointer == "/containerEdits";
         if shared {
             file["containerEdits"] = json!({});
         }
-        file.pointer_mut(at).unwrap().as_object_mut().unwrap().insert(key.to_owned(), value);
-        let registry = Registry::of(&[folder(&[file])]);
-        let found: Vec<_> = registry.devices().map(|d| d.obstacle.clone()).collect();
+        file.pointer_mut(pointer).unwrap().as_object_mut().unwrap().insert(key.to_owned(), value);
+        let registry = Registry::new(&[spec_dir(&[file])]);
+        let found: Vec<_> = registry.devices().map(|d| d.unsupported_reason.clone()).collect();
         assert_eq!((found[1].is_some(), found.len()), (shared, 2), "{found:?}");
-        let words = found[0].clone().unwrap();
+        let reason = found[0].clone().unwrap();
         let kind = registry.devices().next().unwrap().kind.clone();
-        assert_eq!(registry.edits([(&kind, "0")]).unwrap_err(), format!("device v.com/c=0: {words}"));
-        words
+        assert_eq!(registry.edits([(&kind, "0")]).unwrap_err(), format!("device v.com/c=0: {reason}"));
+        reason
     };
     let own = "/devices/0/containerEdits";
-    assert_eq!(obstacle("/containerEdits", "intelRdt", json!({"closID": "x"})), "not supported yet: intelRdt");
-    assert_eq!(obstacle(own, "netDevices", json!([{"hostInterfaceName": "eth0", "name": "eth1"}])), "not supported yet: netDevices");
+    assert_eq!(unsupported_reason("/containerEdits", "intelRdt", json!({"closID": "x"})), "not supported yet: intelRdt");
+    assert_eq!(
+        unsupported_reason(own, "netDevices", json!([{"hostInterfaceName": "eth0", "name": "eth1"}])),
+        "not supported yet: netDevices"
+    );
     for name in ["prestart", "createRuntime", "startContainer", "poststart", "poststop"] {
         let want = format!("not supported yet: hook {name} (\"/bin/h\"); floe only runs createContainer");
-        assert_eq!(obstacle(own, "hooks", json!([{"hookName": name, "path": "/bin/h"}])), want);
+        assert_eq!(unsupported_reason(own, "hooks", json!([{"hookName": name, "path": "/bin/h"}])), want);
     }
-    let mount = |more: Value| {
+    let mount = |extra: Value| {
         let mut mount = json!({"hostPath": "/a", "containerPath": "/b"});
-        mount.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        mount.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
         json!([mount])
     };
-    assert_eq!(obstacle(own, "mounts", mount(json!({"type": "tmpfs"}))), "mount \"/b\": not supported yet: type \"tmpfs\"");
-    assert_eq!(obstacle(own, "mounts", mount(json!({"options": ["sync"]}))), "mount \"/b\": not supported yet: option \"sync\"");
+    assert_eq!(unsupported_reason(own, "mounts", mount(json!({"type": "tmpfs"}))), "mount \"/b\": not supported yet: type \"tmpfs\"");
+    assert_eq!(unsupported_reason(own, "mounts", mount(json!({"options": ["sync"]}))), "mount \"/b\": not supported yet: option \"sync\"");
     let node = |node: Value| json!([node, {"path": "/dev/d0"}]);
     assert_eq!(
-        obstacle(own, "deviceNodes", node(json!({"path": "/dev/p", "type": "p"}))),
+        unsupported_reason(own, "deviceNodes", node(json!({"path": "/dev/p", "type": "p"}))),
         "device node \"/dev/p\": not supported yet: pipes"
     );
     assert_eq!(
-        obstacle(own, "deviceNodes", node(json!({"path": "/x"}))),
+        unsupported_reason(own, "deviceNodes", node(json!({"path": "/x"}))),
         "device node \"/x\": not supported yet: device nodes outside of /dev"
     );
     assert_eq!(
-        obstacle(own, "deviceNodes", node(json!({"path": "/dev/p", "major": -1}))),
+        unsupported_reason(own, "deviceNodes", node(json!({"path": "/dev/p", "major": -1}))),
         "device node \"/dev/p\": its numbers must not be negative"
     );
 }
 
 #[test]
-fn every_field_is_understood() {
+fn every_field_is_parsed() {
     let full = json!({
         "cdiVersion": "1.1.0", "kind": "vendor.com/net-class_1", "annotations": {"model": "X", "a": "1"},
         "devices": [{"name": "0.1:b-c_d", "annotations": {"a": "2"}, "containerEdits": {
@@ -221,7 +224,7 @@ fn every_field_is_understood() {
             "additionalGids": [0, 44],
         }}],
     });
-    let registry = Registry::of(&[folder(&[full])]);
+    let registry = Registry::new(&[spec_dir(&[full])]);
     let device = registry.devices().next().unwrap();
     assert_eq!((device.annotations["a"].as_str(), device.annotations["model"].as_str()), ("2", "X"));
     let edits = registry.edits([(&device.kind, device.name.as_str())]).unwrap();
@@ -239,9 +242,9 @@ fn every_field_is_understood() {
 }
 
 #[test]
-fn what_is_malformed_is_said() {
+fn malformed_files_are_rejected_with_a_reason() {
     let edits = "/devices/0/containerEdits";
-    for (at, key, value, want) in [
+    for (pointer, key, value, want) in [
         ("", "cdiVersion", json!("0.2.0"), "cdiVersion \"0.2.0\" is not supported: use 0.3.0 to 1.1.0"),
         ("", "cdiVersion", json!("1.2.0"), "cdiVersion \"1.2.0\" is not supported: use 0.3.0 to 1.1.0"),
         ("", "cdiVersion", json!("1.0"), "cdiVersion \"1.0\" is not supported: use 0.3.0 to 1.1.0"),
@@ -278,51 +281,53 @@ fn what_is_malformed_is_said() {
             "device \"0\": hook \"/h\": timeout must be more than 0 seconds",
         ),
     ] {
-        assert_eq!(with(at, key, value).unwrap_err(), want);
+        assert_eq!(parse_with(pointer, key, value).unwrap_err(), want);
     }
-    let unknown = with(edits, "deviceNode", json!([])).unwrap_err();
+    let unknown = parse_with(edits, "deviceNode", json!([])).unwrap_err();
     assert!(unknown.starts_with("is not a CDI specification: unknown field `deviceNode`"), "{unknown}");
 }
 
 #[test]
-fn bounds_hold_at_the_bound_and_one_past_it() {
+fn limits_are_enforced_exactly() {
     let edits = "/devices/0/containerEdits";
-    with(edits, "env", json!(vec!["A=b"; MAX_LIST])).unwrap();
-    assert!(with(edits, "env", json!(vec!["A=b"; MAX_LIST + 1])).unwrap_err().contains("env must be at most"));
-    with(edits, "env", json!([format!("A={}", "x".repeat(MAX_TEXT_BYTES - 2))])).unwrap();
+    parse_with(edits, "env", json!(vec!["A=b"; MAX_LIST_LEN])).unwrap();
+    assert!(parse_with(edits, "env", json!(vec!["A=b"; MAX_LIST_LEN + 1])).unwrap_err().contains("env must be at most"));
+    parse_with(edits, "env", json!([format!("A={}", "x".repeat(MAX_TEXT_BYTES - 2))])).unwrap();
     assert!(
-        with(edits, "env", json!([format!("A={}", "x".repeat(MAX_TEXT_BYTES - 1))])).unwrap_err().contains("must be at most 4096 bytes")
+        parse_with(edits, "env", json!([format!("A={}", "x".repeat(MAX_TEXT_BYTES - 1))]))
+            .unwrap_err()
+            .contains("must be at most 4096 bytes")
     );
     let text = file("v.com/c", &[device("0", "/dev/d0")]).to_string();
     let padded = |n: usize| format!("{text}{}", " ".repeat(n - text.len()));
-    read(&padded(MAX_FILE_BYTES)).unwrap();
-    assert!(read(&padded(MAX_FILE_BYTES + 1)).unwrap_err().contains("is larger than"));
+    parse(&padded(MAX_FILE_BYTES)).unwrap();
+    assert!(parse(&padded(MAX_FILE_BYTES + 1)).unwrap_err().contains("is larger than"));
     let devices =
         |n: usize, kind: &str| file(kind, &(0..n).map(|i| device(&format!("{i:04}"), &format!("/dev/{kind}{i}"))).collect::<Vec<_>>());
-    let at = Registry::of(&[folder(&[devices(MAX_DEVICES, "a.com/c")])]);
-    assert_eq!((at.devices().count(), at.problems.len()), (MAX_DEVICES, 0));
-    let past = Registry::of(&[folder(&[devices(MAX_DEVICES, "a.com/c"), devices(1, "b.com/c")])]);
-    assert_eq!(past.problems, ["1 devices are skipped: a node has at most 1024"]);
-    assert_eq!(past.devices().count(), MAX_DEVICES);
+    let at_limit = Registry::new(&[spec_dir(&[devices(MAX_DEVICES, "a.com/c")])]);
+    assert_eq!((at_limit.devices().count(), at_limit.problems.len()), (MAX_DEVICES, 0));
+    let over_limit = Registry::new(&[spec_dir(&[devices(MAX_DEVICES, "a.com/c"), devices(1, "b.com/c")])]);
+    assert_eq!(over_limit.problems, ["1 devices are skipped: a node has at most 1024"]);
+    assert_eq!(over_limit.devices().count(), MAX_DEVICES);
 }
 
 proptest! {
     /// No input causes a panic or an empty error message.
     #[test]
-    fn any_text_is_read_or_refused(text in "\\PC{0,200}") {
-        if let Err(why) = read(&text) {
-            prop_assert!(!why.is_empty());
+    fn arbitrary_text_is_parsed_or_rejected(text in "\\PC{0,200}") {
+        if let Err(error) = parse(&text) {
+            prop_assert!(!error.is_empty());
         }
     }
 
     /// No assignable device's nodes are a subset of another's.
     #[test]
-    fn no_device_is_given_under_two_names(sets in prop::collection::vec(prop::collection::btree_set(0..4u8, 0..4), 1..8)) {
+    fn no_device_is_listed_under_two_names(sets in prop::collection::vec(prop::collection::btree_set(0..4u8, 0..4), 1..8)) {
         let devices: Vec<Value> = sets.iter().enumerate().map(|(i, nodes)| {
             let nodes: Vec<Value> = nodes.iter().map(|n| json!({"path": format!("/dev/d{n}")})).collect();
             json!({"name": format!("n{i}"), "containerEdits": {"deviceNodes": nodes}})
         }).collect();
-        let registry = Registry::of(&[folder(&[file("v.com/c", &devices)])]);
+        let registry = Registry::new(&[spec_dir(&[file("v.com/c", &devices)])]);
         let kept: Vec<std::collections::BTreeSet<&str>> = registry.devices().map(|d| registry.host_paths(d).collect()).collect();
         for (i, a) in kept.iter().enumerate() {
             for b in kept.iter().skip(i + 1).filter(|b| !b.is_empty() && !a.is_empty()) {

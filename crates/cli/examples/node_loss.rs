@@ -4,10 +4,10 @@
 //!
 //! Runs a server and two clients in a private network namespace. Each round kills the client that runs the job's task, along with the task.
 //! The clock stops when the server reports a new allocation running on the other client; the killed client is then restarted.
-#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, reason = "a program for people")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, reason = "a benchmark that is run by hand")]
 
 #[path = "support/connection.rs"]
-#[allow(dead_code, reason = "nothing here speaks gRPC")]
+#[allow(dead_code, reason = "this benchmark does not use gRPC")]
 mod connection;
 #[path = "support/namespace.rs"]
 mod namespace;
@@ -34,10 +34,10 @@ fn main() {
 async fn bench(rounds: usize) {
     let dir = tempfile::tempdir().unwrap();
     let _server = start(dir.path(), 0, &json!({ "server": { "enabled": true } }));
-    wait(|| ask("GET", "/v1/status/leader", Value::Null), |leader| (*leader != "").then_some(())).await;
+    wait(|| request("GET", "/v1/status/leader", Value::Null), |leader| (*leader != "").then_some(())).await;
     let mut clients = Vec::new();
     for n in 1..=2 {
-        let token = ask("PUT", "/v1/operator/join-token", json!({ "Role": "client" })).await.unwrap();
+        let token = request("PUT", "/v1/operator/join-token", json!({ "Role": "client" })).await.unwrap();
         fs::write(dir.path().join(format!("a{n}.token")), token["Token"].as_str().unwrap()).unwrap();
         let client = json!({
             "enabled": true, "servers": ["127.0.0.1:4647"], "cpu_total_compute": 10000, "cgroup_parent": format!("floe-bench-{n}.slice"),
@@ -46,29 +46,32 @@ async fn bench(rounds: usize) {
         let token = dir.path().join(format!("a{n}.token"));
         clients.push(start(dir.path(), n, &json!({ "join_token_file": token, "client": client })));
     }
-    wait(|| ask("GET", "/v1/nodes", Value::Null), all_ready).await;
+    wait(|| request("GET", "/v1/nodes", Value::Null), all_ready).await;
     let task = json!({ "Name": "t", "Driver": "exec", "KillSignal": "SIGKILL", "Config": { "command": "/usr/bin/sleep", "args": ["10000"] },
         "Resources": { "CPU": 10, "MemoryMB": 10 }, "LogConfig": { "MaxFiles": 1, "MaxFileSizeMB": 1 } });
     let group = json!({ "Name": "g", "Count": 1, "Tasks": [task], "EphemeralDisk": { "SizeMB": 10 }, "Update": { "MaxParallel": 0 } });
     let job = json!({ "ID": "moving", "Type": "service", "TaskGroups": [group] });
-    ask("PUT", "/v1/jobs", json!({ "Job": job })).await.unwrap();
-    let mut took = Vec::new();
+    request("PUT", "/v1/jobs", json!({ "Job": job })).await.unwrap();
+    let mut durations = Vec::new();
     for round in 1..=rounds {
-        let victim = place(None).await;
-        let began = Instant::now();
+        let victim = wait_placement(None).await;
+        let started = Instant::now();
         clients[victim - 1].kill();
-        end_tasks(victim);
-        place(Some(victim)).await;
-        took.push(began.elapsed());
-        println!("round {round}: {:.2?}", began.elapsed());
-        clients[victim - 1].again();
-        wait(|| ask("GET", "/v1/nodes", Value::Null), all_ready).await;
+        kill_tasks(victim);
+        wait_placement(Some(victim)).await;
+        durations.push(started.elapsed());
+        println!("round {round}: {:.2?}", started.elapsed());
+        clients[victim - 1].spawn();
+        wait(|| request("GET", "/v1/nodes", Value::Null), all_ready).await;
     }
-    took.sort_unstable();
-    println!("{rounds} rounds: median {:.2?}, longest {:.2?}", took[rounds / 2], took[rounds - 1]);
-    let _ = ask("DELETE", "/v1/job/moving?purge=true", Value::Null).await;
-    wait(|| ask("GET", "/v1/allocations", Value::Null), |all| all.as_array()?.iter().all(|a| a["ClientStatus"] != "running").then_some(()))
-        .await;
+    durations.sort_unstable();
+    println!("{rounds} rounds: median {:.2?}, longest {:.2?}", durations[rounds / 2], durations[rounds - 1]);
+    let _ = request("DELETE", "/v1/job/moving?purge=true", Value::Null).await;
+    wait(
+        || request("GET", "/v1/allocations", Value::Null),
+        |all| all.as_array()?.iter().all(|a| a["ClientStatus"] != "running").then_some(()),
+    )
+    .await;
 }
 
 /// Starts agent `number`. Agent 0 is the server and uses the default ports.
@@ -83,16 +86,16 @@ fn start(dir: &Path, number: usize, settings: &Value) -> Process {
     Process::start(program.to_str().unwrap(), ["agent", "-config", path.to_str().unwrap()].map(str::to_owned).to_vec())
 }
 
-async fn ask(method: &str, path: &str, body: Value) -> Option<Value> {
+async fn request(method: &str, path: &str, body: Value) -> Option<Value> {
     let mut connection = Connection::new("127.0.0.1:4646".to_owned(), Protocol::Http1);
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-    let answer = connection.send(method, path, "application/json", body).await?;
-    answer.is_ok.then(|| serde_json::from_slice(&answer.body).unwrap_or_default())
+    let response = connection.send(method, path, "application/json", body).await?;
+    response.is_ok.then(|| serde_json::from_slice(&response.body).unwrap_or_default())
 }
 
-async fn wait<T, F: Future<Output = Option<Value>>>(ask: impl Fn() -> F, look: impl Fn(&Value) -> Option<T>) -> T {
+async fn wait<T, F: Future<Output = Option<Value>>>(fetch: impl Fn() -> F, check: impl Fn(&Value) -> Option<T>) -> T {
     loop {
-        if let Some(found) = ask().await.as_ref().and_then(&look) {
+        if let Some(found) = fetch().await.as_ref().and_then(&check) {
             return found;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -105,17 +108,17 @@ fn all_ready(nodes: &Value) -> Option<()> {
 }
 
 /// Waits until the job's task runs on an agent other than `except`, and returns that agent's number.
-async fn place(but: Option<usize>) -> usize {
-    let look = |all: &Value| {
+async fn wait_placement(except: Option<usize>) -> usize {
+    let check = |all: &Value| {
         let running = all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && a["DesiredStatus"] == "run")?;
         let number: usize = running["NodeName"].as_str()?.strip_prefix('a')?.parse().ok()?;
-        (but != Some(number)).then_some(number)
+        (except != Some(number)).then_some(number)
     };
-    wait(|| ask("GET", "/v1/job/moving/allocations", Value::Null), look).await
+    wait(|| request("GET", "/v1/job/moving/allocations", Value::Null), check).await
 }
 
 /// Kills every process in the agent's cgroups, as a machine failure would.
-fn end_tasks(number: usize) {
+fn kill_tasks(number: usize) {
     let slice = format!("floe-bench-{number}.slice");
     for process in fs::read_dir("/proc").unwrap().flatten() {
         let cgroups = fs::read_to_string(process.path().join("cgroup")).unwrap_or_default();

@@ -35,16 +35,16 @@ use subject::Subject;
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let usage = format!("usage: ./dev bench nomad PATH-TO-NOMAD [--small] [{}]...", ROWS.join("|"));
-    let (small, words): (Vec<_>, Vec<_>) = args.iter().map(String::as_str).partition(|arg| *arg == "--small");
-    let (nomad, rows) = words.split_first().filter(|(_, rows)| rows.iter().all(|row| ROWS.contains(row))).context(usage)?;
+    let (small, positional): (Vec<_>, Vec<_>) = args.iter().map(String::as_str).partition(|arg| *arg == "--small");
+    let (nomad, rows) = positional.split_first().filter(|(_, rows)| rows.iter().all(|row| ROWS.contains(row))).context(usage)?;
     let nomad = fs::canonicalize(nomad).with_context(|| format!("find {nomad}"))?;
     namespace::enter(&args);
     ensure!(fs::read_to_string("/proc/net/route")?.lines().count() <= 1, "the network namespace has a route");
     // Keeps the token file apart from that of an agent on this machine.
     fs::create_dir_all("/run/floe")?;
     mount(Some("tmpfs"), "/run/floe", Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
     let bench = compare(&nomad, if rows.is_empty() { &ROWS } else { rows }, if small.is_empty() { 1 } else { 20 });
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(bench);
     Ok(())

@@ -14,7 +14,7 @@
     clippy::indexing_slicing,
     clippy::panic,
     clippy::cast_precision_loss,
-    reason = "a program for people"
+    reason = "a benchmark that is run by hand"
 )]
 
 #[path = "support/connection.rs"]
@@ -42,9 +42,9 @@ use std::{
 /// Servers per cluster.
 const SERVERS: usize = 3;
 /// Number of clients that write while leaders are killed.
-const LOAD: usize = 8;
+const WRITERS: usize = 8;
 /// Timeout before a request is retried while leaders are killed.
-const PATIENCE: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A three-server cluster of floe or etcd.
 trait Cluster: Send + Sync {
@@ -64,33 +64,33 @@ trait Cluster: Send + Sync {
 }
 
 struct Options {
-    folder: PathBuf,
+    dir: PathBuf,
     seconds: u64,
     rounds: usize,
     kills: usize,
     only: Option<String>,
-    things: floe::Things,
+    workload: floe::Workload,
 }
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     namespace::enter(&args);
     let mut options =
-        Options { folder: std::env::temp_dir(), seconds: 5, rounds: 2, kills: 20, only: None, things: floe::Things::Variables };
+        Options { dir: std::env::temp_dir(), seconds: 5, rounds: 2, kills: 20, only: None, workload: floe::Workload::Variables };
     for pair in args.chunks(2) {
         let [flag, value] = pair else { panic!("{pair:?} has no value") };
         match flag.as_str() {
-            "--folder" => options.folder = value.into(),
+            "--folder" => options.dir = value.into(),
             "--seconds" => options.seconds = value.parse().unwrap(),
             "--rounds" => options.rounds = value.parse().unwrap(),
             "--kills" => options.kills = value.parse().unwrap(),
-            "--write" if value == "jobs" => options.things = floe::Things::Jobs,
-            "--write" if value == "variables" => options.things = floe::Things::Variables,
+            "--write" if value == "jobs" => options.workload = floe::Workload::Jobs,
+            "--write" if value == "variables" => options.workload = floe::Workload::Variables,
             "--only" => options.only = Some(value.clone()),
             other => panic!("unknown option {other}"),
         }
     }
-    println!("folder {}, {} cores", options.folder.display(), std::thread::available_parallelism().unwrap());
+    println!("folder {}, {} cores", options.dir.display(), std::thread::available_parallelism().unwrap());
     tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap().block_on(run(&options));
 }
 
@@ -101,10 +101,10 @@ async fn run(options: &Options) {
         // Alternate the order, so that a machine that slows down affects both equally.
         let order = if round % 2 == 1 { ["floe", "etcd"] } else { ["etcd", "floe"] };
         for name in order.into_iter().filter(|name| options.only.as_deref().is_none_or(|only| only == *name)) {
-            let dir = tempfile::tempdir_in(&options.folder).unwrap();
+            let dir = tempfile::tempdir_in(&options.dir).unwrap();
             let cluster: Arc<dyn Cluster> = match name {
-                "floe" => Arc::new(floe::Floe::begin(dir.path(), options.things).await),
-                _ => Arc::new(etcd::Etcd::begin(dir.path()).await),
+                "floe" => Arc::new(floe::Floe::bootstrap(dir.path(), options.workload).await),
+                _ => Arc::new(etcd::Etcd::bootstrap(dir.path()).await),
             };
             bench(&cluster, options, round, dir.path()).await;
         }
@@ -113,19 +113,19 @@ async fn run(options: &Options) {
 
 async fn bench(cluster: &Arc<dyn Cluster>, options: &Options, round: usize, dir: &Path) {
     let table = Table { cluster: cluster.name(), round };
-    sync(&table, dir);
+    bench_fsync(&table, dir);
     let leader = wait_leader(cluster).await;
     let (follower, all) = ((leader + 1) % SERVERS, [0, 1, 2]);
     let time = Duration::from_secs(options.seconds);
-    for (what, clients, servers) in
+    for (label, clients, servers) in
         [("1 client, leader", 1, &[leader][..]), ("1 client, follower", 1, &[follower]), ("64 clients", 64, &all)]
     {
-        table.row(&format!("write, {what}"), &mut hammer(cluster, clients, servers, time, false).await, time);
-        table.row(&format!("read, {what}"), &mut hammer(cluster, clients, servers, time, true).await, time);
+        table.row(&format!("write, {label}"), &mut run_clients(cluster, clients, servers, time, false).await, time);
+        table.row(&format!("read, {label}"), &mut run_clients(cluster, clients, servers, time, true).await, time);
     }
     if options.kills > 0 {
-        kills(cluster, options.kills, &table).await;
-        transfers(cluster, options.kills, &table).await;
+        bench_kills(cluster, options.kills, &table).await;
+        bench_transfers(cluster, options.kills, &table).await;
     }
 }
 
@@ -135,26 +135,26 @@ struct Table {
 }
 
 impl Table {
-    fn row(&self, what: &str, latencies: &mut [Duration], took: Duration) {
+    fn row(&self, label: &str, latencies: &mut [Duration], elapsed: Duration) {
         latencies.sort_unstable();
-        let at = |part: usize| latencies.get((latencies.len().max(1) - 1) * part / 100).map_or(f64::NAN, |d| d.as_secs_f64() * 1e3);
-        let rate = latencies.len() as f64 / took.as_secs_f64();
-        println!("| {} | {} | {what} | {rate:.0} | {:.2} | {:.2} |", self.round, self.cluster, at(50), at(99));
+        let at = |percent: usize| latencies.get((latencies.len().max(1) - 1) * percent / 100).map_or(f64::NAN, |d| d.as_secs_f64() * 1e3);
+        let rate = latencies.len() as f64 / elapsed.as_secs_f64();
+        println!("| {} | {} | {label} | {rate:.0} | {:.2} | {:.2} |", self.round, self.cluster, at(50), at(99));
     }
 }
 
 /// Measures the disk's raw `fdatasync` latency as a baseline.
-fn sync(table: &Table, dir: &Path) {
+fn bench_fsync(table: &Table, dir: &Path) {
     use std::os::unix::fs::FileExt;
     let file = std::fs::File::create(dir.join("raw")).unwrap();
     file.write_all_at(&vec![0; 1 << 20], 0).unwrap();
     file.sync_all().unwrap();
     let (started, mut latencies) = (Instant::now(), Vec::new());
     while started.elapsed() < Duration::from_secs(1) {
-        let began = Instant::now();
+        let request_start = Instant::now();
         file.write_all_at(&[7; 512], 0).unwrap();
         file.sync_data().unwrap();
-        latencies.push(began.elapsed());
+        latencies.push(request_start.elapsed());
     }
     table.row("fdatasync of the disk itself", &mut latencies, started.elapsed());
 }
@@ -169,7 +169,7 @@ async fn wait_leader(cluster: &Arc<dyn Cluster>) -> usize {
 }
 
 /// Runs clients that send requests back to back, and returns the latencies.
-async fn hammer(cluster: &Arc<dyn Cluster>, clients: usize, servers: &[usize], time: Duration, reads: bool) -> Vec<Duration> {
+async fn run_clients(cluster: &Arc<dyn Cluster>, clients: usize, servers: &[usize], time: Duration, reads: bool) -> Vec<Duration> {
     let mut tasks = Vec::new();
     for client in 0..clients {
         let (cluster, mut connection) = (Arc::clone(cluster), cluster.client(servers[client % servers.len()]));
@@ -179,10 +179,10 @@ async fn hammer(cluster: &Arc<dyn Cluster>, clients: usize, servers: &[usize], t
             assert!(cluster.write(&mut connection, key).await, "a write was refused");
             let started = Instant::now();
             while started.elapsed() < time {
-                let began = Instant::now();
+                let request_start = Instant::now();
                 let done = if reads { cluster.read(&mut connection, key).await } else { cluster.write(&mut connection, key).await };
                 assert!(done, "a request was refused");
-                latencies.push(began.elapsed());
+                latencies.push(request_start.elapsed());
             }
             latencies
         }));
@@ -203,16 +203,16 @@ struct Load {
 impl Load {
     fn start(cluster: &Arc<dyn Cluster>) -> Self {
         let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        for client in 0..LOAD {
+        for client in 0..WRITERS {
             let (cluster, stop, written) = (Arc::clone(cluster), Arc::clone(&stop), Arc::clone(&written));
             tokio::spawn(async move {
                 let mut connections: Vec<_> = (0..SERVERS).map(|n| cluster.client(n)).collect();
-                for turn in client.. {
+                for attempt in client.. {
                     if stop.load(Ordering::Relaxed) {
                         return;
                     }
-                    let write = cluster.write(&mut connections[turn % SERVERS], 100 + client as u64);
-                    match tokio::time::timeout(PATIENCE, write).await {
+                    let write = cluster.write(&mut connections[attempt % SERVERS], 100 + client as u64);
+                    match tokio::time::timeout(REQUEST_TIMEOUT, write).await {
                         Ok(true) => drop(written.fetch_add(1, Ordering::Relaxed)),
                         // The server is currently unavailable.
                         _ => tokio::time::sleep(Duration::from_millis(10)).await,
@@ -231,63 +231,63 @@ impl Drop for Load {
 }
 
 /// Measures how long it takes until one of `servers` acknowledges a write that starts now.
-async fn until_written(cluster: &Arc<dyn Cluster>, servers: Vec<usize>) -> Duration {
-    let began = Instant::now();
+async fn time_to_first_write(cluster: &Arc<dyn Cluster>, servers: Vec<usize>) -> Duration {
+    let started = Instant::now();
     let probes = servers.into_iter().map(|server| {
         let cluster = Arc::clone(cluster);
         Box::pin(async move {
             let mut connection = cluster.client(server);
-            while !matches!(tokio::time::timeout(PATIENCE, cluster.write(&mut connection, 99)).await, Ok(true)) {
+            while !matches!(tokio::time::timeout(REQUEST_TIMEOUT, cluster.write(&mut connection, 99)).await, Ok(true)) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         })
     });
     futures::future::select_all(probes).await;
-    began.elapsed()
+    started.elapsed()
 }
 
-async fn kills(cluster: &Arc<dyn Cluster>, count: usize, table: &Table) {
+async fn bench_kills(cluster: &Arc<dyn Cluster>, count: usize, table: &Table) {
     let load = Load::start(cluster);
     let mut gaps = Vec::new();
     for _ in 0..count {
         let victim = wait_leader(cluster).await;
         cluster.kill(victim);
-        gaps.push(until_written(cluster, (0..SERVERS).filter(|n| *n != victim).collect()).await);
+        gaps.push(time_to_first_write(cluster, (0..SERVERS).filter(|n| *n != victim).collect()).await);
         cluster.start(victim);
         let mut connection = cluster.client(victim);
-        while !matches!(tokio::time::timeout(PATIENCE, cluster.read(&mut connection, 99)).await, Ok(true)) {
+        while !matches!(tokio::time::timeout(REQUEST_TIMEOUT, cluster.read(&mut connection, 99)).await, Ok(true)) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         // The server is back. Let it catch up before the next leader is killed.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    let took = gaps.iter().sum();
-    table.row(&format!("leader killed {count} times, no writes for"), &mut gaps, took);
+    let elapsed = gaps.iter().sum();
+    table.row(&format!("leader killed {count} times, no writes for"), &mut gaps, elapsed);
     println!("<!-- {}: {} writes were acknowledged meanwhile -->", cluster.name(), load.written.load(Ordering::Relaxed));
 }
 
 /// Measures the longest gap between two acknowledged writes of one client during a leadership transfer.
-async fn transfers(cluster: &Arc<dyn Cluster>, count: usize, table: &Table) {
+async fn bench_transfers(cluster: &Arc<dyn Cluster>, count: usize, table: &Table) {
     let mut pauses = Vec::new();
     for _ in 0..count {
         let leader = wait_leader(cluster).await;
         let (to, third) = ((leader + 1) % SERVERS, (leader + 2) % SERVERS);
         let mut connection = cluster.client(third);
         assert!(cluster.write(&mut connection, 99).await, "a write was refused");
-        let handing = tokio::spawn({
+        let transfer = tokio::spawn({
             let cluster = Arc::clone(cluster);
             async move { cluster.transfer(to).await }
         });
         let (started, mut last, mut longest) = (Instant::now(), Instant::now(), Duration::ZERO);
-        while !handing.is_finished() || started.elapsed() < Duration::from_secs(1) {
+        while !transfer.is_finished() || started.elapsed() < Duration::from_secs(1) {
             if cluster.write(&mut connection, 99).await {
                 longest = longest.max(last.elapsed());
                 last = Instant::now();
             }
         }
-        handing.await.unwrap();
+        transfer.await.unwrap();
         pauses.push(longest);
     }
-    let took = pauses.iter().sum();
-    table.row(&format!("leadership handed over {count} times, longest pause of a writer"), &mut pauses, took);
+    let elapsed = pauses.iter().sum();
+    table.row(&format!("leadership handed over {count} times, longest pause of a writer"), &mut pauses, elapsed);
 }

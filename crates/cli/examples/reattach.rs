@@ -4,7 +4,7 @@
 //!
 //! Runs an agent in a private network namespace with TASKS containers on its bridge, then kills and restarts it. Throughout, one of the
 //! containers serves back-to-back HTTP requests.
-#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a program for people")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a benchmark that is run by hand")]
 
 #[path = "support/agent.rs"]
 mod agent;
@@ -27,7 +27,7 @@ use std::{
 
 /// HTTP port inside the container.
 const PORT: u16 = 8080;
-const PATIENCE: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -53,29 +53,29 @@ async fn running(client: &ApiClient, jobs: &[(&str, usize)]) -> Option<BTreeMap<
 }
 
 /// Requests a page in a loop and counts successes and failures.
-struct Visitor {
+struct Prober {
     stop: Arc<AtomicBool>,
     served: Arc<AtomicU64>,
     failed: Arc<AtomicU64>,
 }
 
-impl Visitor {
+impl Prober {
     fn start(address: SocketAddr) -> Self {
-        let visitor = Self { stop: Arc::default(), served: Arc::default(), failed: Arc::default() };
-        let (stop, served, failed) = (visitor.stop.clone(), visitor.served.clone(), visitor.failed.clone());
+        let prober = Self { stop: Arc::default(), served: Arc::default(), failed: Arc::default() };
+        let (stop, served, failed) = (prober.stop.clone(), prober.served.clone(), prober.failed.clone());
         std::thread::spawn(move || {
             while !stop.load(Ordering::Relaxed) {
-                let counts = if visit(address).is_ok_and(|page| page.contains("200 OK")) { &served } else { &failed };
-                counts.fetch_add(1, Ordering::Relaxed);
+                let counter = if fetch_page(address).is_ok_and(|page| page.contains("200 OK")) { &served } else { &failed };
+                counter.fetch_add(1, Ordering::Relaxed);
             }
         });
-        visitor
+        prober
     }
 }
 
-fn visit(address: SocketAddr) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+fn fetch_page(address: SocketAddr) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(b"GET /hostname HTTP/1.0\r\n\r\n")?;
     let mut page = String::new();
     stream.read_to_string(&mut page)?;
@@ -85,44 +85,44 @@ fn visit(address: SocketAddr) -> std::io::Result<String> {
 async fn bench(tasks: usize, rounds: usize) {
     let mut agent = Agent::start();
     let client = ApiClient::new(ADDRESS, None, None).unwrap();
-    agent.ready(&client).await;
+    agent.wait_ready(&client).await;
     let jobs = [("page", 1), ("sleepers", tasks.saturating_sub(1))];
     let port = PORT.to_string();
     register(&client, job(jobs[0].0, "bridge", 1, &["/usr/bin/busybox", "httpd", "-f", "-p", &port, "-h", "/etc"])).await;
     register(&client, job(jobs[1].0, "bridge", jobs[1].1, &["/usr/bin/sleep", "10000"])).await;
-    let began = Instant::now();
+    let start = Instant::now();
     let before = loop {
         if let Some(all) = running(&client, &jobs).await {
             break all;
         }
-        assert!(began.elapsed() < Duration::from_secs(300), "not all tasks run");
+        assert!(start.elapsed() < Duration::from_secs(300), "not all tasks are running");
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
-    println!("{tasks} tasks run after {:.1} s", began.elapsed().as_secs_f64());
+    println!("{tasks} tasks run after {:.1} s", start.elapsed().as_secs_f64());
     let page = client.job_allocations("page", 0, Nanos::ZERO).await.unwrap().value[0].id.to_string();
     let network = client.allocation(&page).await.unwrap().network_status.unwrap();
-    let visitor = Visitor::start(SocketAddr::new(network.address.parse().unwrap(), PORT));
+    let prober = Prober::start(SocketAddr::new(network.address.parse().unwrap(), PORT));
     for round in 1..=rounds {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let began = Instant::now();
-        agent.replace();
-        agent.ready(&client).await;
-        let took = began.elapsed();
+        let start = Instant::now();
+        agent.kill_and_restart();
+        agent.wait_ready(&client).await;
+        let elapsed = start.elapsed();
         let after = running(&client, &jobs).await.unwrap_or_default();
-        let same = before.iter().filter(|(id, started)| after.get(*id) == Some(started)).count();
+        let unchanged = before.iter().filter(|(id, started)| after.get(*id) == Some(started)).count();
         println!(
             "round {round}: all found {:.0} ms after the kill; {} of {tasks} tasks were started again",
-            took.as_secs_f64() * 1e3,
-            tasks - same
+            elapsed.as_secs_f64() * 1e3,
+            tasks - unchanged
         );
     }
-    visitor.stop.store(true, Ordering::Relaxed);
-    println!("pages served: {}, failed: {}", visitor.served.load(Ordering::Relaxed), visitor.failed.load(Ordering::Relaxed));
+    prober.stop.store(true, Ordering::Relaxed);
+    println!("pages served: {}, failed: {}", prober.served.load(Ordering::Relaxed), prober.failed.load(Ordering::Relaxed));
     for (id, _) in jobs {
         client.stop_job(id, &[]).await.unwrap();
         while client.job_allocations(id, 0, Nanos::ZERO).await.unwrap().value.iter().any(|a| !a.client_status.is_terminal()) {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
-    agent.end();
+    agent.terminate();
 }

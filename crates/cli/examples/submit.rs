@@ -38,16 +38,16 @@ fn main() {
 /// Submits a job and returns the milliseconds until its process started.
 async fn submit(client: &ApiClient, id: &str, mode: &str) -> f64 {
     let job = job(id, mode, 1, &["/usr/bin/sleep", "1000"]);
-    let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as i64;
+    let start = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as i64;
     register(client, job).await;
     let mut index = 0;
     loop {
-        let answer = client.job_allocations(id, index, Nanos::from_secs(10)).await.unwrap();
-        index = answer.index;
-        if let Some(state) = answer.value.first().and_then(|a| a.task_states.get("t")) {
+        let response = client.job_allocations(id, index, Nanos::from_secs(10)).await.unwrap();
+        index = response.index;
+        if let Some(state) = response.value.first().and_then(|a| a.task_states.get("t")) {
             assert!(!state.failed, "{state:?}");
             if !state.started_at.is_never() {
-                return (state.started_at.0 - began) as f64 / 1e6;
+                return (state.started_at.0 - start) as f64 / 1e6;
             }
         }
     }
@@ -57,7 +57,7 @@ async fn stop(client: &ApiClient, id: &str) {
     client.stop_job(id, &[("purge", true.to_string())]).await.unwrap();
     let mut index = 0;
     loop {
-        let answer = client
+        let response = client
             .get_after::<Vec<floe_api::types::AllocationListStub>>(
                 &format!("/v1/job/{id}/allocations"),
                 &[("all", "true".to_owned())],
@@ -66,10 +66,10 @@ async fn stop(client: &ApiClient, id: &str) {
             )
             .await
             .unwrap();
-        if answer.value.iter().all(|a| a.client_status.is_terminal()) {
+        if response.value.iter().all(|a| a.client_status.is_terminal()) {
             return;
         }
-        index = answer.index;
+        index = response.index;
     }
 }
 
@@ -101,51 +101,51 @@ fn percentile(sorted: &[f64], p: usize) -> f64 {
 }
 
 /// Lets an agent settle, prints its memory use, and returns its PSS in MiB.
-async fn rest(what: &str, agent: &Agent) -> f64 {
+async fn measure_idle(label: &str, agent: &Agent) -> f64 {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let (pss, private) = memory(agent.child.id());
-    println!("idle {what}: {pss:.1} MiB proportional, {private:.1} MiB private");
+    println!("idle {label}: {pss:.1} MiB proportional, {private:.1} MiB private");
     pss
 }
 
 /// Measures a server and a client as separate agents. The server runs from a copy of the binary: otherwise the two would share pages, and
 /// each would look smaller than it is alone.
-async fn parts() {
+async fn bench_separate_agents() {
     let dir = tempfile::tempdir().unwrap();
     let (copy, token_file) = (dir.path().join("floe"), dir.path().join("token"));
     fs::copy(namespace::floe(), &copy).unwrap();
     // The pages of a freshly built binary cannot be released until they are on disk.
     fs::File::open(namespace::floe()).unwrap().sync_all().unwrap();
-    let server = Agent::with(copy, json!({ "server": { "enabled": true } }));
+    let server = Agent::with_config(copy, json!({ "server": { "enabled": true } }));
     let api = ApiClient::new(ADDRESS, None, None).unwrap();
-    server.ready(&api).await;
-    rest("server", &server).await;
+    server.wait_ready(&api).await;
+    measure_idle("server", &server).await;
     let token = api.put::<Value>("/v1/operator/join-token", &[], &json!({ "Role": "client" })).await.unwrap().value;
     fs::write(&token_file, token["Token"].as_str().unwrap()).unwrap();
     let mut settings = json!({ "ports": { "http": 4656, "rpc": 4657 }, "join_token_file": token_file, "client": agent::client() });
     settings["client"]["servers"] = json!(["127.0.0.1:4647"]);
-    let client = Agent::with(namespace::floe(), settings);
-    client.ready(&ApiClient::new("http://127.0.0.1:4656", None, None).unwrap()).await;
-    rest("client, just started", &client).await;
+    let client = Agent::with_config(namespace::floe(), settings);
+    client.wait_ready(&ApiClient::new("http://127.0.0.1:4656", None, None).unwrap()).await;
+    measure_idle("client, just started", &client).await;
     // Long enough for the client to release its startup memory, and for every periodic task to run after that.
     tokio::time::sleep(Duration::from_secs(75)).await;
-    rest("client", &client).await;
+    measure_idle("client", &client).await;
     println!("its first task runs after {:.1} ms", submit(&api, "first", "bridge").await);
     stop(&api, "first").await;
-    rest("client that has run a task", &client).await;
-    client.end();
-    server.end();
+    measure_idle("client that has run a task", &client).await;
+    client.terminate();
+    server.terminate();
 }
 
 async fn bench(runs: usize, mode: &str) {
-    parts().await;
+    bench_separate_agents().await;
     let before = shims();
     let agent = Agent::start();
     let client = ApiClient::new(ADDRESS, None, None).unwrap();
-    let began = Instant::now();
-    agent.ready(&client).await;
-    println!("agent ready after {:.0} ms", began.elapsed().as_secs_f64() * 1e3);
-    let pss = rest("server and client in one", &agent).await;
+    let start = Instant::now();
+    agent.wait_ready(&client).await;
+    println!("agent ready after {:.0} ms", start.elapsed().as_secs_f64() * 1e3);
+    let pss = measure_idle("server and client in one", &agent).await;
     submit(&client, "warm-up", mode).await;
     stop(&client, "warm-up").await;
     let mut times = Vec::new();
@@ -162,23 +162,23 @@ async fn bench(runs: usize, mode: &str) {
         percentile(&times, 99),
         times[runs - 1]
     );
-    let many = 20;
-    for i in 0..many {
+    let task_count = 20;
+    for i in 0..task_count {
         submit(&client, &format!("m{i}"), mode).await;
     }
-    let mine: Vec<u32> = shims().into_iter().filter(|p| !before.contains(p)).collect();
-    let sums = mine.iter().map(|p| memory(*p)).fold((0.0, 0.0), |s, m| (s.0 + m.0, s.1 + m.1));
-    let (with, _) = memory(agent.child.id());
-    let n = f64::from(many);
+    let new_shims: Vec<u32> = shims().into_iter().filter(|p| !before.contains(p)).collect();
+    let sums = new_shims.iter().map(|p| memory(*p)).fold((0.0, 0.0), |s, m| (s.0 + m.0, s.1 + m.1));
+    let (pss_with_tasks, _) = memory(agent.child.id());
+    let n = f64::from(task_count);
     println!(
-        "per running task ({} supervisors of {many} tasks): {:.2} MiB proportional, {:.2} MiB private; the agent grew by {:.2} MiB a task",
-        mine.len(),
+        "per running task ({} supervisors of {task_count} tasks): {:.2} MiB proportional, {:.2} MiB private; the agent grew by {:.2} MiB a task",
+        new_shims.len(),
         sums.0 / n,
         sums.1 / n,
-        (with - pss) / n
+        (pss_with_tasks - pss) / n
     );
-    for i in 0..many {
+    for i in 0..task_count {
         stop(&client, &format!("m{i}")).await;
     }
-    agent.end();
+    agent.terminate();
 }

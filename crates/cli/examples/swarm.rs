@@ -22,7 +22,7 @@ use std::{
 };
 
 /// Timeout for the daemon or a service to start.
-const PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() {
     let args: Vec<String> = std::env::args().collect();
@@ -52,36 +52,36 @@ impl Docker {
         daemon.arg("--host").arg(format!("unix://{}", socket(dir.path()).display()));
         let daemon = daemon.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("install docker.io");
         let docker = Self { dir, daemon };
-        let began = Instant::now();
+        let start = Instant::now();
         while UnixStream::connect(socket(docker.dir.path())).is_err() {
-            assert!(began.elapsed() < PATIENCE, "dockerd did not start");
+            assert!(start.elapsed() < START_TIMEOUT, "dockerd did not start");
             std::thread::sleep(Duration::from_millis(50));
         }
-        docker.image();
+        docker.import_image();
         docker
     }
 
     /// Imports an image that contains a single executable.
-    fn image(&self) {
+    fn import_image(&self) {
         let bin = self.dir.path().join("image/bin");
         fs::create_dir_all(&bin).unwrap();
         fs::copy("/usr/bin/busybox", bin.join("sleep")).unwrap();
         let archive = Command::new("tar").arg("-C").arg(self.dir.path().join("image")).args(["-c", "."]).output().unwrap().stdout;
-        self.ask("POST", "/images/create?fromSrc=-&repo=bench&tag=1", &archive);
+        self.request("POST", "/images/create?fromSrc=-&repo=bench&tag=1", &archive);
     }
 
     /// Creates a service, removes it once it runs, and returns its start latency in milliseconds.
     fn run(&self, name: &str, mode: &str) -> f64 {
         let networks = if mode == "host" { json!([{ "Target": "host" }]) } else { Value::Null };
         let task = json!({ "ContainerSpec": { "Image": "bench:1", "Command": ["/bin/sleep", "1000"] }, "Networks": networks });
-        let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos();
+        let start = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos();
         self.call("POST", "/services/create", &json!({ "Name": name, "TaskTemplate": task }));
         let (prefix, since) = (format!("/{name}."), Instant::now());
         let container = loop {
-            assert!(since.elapsed() < PATIENCE, "{name} does not run");
+            assert!(since.elapsed() < START_TIMEOUT, "{name} does not run");
             let all = self.call("GET", "/containers/json", &Value::Null);
-            let is_it = |c: &&Value| c["Names"][0].as_str().is_some_and(|name| name.starts_with(&prefix));
-            match all.as_array().and_then(|all| all.iter().find(is_it)) {
+            let is_match = |c: &&Value| c["Names"][0].as_str().is_some_and(|name| name.starts_with(&prefix));
+            match all.as_array().and_then(|all| all.iter().find(is_match)) {
                 Some(found) => break found["Id"].as_str().unwrap().to_owned(),
                 None => std::thread::sleep(Duration::from_millis(10)),
             }
@@ -89,25 +89,25 @@ impl Docker {
         let state = self.call("GET", &format!("/containers/{container}/json"), &Value::Null)["State"]["StartedAt"].clone();
         let started: Timestamp = serde_json::from_value(state).unwrap();
         self.call("DELETE", &format!("/services/{name}"), &Value::Null);
-        (i128::from(started.0) - i128::try_from(began).unwrap()) as f64 / 1e6
+        (i128::from(started.0) - i128::try_from(start).unwrap()) as f64 / 1e6
     }
 
     fn call(&self, method: &str, path: &str, body: &Value) -> Value {
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-        serde_json::from_slice(&self.ask(method, path, &body)).unwrap_or(Value::Null)
+        serde_json::from_slice(&self.request(method, path, &body)).unwrap_or(Value::Null)
     }
 
     /// Sends one request on a new connection and returns the response body.
-    fn ask(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
+    fn request(&self, method: &str, path: &str, body: &[u8]) -> Vec<u8> {
         let mut stream = UnixStream::connect(socket(self.dir.path())).unwrap();
         let head = format!("{method} {path} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n", body.len());
         stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).unwrap();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
         let _ = stream.shutdown(Shutdown::Both);
-        let end = answer.windows(4).position(|w| w == b"\r\n\r\n").unwrap() + 4;
-        let (head, body) = answer.split_at(end);
-        assert!(head.starts_with(b"HTTP/1.0 2") || head.starts_with(b"HTTP/1.1 2"), "{}", String::from_utf8_lossy(&answer));
+        let end = response.windows(4).position(|w| w == b"\r\n\r\n").unwrap() + 4;
+        let (head, body) = response.split_at(end);
+        assert!(head.starts_with(b"HTTP/1.0 2") || head.starts_with(b"HTTP/1.1 2"), "{}", String::from_utf8_lossy(&response));
         body.to_vec()
     }
 }

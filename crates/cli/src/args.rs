@@ -27,7 +27,7 @@ pub(crate) use cluster::{
     ApplyArgs, ClusterCommand, ClusterInitArgs, ClusterJobsArgs, ClusterTemplate, InventoryArgs, ProjectArgs, SecretsArgs, SecretsTool,
 };
 pub(crate) use doctor::DoctorArgs;
-pub(crate) use exec::{AllocExecArgs, Escape, JobActionArgs, TalkArgs};
+pub(crate) use exec::{AllocExecArgs, Escape, JobActionArgs, SessionArgs};
 pub(crate) use floe_agent::AgentArgs;
 pub(crate) use fs::AllocFsArgs;
 pub(crate) use job::{
@@ -35,10 +35,10 @@ pub(crate) use job::{
     VariableArgs,
 };
 pub(crate) use keyring::{KeyringCommand, KeyringRotateArgs, RootCommand};
-pub(crate) use node::{NodeDrainArgs, NodeEligibilityArgs, WhichNode};
+pub(crate) use node::{NodeDrainArgs, NodeEligibilityArgs, NodeSelector};
 pub(crate) use scaling::{JobScaleArgs, ScalingCommand, ScalingEventsArgs, ScalingPolicyCommand};
 pub(crate) use snapshot::{SnapshotCommand, SnapshotSaveArgs};
-pub(crate) use var::{ListForm, VarCommand, VarForm, VarGetArgs, VarLockArgs, VarPutArgs};
+pub(crate) use var::{ListFormat, VarCommand, VarFormat, VarGetArgs, VarLockArgs, VarPutArgs};
 pub(crate) use volume::{ClaimCommand, PluginCommand, VolumeCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs};
 
 use clap::{Args, Parser, Subcommand};
@@ -679,17 +679,17 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn clap_definition_is_valid() {
         use clap::CommandFactory;
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn a_filter_narrows_lists_only() {
+    fn filter_applies_only_to_lists() {
         for list in ["job status", "alloc status", "node status"] {
             assert!(parse(&format!("floe {list} --filter Status==running")).is_ok(), "{list}");
             let error = parse(&format!("floe {list} --filter Status==running one")).map(|_| ()).map_err(|e| e.kind());
-            assert_eq!(error, Err(clap::error::ErrorKind::ArgumentConflict), "{list} of one thing");
+            assert_eq!(error, Err(clap::error::ErrorKind::ArgumentConflict), "{list} with an ID");
         }
         assert!(parse("floe node status --self --filter Name==x").is_err());
         assert!(parse("floe service info www --filter Port==80").is_ok());

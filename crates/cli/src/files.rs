@@ -4,7 +4,7 @@ mod search_path;
 
 use anyhow::Context;
 use floe_agent::files::read_error as io;
-pub(crate) use floe_agent::files::{has_extension, make_private_folder, read_bounded, read_text, write_whole};
+pub(crate) use floe_agent::files::{create_private_dir, has_extension, read_bounded, read_text, write_atomic};
 use floe_jobspec::{Files, FilesError};
 pub(crate) use search_path::SearchPath;
 use std::{
@@ -25,13 +25,13 @@ pub(crate) fn read_stdin(max_bytes: usize) -> anyhow::Result<String> {
 }
 
 /// The directory of a job file or inventory. Paths cannot escape it.
-pub(crate) struct Folder {
+pub(crate) struct SourceDir {
     root: PathBuf,
 }
 
-impl Folder {
+impl SourceDir {
     /// The directory that contains `file`; the current directory if the path has no parent.
-    pub(crate) fn of(file: &Path) -> std::io::Result<Self> {
+    pub(crate) fn containing(file: &Path) -> std::io::Result<Self> {
         let parent = file.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
         Ok(Self { root: parent.canonicalize()? })
     }
@@ -46,11 +46,11 @@ impl Folder {
         }
     }
 
-    fn list_into(&self, folder: &Path, depth: usize, max: usize, found: &mut Vec<String>) -> Result<(), FilesError> {
+    fn list_into(&self, dir: &Path, depth: usize, max: usize, found: &mut Vec<String>) -> Result<(), FilesError> {
         if depth > MAX_DEPTH {
             return Err(FilesError::Other(format!("the directory is deeper than {MAX_DEPTH} levels")));
         }
-        let mut entries: Vec<_> = fs::read_dir(folder).map_err(io)?.collect::<Result<_, _>>().map_err(io)?;
+        let mut entries: Vec<_> = fs::read_dir(dir).map_err(io)?.collect::<Result<_, _>>().map_err(io)?;
         entries.sort_by_key(fs::DirEntry::file_name);
         for entry in entries {
             let kind = entry.file_type().map_err(io)?;
@@ -69,11 +69,11 @@ impl Folder {
     }
 }
 
-impl Files for Folder {
+impl Files for SourceDir {
     fn read(&self, path: &str, max_bytes: usize) -> Result<Vec<u8>, FilesError> {
         let real = self.resolve(path)?;
         if real.is_dir() {
-            return Err(FilesError::IsFolder);
+            return Err(FilesError::IsDir);
         }
         read_bounded(&real, max_bytes)
     }
@@ -99,19 +99,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_of_the_folder_are_read_and_no_others() {
+    fn reads_only_files_inside_directory() {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::write(outside.path().join("secret"), "x").unwrap();
         fs::create_dir(dir.path().join("sub")).unwrap();
         fs::write(dir.path().join("sub/a"), "12345").unwrap();
         std::os::unix::fs::symlink(outside.path().join("secret"), dir.path().join("link")).unwrap();
-        let folder = Folder::of(&dir.path().join("job.hcl")).unwrap();
-        assert_eq!(folder.read("sub/a", 5), Ok(b"12345".to_vec()));
-        assert_eq!(folder.read("sub/a", 4), Err(FilesError::TooLarge(4)));
-        assert_eq!(folder.read("sub", 4), Err(FilesError::IsFolder));
-        assert_eq!((folder.exists("sub/a"), folder.exists("no")), (Ok(true), Ok(false)));
-        assert!(matches!(folder.read("link", 9), Err(FilesError::Other(_))));
-        assert_eq!(folder.list(9), Ok(vec!["sub/a".to_owned()]));
-        assert!(folder.list(0).is_err());
+        let source_dir = SourceDir::containing(&dir.path().join("job.hcl")).unwrap();
+        assert_eq!(source_dir.read("sub/a", 5), Ok(b"12345".to_vec()));
+        assert_eq!(source_dir.read("sub/a", 4), Err(FilesError::TooLarge(4)));
+        assert_eq!(source_dir.read("sub", 4), Err(FilesError::IsDir));
+        assert_eq!((source_dir.exists("sub/a"), source_dir.exists("no")), (Ok(true), Ok(false)));
+        assert!(matches!(source_dir.read("link", 9), Err(FilesError::Other(_))));
+        assert_eq!(source_dir.list(9), Ok(vec!["sub/a".to_owned()]));
+        assert!(source_dir.list(0).is_err());
     }
 }

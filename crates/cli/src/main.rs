@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 // Injected bugs are only for the simulator. Fail the build if feature unification has enabled them for this binary.
 const _: () =
-    assert!(!floe_consensus::PLANTED_BUGS, "floe must not be built with the feature planted-bugs; build floe-sim by itself: -p floe-sim");
+    assert!(!floe_consensus::INJECTED_BUGS, "floe must not be built with the feature planted-bugs; build floe-sim by itself: -p floe-sim");
 
 /// The version of this build.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -47,13 +47,13 @@ fn main() -> ExitCode {
         output::error(&anyhow::anyhow!(reason));
         return ExitCode::FAILURE;
     }
-    let misused = if argv::is_plan(&raw) { ExitCode::from(commands::PLAN_UNKNOWN) } else { ExitCode::FAILURE };
+    let usage_error = if argv::is_plan(&raw) { ExitCode::from(commands::PLAN_EXIT_ERROR) } else { ExitCode::FAILURE };
     let matches = match args::Cli::command().try_get_matches_from(raw) {
         Ok(matches) => matches,
         Err(error) => {
             // Failing to print help to a closed pipe is not an error.
             let _ = error.print();
-            return if error.use_stderr() { misused } else { ExitCode::SUCCESS };
+            return if error.use_stderr() { usage_error } else { ExitCode::SUCCESS };
         }
     };
     let cli = match args::Cli::from_arg_matches(&matches) {

@@ -9,7 +9,7 @@ mod peers;
 pub(crate) mod routes;
 
 use crate::{
-    keeper::Registry,
+    alloc_table::Registry,
     link::{Link, LinkError},
     runner::Shared,
 };
@@ -46,7 +46,7 @@ pub(crate) fn start(
     }
     let (applied, to_send) = watch::channel(CatalogApplied::default());
     tasks.spawn(stop.clone().run_until_cancelled_owned(acknowledge(shared.link.clone(), to_send)));
-    let writer = Arc::new(Writer { catalog, network: shared.network.clone(), turn: Mutex::default() });
+    let writer = Arc::new(Writer { catalog, network: shared.network.clone(), lock: Mutex::default() });
     let (is_current, journal) = (watch::Sender::new(false), Journal::new(shared.paths.catalog()));
     tasks.spawn(stop.clone().run_until_cancelled_owned(peers::run(
         writer.clone(),
@@ -74,18 +74,18 @@ async fn acknowledge(link: Link, mut applied: watch::Receiver<CatalogApplied>) {
 struct Writer {
     catalog: watch::Sender<Catalog>,
     network: Option<Network>,
-    turn: Mutex<()>,
+    lock: Mutex<()>,
 }
 
 impl Writer {
     /// Applies `change`, which returns the affected service addresses. Routes are updated first, so that DNS never returns an unrouted
     /// address.
     async fn update(&self, change: impl FnOnce(&mut Catalog) -> BTreeSet<Ipv4Addr>) {
-        let _turn = self.turn.lock().await;
+        let _guard = self.lock.lock().await;
         let mut next = self.catalog.borrow().clone();
         let changed = change(&mut next);
         if let Some(network) = self.network.as_ref().filter(|_| !changed.is_empty())
-            && let Err(error) = network.route_services(routes::of(&next, changed)).await
+            && let Err(error) = network.route_services(routes::backends_by_address(&next, changed)).await
         {
             tracing::warn!(error = %floe_errors::chain(&error), "failed to update service addresses; retrying");
         }
@@ -108,7 +108,7 @@ struct Follower {
 impl Follower {
     /// Follows the feed once the node is registered, until it is dropped.
     async fn run(mut self, mut registered: watch::Receiver<bool>) {
-        while registered.wait_for(|is| *is).await.is_ok() {
+        while registered.wait_for(|is_registered| *is_registered).await.is_ok() {
             if let Err(error) = self.follow().await {
                 // The registrar already warns about unreachable servers.
                 tracing::debug!(%error, "the service catalog stream broke");

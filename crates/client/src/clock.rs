@@ -22,6 +22,6 @@ pub(crate) fn now() -> Timestamp {
 }
 
 /// Converts a timestamp on this clock to a Tokio instant.
-pub(crate) fn instant(then: Timestamp) -> tokio::time::Instant {
-    tokio::time::Instant::now() + then.since(now()).to_std()
+pub(crate) fn instant(at: Timestamp) -> tokio::time::Instant {
+    tokio::time::Instant::now() + at.since(now()).to_std()
 }

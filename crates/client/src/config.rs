@@ -56,7 +56,7 @@ pub struct ClientConfig {
     /// External task drivers: services that the operator runs.
     pub external_drivers: Vec<ExternalDriver>,
     /// Directories with CDI device specs. Later ones take precedence.
-    pub cdi_folders: Vec<PathBuf>,
+    pub cdi_dirs: Vec<PathBuf>,
     /// Static host volumes, by name.
     pub host_volumes: BTreeMap<String, HostVolume>,
     /// Where dynamic host volumes are created, and existing directories may be registered. Defaults to a directory of the agent.
@@ -88,21 +88,21 @@ pub struct ClientConfig {
     /// Resources reserved for the host.
     pub reserve: Reserve,
     /// Overrides for the fingerprinted resources.
-    pub total: Override,
+    pub total: ResourceOverrides,
     /// The floe executable, which is re-executed as each task's shim.
     pub exe: PathBuf,
 }
 
 impl ClientConfig {
     /// The Nix substituter URL that serves packages from the other nodes.
-    pub(crate) fn packages_of_others(&self) -> String {
+    pub(crate) fn peer_cache_url(&self) -> String {
         format!("http://{}/v1/client/nix?trusted={}", self.http_addr, self.trusts_nodes)
     }
 }
 
 /// The settings that can be reloaded while the node runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Description {
+pub struct ReloadableConfig {
     /// As [`ClientConfig::node_class`].
     pub node_class: String,
     /// As [`ClientConfig::meta`].
@@ -141,7 +141,7 @@ pub struct ArtifactSettings {
     /// Size limits and timeouts.
     pub limits: floe_artifacts::Limits,
     /// Host directories that artifacts may be read from.
-    pub file_folders: Vec<PathBuf>,
+    pub file_dirs: Vec<PathBuf>,
 }
 
 /// Settings for an external store (Vault or Consul).
@@ -165,9 +165,9 @@ pub struct StoreSettings {
 }
 
 /// The placeholder for the job's namespace in [`StoreSettings::paths`].
-pub const NAMESPACE_PART: &str = "{{namespace}}";
+pub const NAMESPACE_PLACEHOLDER: &str = "{{namespace}}";
 /// The placeholder for the job's ID in [`StoreSettings::paths`].
-pub const JOB_PART: &str = "{{job}}";
+pub const JOB_PLACEHOLDER: &str = "{{job}}";
 
 impl StoreSettings {
     /// The prefixes of `store` that a job may read. With `secret/{{job}}`, a job named `data` would get a whole KV v2 mount, so in Vault
@@ -175,27 +175,30 @@ impl StoreSettings {
     pub(crate) fn readable_prefixes(&self, store: Store, namespace: &Namespace, job: &JobId) -> Vec<String> {
         let is_endpoint = |name: &str| floe_template::is_kv2_api_path(&format!("{name}/"));
         let supplies_endpoint = |path: &str| {
-            let mut open = path.split('/').skip(1).take_while(|part| !is_endpoint(part));
-            open.any(|part| (part == JOB_PART && is_endpoint(job.as_str())) || (part == NAMESPACE_PART && is_endpoint(namespace.as_str())))
+            let mut leading = path.split('/').skip(1).take_while(|part| !is_endpoint(part));
+            leading.any(|part| {
+                (part == JOB_PLACEHOLDER && is_endpoint(job.as_str())) || (part == NAMESPACE_PLACEHOLDER && is_endpoint(namespace.as_str()))
+            })
         };
         let paths = self.paths.iter().filter(|path| store != Store::Vault || !supplies_endpoint(path)).cloned().collect();
-        Self { paths, ..self.clone() }.folders_of(namespace, job)
+        Self { paths, ..self.clone() }.expand_prefixes(namespace, job)
     }
 
     /// Expands the placeholders for a job. A name that is not a single path segment could address another job's prefix, so prefixes that
     /// need it are dropped.
-    pub(crate) fn folders_of(&self, namespace: &Namespace, job: &JobId) -> Vec<String> {
-        let one = |name: &str| Some(name.to_owned()).filter(|n| !n.contains('/') && !matches!(n.as_str(), "" | "." | ".."));
+    pub(crate) fn expand_prefixes(&self, namespace: &Namespace, job: &JobId) -> Vec<String> {
+        let as_segment = |name: &str| Some(name.to_owned()).filter(|n| !n.contains('/') && !matches!(n.as_str(), "" | "." | ".."));
         let part = |part: &str| match part {
-            NAMESPACE_PART => one(namespace.as_str()),
-            JOB_PART => one(job.as_str()),
+            NAMESPACE_PLACEHOLDER => as_segment(namespace.as_str()),
+            JOB_PLACEHOLDER => as_segment(job.as_str()),
             other => Some(other.to_owned()),
         };
-        let filled = |path: &String| path.split('/').map(part).collect::<Option<Vec<_>>>().map(|parts| parts.join("/"));
+        let expand = |path: &String| path.split('/').map(part).collect::<Option<Vec<_>>>().map(|parts| parts.join("/"));
         // Without the namespace, a per-job path would be open to every job of that name.
-        let is_own =
-            |path: &&String| *namespace == floe_model::ids::DEFAULT_NAMESPACE || path.contains(NAMESPACE_PART) || !path.contains(JOB_PART);
-        self.paths.iter().filter(is_own).filter_map(filled).collect()
+        let is_allowed = |path: &&String| {
+            *namespace == floe_model::ids::DEFAULT_NAMESPACE || path.contains(NAMESPACE_PLACEHOLDER) || !path.contains(JOB_PLACEHOLDER)
+        };
+        self.paths.iter().filter(is_allowed).filter_map(expand).collect()
     }
 }
 
@@ -216,7 +219,7 @@ pub struct Reserve {
 
 /// Operator overrides for the fingerprinted resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Override {
+pub struct ResourceOverrides {
     /// CPU in MHz.
     pub cpu_mhz: Option<i64>,
     /// Memory in MiB.
@@ -234,20 +237,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_has_the_folders_of_its_name_and_no_others() {
+    fn jobs_read_only_their_own_prefixes() {
         let paths = ["kv/data/{{namespace}}/{{job}}", "shared", ""].map(str::to_owned).to_vec();
         let (address, poll_interval) = (String::new(), Duration::ZERO);
         let settings =
             StoreSettings { address, token_file: None, namespace: None, ca_file: None, tls: Default::default(), paths, poll_interval };
-        let of = |job: &str| settings.folders_of(&"default".into(), &job.into());
-        assert_eq!(of("web"), ["kv/data/default/web", "shared", ""]);
+        let prefixes = |job: &str| settings.expand_prefixes(&"default".into(), &job.into());
+        assert_eq!(prefixes("web"), ["kv/data/default/web", "shared", ""]);
         for job in ["web/api", "..", ".", "", "/"] {
-            assert_eq!(of(job), ["shared", ""], "{job:?}");
+            assert_eq!(prefixes(job), ["shared", ""], "{job:?}");
         }
         let short = StoreSettings { paths: vec!["kv/{{job}}".into(), "kv/data/{{job}}".into()], ..settings.clone() };
-        let of = |store, job: &str| short.readable_prefixes(store, &"default".into(), &job.into());
-        assert_eq!(of(Store::Vault, "web"), ["kv/web", "kv/data/web"]);
-        assert_eq!(of(Store::Vault, "data"), ["kv/data/data"]);
-        assert_eq!(of(Store::Consul, "data"), ["kv/data", "kv/data/data"]);
+        let prefixes = |store, job: &str| short.readable_prefixes(store, &"default".into(), &job.into());
+        assert_eq!(prefixes(Store::Vault, "web"), ["kv/web", "kv/data/web"]);
+        assert_eq!(prefixes(Store::Vault, "data"), ["kv/data/data"]);
+        assert_eq!(prefixes(Store::Consul, "data"), ["kv/data", "kv/data/data"]);
     }
 }

@@ -34,7 +34,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 static SOCKET_THREADS: Semaphore = Semaphore::const_new(8);
 
 /// Connects to a loopback port in an allocation's network namespace, without blocking a thread on the service.
-pub(crate) async fn dial_inside(netns: PathBuf, port: u16) -> Result<TcpStream, String> {
+pub(crate) async fn dial_in_netns(netns: PathBuf, port: u16) -> Result<TcpStream, String> {
     let permit = SOCKET_THREADS.acquire().await.map_err(|e| e.to_string())?;
     let created = tokio::task::spawn_blocking(move || floe_network::inside::tcp_socket(&netns)).await.map_err(|e| e.to_string())?;
     drop(permit);

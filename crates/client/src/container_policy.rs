@@ -1,6 +1,6 @@
 //! What a node permits containers beyond the default sandbox.
 
-use floe_model::{Node, container::needs};
+use floe_model::{Node, container::requirements};
 
 /// The socket of journald's native protocol.
 pub(crate) const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
@@ -21,14 +21,14 @@ pub struct ContainerPolicy {
 impl ContainerPolicy {
     pub(crate) fn write_into(&self, node: &mut Node) {
         let flags = [
-            (needs::EXTENDED_CONFIG, true),
-            (needs::UNCONFINED, self.unconfined),
-            (needs::NVIDIA_RUNTIME, self.nvidia_runtime),
-            (needs::JOURNALD, std::path::Path::new(JOURNAL_SOCKET).exists()),
+            (requirements::EXTENDED_CONFIG, true),
+            (requirements::UNCONFINED, self.unconfined),
+            (requirements::NVIDIA_RUNTIME, self.nvidia_runtime),
+            (requirements::JOURNALD, std::path::Path::new(JOURNAL_SOCKET).exists()),
         ];
         node.attributes.extend(flags.map(|(name, value)| (name.to_owned(), value.to_string())));
         for (driver, list) in [("docker", &self.image_caps), ("exec", &self.exec_caps)] {
-            node.attributes.extend(list.as_ref().map(|list| (needs::allow_caps(driver).0.to_owned(), list.join(","))));
+            node.attributes.extend(list.as_ref().map(|list| (requirements::allow_caps(driver).0.to_owned(), list.join(","))));
         }
     }
 }

@@ -16,11 +16,11 @@ type Key = (AllocId, String);
 struct Member {
     /// Its `cpuset_cpus`, which reserve nothing.
     cpuset: Vec<u16>,
-    own: Vec<u16>,
+    reserved: Vec<u16>,
     /// `None` while the task is starting.
     process: Option<Arc<TaskProcess>>,
     /// The cores last assigned to the task; `None` if unknown, such as after an agent restart.
-    told: Option<Vec<u16>>,
+    assigned: Option<Vec<u16>>,
 }
 
 /// The core assignments of the node's tasks.
@@ -28,12 +28,12 @@ pub(crate) struct Cores {
     /// The cores available to tasks.
     all: Vec<u16>,
     /// Whether other cores are reserved for the host.
-    keeps_some: bool,
+    has_host_reserve: bool,
     members: Mutex<BTreeMap<Key, Member>>,
 }
 
 /// The shared cores (empty for all) that are in `cpuset`; all shared cores if other tasks have reserved the whole set.
-fn within(shared: &[u16], cpuset: &[u16]) -> Vec<u16> {
+fn intersect(shared: &[u16], cpuset: &[u16]) -> Vec<u16> {
     let common: Vec<u16> = cpuset.iter().copied().filter(|core| shared.is_empty() || shared.contains(core)).collect();
     if common.is_empty() { shared.to_vec() } else { common }
 }
@@ -43,14 +43,14 @@ impl Cores {
     pub(crate) fn restrict(&self, alloc: &floe_model::Allocation, task: &str) -> Option<Vec<u16>> {
         let cpuset = floe_model::container::cpuset(alloc.job.as_deref()?.group(&alloc.task_group)?.task(task)?);
         let mut members = self.members();
-        let place = (!cpuset.is_empty()).then(|| within(&self.shared(&members), &cpuset))?;
+        let assigned = (!cpuset.is_empty()).then(|| intersect(&self.shared(&members), &cpuset))?;
         let member = members.get_mut(&(alloc.id.clone(), task.to_owned()))?;
-        (member.cpuset, member.told) = (cpuset, None);
-        Some(place)
+        (member.cpuset, member.assigned) = (cpuset, None);
+        Some(assigned)
     }
 
-    pub(crate) fn new(all: Vec<u16>, keeps_some: bool) -> Self {
-        Self { all, keeps_some, members: Mutex::default() }
+    pub(crate) fn new(all: Vec<u16>, has_host_reserve: bool) -> Self {
+        Self { all, has_host_reserve, members: Mutex::default() }
     }
 
     fn members(&self) -> MutexGuard<'_, BTreeMap<Key, Member>> {
@@ -58,51 +58,51 @@ impl Cores {
     }
 
     /// Adds a task that is about to start, and moves other tasks off its `reserved` cores. Returns the cores to run it on. Blocks.
-    pub(crate) fn enter(&self, alloc: &AllocId, task: &str, own: Vec<u16>) -> Vec<u16> {
+    pub(crate) fn add(&self, alloc: &AllocId, task: &str, reserved: Vec<u16>) -> Vec<u16> {
         let mut members = self.members();
         let key = (alloc.clone(), task.to_owned());
-        members.insert(key.clone(), Member { own: own.clone(), ..Member::default() });
-        if !own.is_empty() {
-            self.settle(&mut members);
+        members.insert(key.clone(), Member { reserved: reserved.clone(), ..Member::default() });
+        if !reserved.is_empty() {
+            self.reassign(&mut members);
         }
-        let place = if own.is_empty() { self.shared(&members) } else { own };
-        members.entry(key).or_default().told = Some(place.clone());
-        place
+        let assigned = if reserved.is_empty() { self.shared(&members) } else { reserved };
+        members.entry(key).or_default().assigned = Some(assigned.clone());
+        assigned
     }
 
     /// Records the process of a task that has started. Blocks.
-    pub(crate) fn runs(&self, alloc: &AllocId, task: &str, process: Arc<TaskProcess>) {
+    pub(crate) fn set_process(&self, alloc: &AllocId, task: &str, process: Arc<TaskProcess>) {
         let mut members = self.members();
         // There is no entry if the task has already exited.
         if let Some(member) = members.get_mut(&(alloc.clone(), task.to_owned())) {
             member.process = Some(process);
         }
-        self.settle(&mut members);
+        self.reassign(&mut members);
     }
 
     /// Adds a task that a previous agent started.
-    pub(crate) fn found(&self, alloc: &AllocId, task: &str, own: Vec<u16>, process: Arc<TaskProcess>) {
-        let told = Some(own.clone()).filter(|own| !own.is_empty());
-        self.members().insert((alloc.clone(), task.to_owned()), Member { own, process: Some(process), told, cpuset: Vec::new() });
+    pub(crate) fn restore(&self, alloc: &AllocId, task: &str, reserved: Vec<u16>, process: Arc<TaskProcess>) {
+        let assigned = Some(reserved.clone()).filter(|reserved| !reserved.is_empty());
+        self.members().insert((alloc.clone(), task.to_owned()), Member { reserved, process: Some(process), assigned, cpuset: Vec::new() });
     }
 
     /// Removes an exited task. Returns true if that freed reserved cores, which calls for [`Cores::rebalance`].
-    pub(crate) fn leave(&self, alloc: &AllocId, task: &str) -> bool {
-        self.members().remove(&(alloc.clone(), task.to_owned())).is_some_and(|member| !member.own.is_empty())
+    pub(crate) fn remove(&self, alloc: &AllocId, task: &str) -> bool {
+        self.members().remove(&(alloc.clone(), task.to_owned())).is_some_and(|member| !member.reserved.is_empty())
     }
 
     /// Gives all unreserved cores to the tasks that share cores. Blocks.
-    pub(crate) fn spread(&self) {
-        self.settle(&mut self.members());
+    pub(crate) fn rebalance(&self) {
+        self.reassign(&mut self.members());
     }
 
-    fn settle(&self, members: &mut BTreeMap<Key, Member>) {
+    fn reassign(&self, members: &mut BTreeMap<Key, Member>) {
         let shared = self.shared(members);
-        for ((alloc, task), member) in members.iter_mut().filter(|(_, member)| member.own.is_empty()) {
-            let shared = within(&shared, &member.cpuset);
-            let Some(process) = member.process.as_ref().filter(|_| member.told.as_ref() != Some(&shared)) else { continue };
-            match process.confine(&shared) {
-                Ok(()) => member.told = Some(shared.clone()),
+        for ((alloc, task), member) in members.iter_mut().filter(|(_, member)| member.reserved.is_empty()) {
+            let shared = intersect(&shared, &member.cpuset);
+            let Some(process) = member.process.as_ref().filter(|_| member.assigned.as_ref() != Some(&shared)) else { continue };
+            match process.set_cpus(&shared) {
+                Ok(()) => member.assigned = Some(shared.clone()),
                 Err(error) => tracing::warn!(%alloc, %task, %error, "failed to move a task off reserved cores"),
             }
         }
@@ -110,40 +110,40 @@ impl Cores {
 
     /// The cores for tasks without reserved cores; empty means all of the machine's.
     fn shared(&self, members: &BTreeMap<Key, Member>) -> Vec<u16> {
-        let is_free = |core: &&u16| !members.values().any(|member| member.own.contains(core));
+        let is_free = |core: &&u16| !members.values().any(|member| member.reserved.contains(core));
         let free: Vec<u16> = self.all.iter().filter(is_free).copied().collect();
         // Tasks need somewhere to run even when every core is reserved.
-        let place = if free.is_empty() { self.all.clone() } else { free };
-        if place.len() == self.all.len() && !self.keeps_some { Vec::new() } else { place }
+        let assigned = if free.is_empty() { self.all.clone() } else { free };
+        if assigned.len() == self.all.len() && !self.has_host_reserve { Vec::new() } else { assigned }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use floe_model::node::core_list;
+    use floe_model::node::format_core_list;
 
-    fn place(cores: &Cores, alloc: &str, own: &[u16]) -> String {
-        core_list(&cores.enter(&alloc.into(), "t", own.to_vec()))
+    fn assign(cores: &Cores, alloc: &str, reserved: &[u16]) -> String {
+        format_core_list(&cores.add(&alloc.into(), "t", reserved.to_vec()))
     }
 
     #[test]
-    fn who_has_none_of_its_own_runs_where_nobody_has() {
+    fn shared_tasks_run_on_unreserved_cores() {
         let cores = Cores::new(vec![0, 1, 2, 3], false);
-        assert_eq!(place(&cores, "shares", &[]), "", "all are there for all");
-        assert_eq!(place(&cores, "has", &[1, 2]), "1-2");
-        assert_eq!(place(&cores, "shares too", &[]), "0,3");
-        assert_eq!(place(&cores, "has the rest", &[0, 3]), "0,3");
-        assert_eq!(place(&cores, "is left over", &[]), "", "it must run somewhere");
-        assert!(cores.leave(&"has the rest".into(), "t") && !cores.leave(&"is left over".into(), "t"));
-        assert_eq!(place(&cores, "shares as well", &[]), "0,3");
-        assert!(cores.leave(&"has".into(), "t") && !cores.leave(&"has".into(), "t"));
-        assert_eq!(place(&cores, "shares all again", &[]), "");
+        assert_eq!(assign(&cores, "shares", &[]), "", "all cores are shared");
+        assert_eq!(assign(&cores, "has", &[1, 2]), "1-2");
+        assert_eq!(assign(&cores, "shares too", &[]), "0,3");
+        assert_eq!(assign(&cores, "has the rest", &[0, 3]), "0,3");
+        assert_eq!(assign(&cores, "is left over", &[]), "", "it must run somewhere");
+        assert!(cores.remove(&"has the rest".into(), "t") && !cores.remove(&"is left over".into(), "t"));
+        assert_eq!(assign(&cores, "shares as well", &[]), "0,3");
+        assert!(cores.remove(&"has".into(), "t") && !cores.remove(&"has".into(), "t"));
+        assert_eq!(assign(&cores, "shares all again", &[]), "");
     }
 
     #[test]
-    fn what_the_node_keeps_is_used_by_nobody() {
+    fn host_reserved_cores_are_never_used() {
         let cores = Cores::new(vec![2, 3], true);
-        assert_eq!([place(&cores, "a", &[]), place(&cores, "b", &[2, 3]), place(&cores, "c", &[])], ["2-3", "2-3", "2-3"]);
+        assert_eq!([assign(&cores, "a", &[]), assign(&cores, "b", &[2, 3]), assign(&cores, "c", &[])], ["2-3", "2-3", "2-3"]);
     }
 }

@@ -9,8 +9,8 @@ pub(crate) fn point(name: &str) {
     };
     use std::sync::OnceLock;
 
-    static WANTED: OnceLock<Option<String>> = OnceLock::new();
-    if WANTED.get_or_init(|| std::env::var("FLOE_CRASH_AT").ok()).as_deref() == Some(name) {
+    static SELECTED: OnceLock<Option<String>> = OnceLock::new();
+    if SELECTED.get_or_init(|| std::env::var("FLOE_CRASH_AT").ok()).as_deref() == Some(name) {
         let _ = kill(Pid::this(), Signal::SIGKILL);
     }
 }

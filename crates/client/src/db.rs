@@ -1,6 +1,6 @@
 //! The local database, written by a dedicated thread. Changes that arrive during a commit are batched into the next transaction.
 
-use crate::volumes::MadeVolume;
+use crate::volumes::DynamicVolume;
 use floe_model::alloc::AllocUpdate;
 use floe_model::{AllocId, Allocation, VolumeId};
 use floe_network::Attachment;
@@ -17,29 +17,29 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 
 /// The capacity of the write queue. Callers wait when it is full.
-const WAITING: usize = 1_024;
+const QUEUE_CAPACITY: usize = 1_024;
 /// The maximum number of writes per transaction.
-const BATCH: usize = 256;
+const MAX_BATCH: usize = 256;
 
 /// A change to the database.
 #[derive(Debug)]
 pub(crate) enum Change {
     Allocation(Arc<Allocation>),
     Network(AllocId, Attachment),
-    NoNetwork(AllocId),
+    RemoveNetwork(AllocId),
     Handle(AllocId, String, TaskHandle),
     Status(AllocUpdate),
     /// The digests of a task's rendered templates, by destination.
     Rendered(AllocId, String, BTreeMap<String, String>),
-    Forget(AllocId),
-    Volume(MadeVolume),
-    NoVolume(VolumeId),
+    RemoveAllocation(AllocId),
+    Volume(DynamicVolume),
+    RemoveVolume(VolumeId),
     /// The dynamic node metadata.
-    Said(Said),
+    Metadata(DynamicMetadata),
 }
 
 /// Dynamic node metadata. `None` unsets a key.
-pub(crate) type Said = BTreeMap<String, Option<String>>;
+pub(crate) type DynamicMetadata = BTreeMap<String, Option<String>>;
 
 /// The error message of a failed write.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -51,12 +51,12 @@ type Write = (Vec<Change>, oneshot::Sender<Result<(), DbError>>);
 /// Queued changes that no caller waits for, in order. Only the newest status per allocation is kept, and other changes are about as rare as
 /// task starts, so the queue stays small however slow the disk is.
 #[derive(Debug, Default)]
-struct Soon {
+struct Deferred {
     changes: Vec<Change>,
     statuses: BTreeMap<AllocId, AllocUpdate>,
 }
 
-impl Soon {
+impl Deferred {
     fn add(&mut self, change: Change) {
         match change {
             Change::Status(status) => drop(self.statuses.insert(status.id.clone(), status)),
@@ -65,9 +65,9 @@ impl Soon {
     }
 
     /// Requeues changes that failed to commit, ahead of newer ones.
-    fn put_back(&mut self, unwritten: Vec<Change>) {
-        let since = self.take();
-        unwritten.into_iter().chain(since).for_each(|change| self.add(change));
+    fn requeue(&mut self, unwritten: Vec<Change>) {
+        let newer = self.take();
+        unwritten.into_iter().chain(newer).for_each(|change| self.add(change));
     }
 
     fn take(&mut self) -> Vec<Change> {
@@ -82,7 +82,7 @@ impl Soon {
 #[derive(Clone)]
 pub(crate) struct Db {
     writes: mpsc::Sender<Write>,
-    soon: Arc<Mutex<Soon>>,
+    deferred: Arc<Mutex<Deferred>>,
     is_failing: Arc<AtomicBool>,
 }
 
@@ -115,13 +115,13 @@ impl Database {
 impl Db {
     /// Starts the thread. It ends when the last clone is dropped.
     pub(crate) fn start(state: LocalState) -> std::io::Result<Db> {
-        let (writes, inbox) = mpsc::channel(WAITING);
-        let soon = Arc::new(Mutex::new(Soon::default()));
-        let waiting = soon.clone();
+        let (writes, inbox) = mpsc::channel(QUEUE_CAPACITY);
+        let deferred = Arc::new(Mutex::new(Deferred::default()));
+        let waiting = deferred.clone();
         let is_failing = Arc::new(AtomicBool::new(false));
         let database = Database { path: state.path().to_owned(), state: Some(state), is_failing: is_failing.clone() };
         std::thread::Builder::new().name("client-state".to_owned()).spawn(move || run(database, inbox, &waiting))?;
-        Ok(Db { writes, soon, is_failing })
+        Ok(Db { writes, deferred, is_failing })
     }
 
     /// Whether the last write failed. Any write retries, including [`Db::flush`].
@@ -132,9 +132,9 @@ impl Db {
     /// Writes changes atomically. They are durable when it returns.
     pub(crate) async fn write(&self, changes: Vec<Change>) -> Result<(), DbError> {
         let closed = || DbError("the client's state is closed".to_owned());
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.writes.send((changes, reply)).await.map_err(|_| closed())?;
-        answer.await.map_err(|_| closed())?
+        response.await.map_err(|_| closed())?
     }
 
     /// Waits until all earlier [`Db::write_deferred`] changes are durable.
@@ -144,10 +144,10 @@ impl Db {
 
     /// Queues changes that are safe to lose in a crash, because the shims and the servers have the same information. They are written in
     /// call order, and before any later write.
-    pub(crate) fn write_soon(&self, changes: Vec<Change>) {
+    pub(crate) fn write_deferred(&self, changes: Vec<Change>) {
         {
-            let mut soon = lock(&self.soon);
-            changes.into_iter().for_each(|c| soon.add(c));
+            let mut deferred = lock(&self.deferred);
+            changes.into_iter().for_each(|c| deferred.add(c));
         }
         // If the channel is full, a batch is pending anyway and will include them.
         let (reply, _) = oneshot::channel();
@@ -155,24 +155,24 @@ impl Db {
     }
 }
 
-fn lock(soon: &Mutex<Soon>) -> MutexGuard<'_, Soon> {
+fn lock(deferred: &Mutex<Deferred>) -> MutexGuard<'_, Deferred> {
     // Poisoning is harmless: each critical section is a single move, so a panic cannot leave the queue half updated.
-    soon.lock().unwrap_or_else(PoisonError::into_inner)
+    deferred.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn run(mut database: Database, mut inbox: mpsc::Receiver<Write>, soon: &Mutex<Soon>) {
+fn run(mut database: Database, mut inbox: mpsc::Receiver<Write>, deferred: &Mutex<Deferred>) {
     while let Some(first) = inbox.blocking_recv() {
         let mut batch = vec![first];
-        while batch.len() < BATCH
+        while batch.len() < MAX_BATCH
             && let Ok(next) = inbox.try_recv()
         {
             batch.push(next);
         }
-        let taken = lock(soon).take();
+        let taken = lock(deferred).take();
         let changes: Vec<&Change> = taken.iter().chain(batch.iter().flat_map(|(changes, _)| changes)).collect();
         let result = database.write(&changes);
         if result.is_err() {
-            lock(soon).put_back(taken);
+            lock(deferred).requeue(taken);
         }
         for (_, reply) in batch {
             // The caller may have stopped waiting.
@@ -187,14 +187,14 @@ fn apply(state: &LocalState, changes: &[&Change]) -> Result<(), LocalError> {
             match change {
                 Change::Allocation(alloc) => t.put_allocation(alloc)?,
                 Change::Network(id, attachment) => t.put_network(id, attachment)?,
-                Change::NoNetwork(id) => t.remove_network(id)?,
+                Change::RemoveNetwork(id) => t.remove_network(id)?,
                 Change::Handle(id, task, handle) => t.put_task_handle(id, task, handle)?,
                 Change::Status(status) => t.put_status(status)?,
                 Change::Rendered(id, task, record) => t.put_rendered(id, task, record)?,
-                Change::Forget(id) => t.remove_allocation(id)?,
+                Change::RemoveAllocation(id) => t.remove_allocation(id)?,
                 Change::Volume(volume) => t.put_volume(&volume.id, volume)?,
-                Change::NoVolume(id) => t.remove_volume(id)?,
-                Change::Said(said) => t.put_metadata(said)?,
+                Change::RemoveVolume(id) => t.remove_volume(id)?,
+                Change::Metadata(metadata) => t.put_metadata(metadata)?,
             }
         }
         Ok(())
@@ -212,41 +212,41 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_status_is_the_one_that_is_written() {
-        let mut soon = Soon::default();
-        soon.add(status("a", AllocClientStatus::Running));
-        soon.add(Change::NoNetwork("a".into()));
-        soon.add(status("b", AllocClientStatus::Running));
-        soon.add(status("a", AllocClientStatus::Complete));
-        let taken: Vec<String> = soon.take().iter().map(|c| format!("{c:?}")).collect();
+    fn only_the_newest_status_is_written() {
+        let mut deferred = Deferred::default();
+        deferred.add(status("a", AllocClientStatus::Running));
+        deferred.add(Change::RemoveNetwork("a".into()));
+        deferred.add(status("b", AllocClientStatus::Running));
+        deferred.add(status("a", AllocClientStatus::Complete));
+        let taken: Vec<String> = deferred.take().iter().map(|c| format!("{c:?}")).collect();
         assert_eq!(taken.len(), 3, "{taken:?}");
         assert!(taken.iter().any(|c| c.contains("Complete")) && taken.iter().filter(|c| c.contains("Running")).count() == 1, "{taken:?}");
-        assert!(soon.take().is_empty());
+        assert!(deferred.take().is_empty());
     }
 
     #[test]
-    fn what_was_not_written_waits_and_hides_nothing_newer() {
-        let mut soon = Soon::default();
-        soon.add(status("a", AllocClientStatus::Complete));
-        soon.put_back(vec![status("a", AllocClientStatus::Running), status("b", AllocClientStatus::Failed)]);
-        let waiting: Vec<_> = soon.statuses.values().map(|s| s.client_status).collect();
+    fn requeued_changes_do_not_replace_newer_ones() {
+        let mut deferred = Deferred::default();
+        deferred.add(status("a", AllocClientStatus::Complete));
+        deferred.requeue(vec![status("a", AllocClientStatus::Running), status("b", AllocClientStatus::Failed)]);
+        let waiting: Vec<_> = deferred.statuses.values().map(|s| s.client_status).collect();
         assert_eq!(waiting, [AllocClientStatus::Complete, AllocClientStatus::Failed]);
     }
 
     #[tokio::test]
-    async fn what_nobody_waits_for_is_written_before_what_comes_later() {
+    async fn deferred_changes_are_written_before_later_writes() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = floe_store::DataFolder::open(dir.path()).unwrap();
-        let db = Db::start(LocalState::open(&folder).unwrap()).unwrap();
+        let data_dir = floe_store::DataDir::open(dir.path()).unwrap();
+        let db = Db::start(LocalState::open(&data_dir).unwrap()).unwrap();
         for round in 0..2_000 {
-            let end = if round == 1_999 { AllocClientStatus::Complete } else { AllocClientStatus::Running };
-            db.write_soon(vec![status("a", end)]);
+            let client_status = if round == 1_999 { AllocClientStatus::Complete } else { AllocClientStatus::Running };
+            db.write_deferred(vec![status("a", client_status)]);
         }
-        db.write(vec![Change::Forget("b".into())]).await.unwrap();
+        db.write(vec![Change::RemoveAllocation("b".into())]).await.unwrap();
         drop(db);
         let found = loop {
             // The thread closes the database once the last handle is dropped.
-            if let Ok(state) = LocalState::open(&folder) {
+            if let Ok(state) = LocalState::open(&data_dir) {
                 break state.statuses().unwrap();
             }
             tokio::task::yield_now().await;

@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const ADDRESS_ATTRIBUTE: &str = "floe.dns_address";
 pub(crate) const PORT: u16 = floe_network::DNS_PORT;
 /// The fallback port, used while a task has port 53. It is privileged, unassigned, and below the source ports of NFS clients.
-const SPARE_PORT: u16 = 253;
+const FALLBACK_PORT: u16 = 253;
 
 /// DNS server settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +121,9 @@ impl Dns {
         let stopping = || "the agent is stopping".to_owned();
         moves.send(reply).await.map_err(|_| stopping())?;
         let moved = response.await.map_err(|_| stopping())?;
-        moved.map_err(|why| format!("the node's DNS server cannot give up port {PORT}: {why}; fix that, or set client.dns.enabled = false"))
+        moved.map_err(|reason| {
+            format!("the node's DNS server cannot give up port {PORT}: {reason}; fix that, or set client.dns.enabled = false")
+        })
     }
 }
 
@@ -172,9 +174,9 @@ pub(crate) async fn prepare(
     let settings = config.dns.clone().unwrap_or_default();
     let subnet = (network.is_some() && config.dns.is_some()).then_some(config.network.subnet);
     let gateway = subnet.map(Subnet::gateway);
-    let port = if subnet.is_some() && live.into_iter().any(binds_dns_port) { SPARE_PORT } else { PORT };
+    let port = if subnet.is_some() && live.into_iter().any(binds_dns_port) { FALLBACK_PORT } else { PORT };
     let wanted: Vec<_> = gateway.map(IpAddr::from).into_iter().chain(settings.host_address).map(|ip| sockets::address(ip, port)).collect();
-    sockets.keep_only(&wanted);
+    sockets.retain(&wanted);
     for address in wanted {
         if let Err(error) = sockets.bind(address) {
             tracing::warn!(%address, %error, "failed to start the DNS server, so service names do not resolve here; free the port, or set \
@@ -209,7 +211,7 @@ impl Prepared {
         loop {
             let supervisor = standby::Supervisor::new(&self.sockets, self.dir.clone(), self.exe.clone());
             let Some(reply) = supervisor.run(self.context.clone(), self.predecessor.take(), &mut self.moves, &stop).await else { break };
-            let moved = if has_moved { Ok(()) } else { self.leave_port(&mut server, &catalog).await };
+            let moved = if has_moved { Ok(()) } else { self.move_to_fallback_port(&mut server, &catalog).await };
             has_moved = moved.is_ok();
             // The allocation may have been stopped.
             drop(reply.send(moved));
@@ -218,15 +220,15 @@ impl Prepared {
     }
 
     /// Moves to the fallback port. The old sockets keep serving until queries are redirected to the new ones.
-    async fn leave_port(&mut self, server: &mut Arc<Server>, catalog: &watch::Receiver<Catalog>) -> Result<(), String> {
-        let sockets = self.sockets.on_port(SPARE_PORT).map_err(|error| format!("listen on port {SPARE_PORT}: {error}"))?;
-        if let Err(why) = set_rules(self.network.as_ref(), &sockets, SPARE_PORT).await {
+    async fn move_to_fallback_port(&mut self, server: &mut Arc<Server>, catalog: &watch::Receiver<Catalog>) -> Result<(), String> {
+        let sockets = self.sockets.on_port(FALLBACK_PORT).map_err(|error| format!("listen on port {FALLBACK_PORT}: {error}"))?;
+        if let Err(reason) = set_rules(self.network.as_ref(), &sockets, FALLBACK_PORT).await {
             // Otherwise the network would retry the new rules.
-            return set_rules(self.network.as_ref(), &self.sockets, PORT).await.and(Err(why));
+            return set_rules(self.network.as_ref(), &self.sockets, PORT).await.and(Err(reason));
         }
         std::mem::replace(server, Server::start(&sockets, catalog.clone(), self.context.clone())).stop().await;
         self.sockets = sockets;
-        tracing::info!("the DNS server moved to port {SPARE_PORT} for an allocation; nftables still leads its queries to it");
+        tracing::info!("the DNS server moved to port {FALLBACK_PORT} for an allocation; nftables still leads its queries to it");
         Ok(())
     }
 }

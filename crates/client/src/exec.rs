@@ -3,11 +3,11 @@
 //! A session ends when the command exits, the task exits, or the caller disconnects (its input ends or it stops reading output). All
 //! processes that the session started are then killed ([`floe_runtime::TaskProcess::enter`]). An allocation has at most [`MAX_SESSIONS`].
 
-use crate::keeper::Entry;
+use crate::alloc_table::Entry;
 use bytes::Bytes;
 use floe_api::node::{ExecData, ExecInput, ExecOutput, ExecRequest, NodeError};
 use floe_model::AllocId;
-use floe_runtime::{EXIT_BYTES, EnterError, EnterRequest, Entered, Streams, TaskProcess, exit_status, resize};
+use floe_runtime::{EXIT_MESSAGE_BYTES, EnterError, EnterRequest, EnterSession, Streams, TaskProcess, exit_status, resize};
 use futures::{StreamExt, stream, stream::BoxStream};
 use nix::errno::Errno;
 use std::{
@@ -28,11 +28,11 @@ use tokio::{
 /// The maximum number of concurrent sessions per allocation. Further ones are refused.
 pub(crate) const MAX_SESSIONS: usize = 16;
 /// The size of one read of output.
-const PIECE_BYTES: usize = 16 * 1024;
+const CHUNK_BYTES: usize = 16 * 1024;
 /// How many output frames are buffered before the command is blocked.
-const WAITING: usize = 16;
+const OUTPUT_CAPACITY: usize = 16;
 /// How much trailing output [`run_with_timeout`] returns.
-const LAST_BYTES: usize = 256;
+const TAIL_BYTES: usize = 256;
 /// The terminal's EOF character (Ctrl-D).
 const END_OF_INPUT: u8 = 4;
 
@@ -42,22 +42,23 @@ pub(crate) struct Sessions(Arc<Mutex<BTreeMap<AllocId, usize>>>);
 
 /// One of an allocation's session slots, released on drop.
 #[derive(Debug)]
-struct Turn(Sessions, AllocId);
+struct Slot(Sessions, AllocId);
 
 impl Sessions {
-    fn enter(&self, id: &AllocId) -> Result<Turn, NodeError> {
+    fn acquire(&self, id: &AllocId) -> Result<Slot, NodeError> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(id.clone()).or_default();
         if *count >= MAX_SESSIONS {
-            let words = format!("the limit of {MAX_SESSIONS} exec sessions in allocation {:?} is reached: close one of them", id.as_str());
-            return Err(NodeError::Busy(words));
+            let message =
+                format!("the limit of {MAX_SESSIONS} exec sessions in allocation {:?} is reached: close one of them", id.as_str());
+            return Err(NodeError::Busy(message));
         }
         *count += 1;
-        Ok(Turn(self.clone(), id.clone()))
+        Ok(Slot(self.clone(), id.clone()))
     }
 }
 
-impl Drop for Turn {
+impl Drop for Slot {
     fn drop(&mut self) {
         let mut counts = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&self.1) {
@@ -77,23 +78,23 @@ pub(crate) async fn exec(
     request: ExecRequest,
     input: BoxStream<'static, ExecInput>,
 ) -> Result<BoxStream<'static, ExecOutput>, NodeError> {
-    let task = task(&entry, &request)?;
+    let task = select_task(&entry, &request)?;
     let process = entry.runner.processes().await.remove(&task);
     let process = process.ok_or_else(|| NodeError::Invalid(format!("task {task:?} is not running: cannot exec into it")))?;
-    let turn = sessions.enter(&request.alloc)?;
+    let slot = sessions.acquire(&request.alloc)?;
     // Arguments may hold secrets.
     let name = request.command.first().cloned().unwrap_or_default();
     let (alloc, asked_by) = (request.alloc, request.asked_by);
     tracing::info!(%alloc, %task, command = %name, terminal = request.terminal, by = %asked_by, "exec session started");
-    let wish = EnterRequest { command: request.command, terminal: request.terminal };
-    let session = tokio::task::spawn_blocking(move || start(&process, &wish, &exe)).await;
+    let enter_request = EnterRequest { command: request.command, terminal: request.terminal };
+    let session = tokio::task::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
     let session = session.map_err(|e| NodeError::Failed(format!("run the command: {e}")))??;
-    let (out, output) = mpsc::channel(WAITING);
+    let (out, output) = mpsc::channel(OUTPUT_CAPACITY);
     tokio::spawn(async move {
         let end = session.run(input, out).await;
         let end = end.map_or_else(|| "the caller disconnected".to_owned(), |code| format!("exit code {code}"));
         tracing::info!(%alloc, %task, command = %name, by = %asked_by, end, "exec session ended");
-        drop(turn);
+        drop(slot);
     });
     Ok(stream::unfold(output, |mut output| async move { Some((output.recv().await?, output)) }).boxed())
 }
@@ -102,45 +103,45 @@ pub(crate) async fn exec(
 ///
 /// # Errors
 /// If the command could not be started.
-pub(crate) async fn alone(
+pub(crate) async fn run_with_timeout(
     process: Arc<TaskProcess>,
     command: Vec<String>,
     exe: PathBuf,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<(Option<i32>, String), String> {
-    let wish = EnterRequest { command, terminal: false };
-    let session = tokio::task::spawn_blocking(move || start(&process, &wish, &exe)).await;
+    let enter_request = EnterRequest { command, terminal: false };
+    let session = tokio::task::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
     let session = session.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
     let no_input = ExecInput { stdin: Some(ExecData { data: Bytes::new(), close: true }), tty_size: None };
     // Ending the input stream kills the command.
     let input = stream::once(async { no_input }).chain(stream::once(async move {
-        tokio::time::sleep(within).await;
+        tokio::time::sleep(timeout).await;
         ExecInput::default()
     }));
-    let (out, output) = mpsc::channel(WAITING);
-    Ok(tokio::join!(session.run(input.boxed(), out), last_words(output)))
+    let (out, output) = mpsc::channel(OUTPUT_CAPACITY);
+    Ok(tokio::join!(session.run(input.boxed(), out), output_tail(output)))
 }
 
 /// The tail of the output with a leading `": "`, for appending to a message. Empty if there is no output.
-async fn last_words(mut output: mpsc::Receiver<ExecOutput>) -> String {
-    let mut last = Vec::new();
+async fn output_tail(mut output: mpsc::Receiver<ExecOutput>) -> String {
+    let mut tail = Vec::new();
     while let Some(frame) = output.recv().await {
         for data in [frame.stdout, frame.stderr].into_iter().flatten() {
-            last.extend_from_slice(&data.data);
-            last.drain(..last.len().saturating_sub(LAST_BYTES));
+            tail.extend_from_slice(&data.data);
+            tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
         }
     }
-    let text = String::from_utf8_lossy(&last);
+    let text = String::from_utf8_lossy(&tail);
     if text.trim().is_empty() { String::new() } else { format!(": {}", text.trim()) }
 }
 
 /// The task that the request names, or else the allocation's only task.
-fn task(entry: &Entry, request: &ExecRequest) -> Result<String, NodeError> {
+fn select_task(entry: &Entry, request: &ExecRequest) -> Result<String, NodeError> {
     let tasks = crate::runner::task_names(&entry.alloc);
     let list = || tasks.join(", ");
     match (&request.task, tasks.as_slice()) {
-        (Some(task), names) if names.contains(task) => Ok(task.clone()),
-        (Some(task), _) => Err(NodeError::UnknownTask { alloc: request.alloc.clone(), task: task.clone(), tasks: list() }),
+        (Some(name), names) if names.contains(name) => Ok(name.clone()),
+        (Some(name), _) => Err(NodeError::UnknownTask { alloc: request.alloc.clone(), task: name.clone(), tasks: list() }),
         (None, [only]) => Ok(only.clone()),
         (None, _) => Err(NodeError::Invalid(format!("the allocation has several tasks; name one of: {}", list()))),
     }
@@ -151,7 +152,7 @@ struct Session {
     control: UnixStream,
     helper: Child,
     stdin: Option<Stdin>,
-    outputs: Vec<(Outlet, Source)>,
+    outputs: Vec<(OutputKind, Source)>,
 }
 
 /// The command's standard input.
@@ -168,43 +169,43 @@ enum Source {
 
 /// Which of the command's output streams.
 #[derive(Clone, Copy)]
-enum Outlet {
+enum OutputKind {
     Stdout,
     Stderr,
 }
 
-impl Outlet {
+impl OutputKind {
     fn frame(self, data: ExecData) -> ExecOutput {
         match self {
-            Outlet::Stdout => ExecOutput { stdout: Some(data), ..ExecOutput::default() },
-            Outlet::Stderr => ExecOutput { stderr: Some(data), ..ExecOutput::default() },
+            OutputKind::Stdout => ExecOutput { stdout: Some(data), ..ExecOutput::default() },
+            OutputKind::Stderr => ExecOutput { stderr: Some(data), ..ExecOutput::default() },
         }
     }
 }
 
 /// Blocks until the command is running.
-fn start(process: &TaskProcess, wish: &EnterRequest, exe: &std::path::Path) -> Result<Session, NodeError> {
-    let entered = process.enter(wish, exe).map_err(|error| match &error {
+fn start(process: &TaskProcess, enter_request: &EnterRequest, exe: &std::path::Path) -> Result<Session, NodeError> {
+    let entered = process.enter(enter_request, exe).map_err(|error| match &error {
         EnterError::Command(_) | EnterError::Refused(_) => NodeError::Invalid(error.to_string()),
         EnterError::System(_) => NodeError::Failed(floe_errors::chain(&error)),
     })?;
-    Session::of(entered).map_err(|error| NodeError::Failed(format!("attach to the command's streams: {error}")))
+    Session::attach(entered).map_err(|error| NodeError::Failed(format!("attach to the command's streams: {error}")))
 }
 
 impl Session {
-    fn of(entered: Entered) -> io::Result<Session> {
-        let Entered { streams, control, helper } = entered;
+    fn attach(entered: EnterSession) -> io::Result<Session> {
+        let EnterSession { streams, control, helper } = entered;
         control.set_nonblocking(true)?;
         let control = UnixStream::from_std(control)?;
         let (stdin, outputs) = match streams {
             Streams::Pipes { stdin, stdout, stderr } => {
                 let source = |fd| pipe::Receiver::from_owned_fd(fd).map(Source::Pipe);
-                let outputs = vec![(Outlet::Stdout, source(stdout)?), (Outlet::Stderr, source(stderr)?)];
+                let outputs = vec![(OutputKind::Stdout, source(stdout)?), (OutputKind::Stderr, source(stderr)?)];
                 (Stdin::Pipe(pipe::Sender::from_owned_fd(stdin)?), outputs)
             }
             Streams::Terminal(terminal) => {
                 let terminal = Arc::new(async_fd(terminal)?);
-                (Stdin::Terminal(terminal.clone()), vec![(Outlet::Stdout, Source::Terminal(terminal))])
+                (Stdin::Terminal(terminal.clone()), vec![(OutputKind::Stdout, Source::Terminal(terminal))])
             }
         };
         Ok(Session { control, helper, stdin: Some(stdin), outputs })
@@ -213,19 +214,20 @@ impl Session {
     /// Runs until the command exits, and returns its exit code. Returns `None` if the caller disconnects first.
     async fn run(self, input: BoxStream<'static, ExecInput>, out: mpsc::Sender<ExecOutput>) -> Option<i32> {
         let Session { mut control, mut helper, stdin, outputs } = self;
-        let program = async {
-            let mut told = [0; EXIT_BYTES];
+        let command = async {
+            let mut status = [0; EXIT_MESSAGE_BYTES];
             // The output ends with the command, because its remaining child processes are killed with it.
-            let pumps = outputs.into_iter().map(|(outlet, source)| pump(outlet, source, out.clone()));
-            let (told, _) = tokio::join!(async { control.read_exact(&mut told).await.map(|_| told) }, futures::future::join_all(pumps));
-            told.ok().and_then(exit_status)
+            let forwarders = outputs.into_iter().map(|(kind, source)| forward_output(kind, source, out.clone()));
+            let (status, _) =
+                tokio::join!(async { control.read_exact(&mut status).await.map(|_| status) }, futures::future::join_all(forwarders));
+            status.ok().and_then(exit_status)
         };
-        let end = tokio::select! {
-            end = program => Some(end.unwrap_or(-1)),
-            () = feed(input, stdin) => None,
+        let exit_code = tokio::select! {
+            exit_code = command => Some(exit_code.unwrap_or(-1)),
+            () = forward_input(input, stdin) => None,
             () = out.closed() => None,
         };
-        if let Some(code) = end {
+        if let Some(code) = exit_code {
             // The caller may have disconnected.
             let _ = out.send(ExecOutput::exited(code)).await;
         }
@@ -235,7 +237,7 @@ impl Session {
         if let Ok(Err(error)) = waited {
             tracing::warn!(%error, "failed to wait for the exec helper");
         }
-        end
+        exit_code
     }
 }
 
@@ -248,19 +250,19 @@ fn async_fd(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 }
 
 /// Forwards one output stream until it ends or its receiver is dropped.
-async fn pump(outlet: Outlet, mut source: Source, out: mpsc::Sender<ExecOutput>) {
-    let mut buffer = vec![0; PIECE_BYTES];
+async fn forward_output(kind: OutputKind, mut source: Source, out: mpsc::Sender<ExecOutput>) {
+    let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let read = match &mut source {
             Source::Pipe(pipe) => pipe.read(&mut buffer).await,
             Source::Terminal(terminal) => read_terminal(terminal, &mut buffer).await,
         };
         let Some(data) = read.ok().filter(|n| *n > 0).and_then(|n| buffer.get(..n)) else { break };
-        if out.send(outlet.frame(ExecData { data: Bytes::copy_from_slice(data), close: false })).await.is_err() {
+        if out.send(kind.frame(ExecData { data: Bytes::copy_from_slice(data), close: false })).await.is_err() {
             return;
         }
     }
-    let _ = out.send(outlet.frame(ExecData { data: Bytes::new(), close: true })).await;
+    let _ = out.send(kind.frame(ExecData { data: Bytes::new(), close: true })).await;
 }
 
 /// Reading a terminal fails once its process has exited.
@@ -286,7 +288,7 @@ async fn write_terminal(terminal: &AsyncFd<OwnedFd>, mut data: &[u8]) -> io::Res
 }
 
 /// Forwards the caller's input until the caller disconnects. The session continues if the command closes its input.
-async fn feed(mut input: BoxStream<'static, ExecInput>, mut stdin: Option<Stdin>) {
+async fn forward_input(mut input: BoxStream<'static, ExecInput>, mut stdin: Option<Stdin>) {
     while let Some(frame) = input.next().await {
         if let (Some(size), Some(Stdin::Terminal(terminal))) = (frame.tty_size, &stdin) {
             // The terminal may already be closed.
@@ -313,14 +315,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_sessions_run_in_an_allocation_as_are_allowed() {
+    fn sessions_are_limited_per_allocation() {
         let sessions = Sessions::default();
-        let mut turns: Vec<Turn> = (0..MAX_SESSIONS).map(|_| sessions.enter(&"a".into()).unwrap()).collect();
-        assert!(matches!(sessions.enter(&"a".into()), Err(NodeError::Busy(_))));
-        drop(sessions.enter(&"b".into()).unwrap());
-        turns.pop();
-        turns.push(sessions.enter(&"a".into()).unwrap());
-        turns.clear();
+        let mut slots: Vec<Slot> = (0..MAX_SESSIONS).map(|_| sessions.acquire(&"a".into()).unwrap()).collect();
+        assert!(matches!(sessions.acquire(&"a".into()), Err(NodeError::Busy(_))));
+        drop(sessions.acquire(&"b".into()).unwrap());
+        slots.pop();
+        slots.push(sessions.acquire(&"a".into()).unwrap());
+        slots.clear();
         assert!(sessions.0.lock().unwrap().is_empty());
     }
 }

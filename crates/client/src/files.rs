@@ -23,10 +23,10 @@ use std::{
 pub(crate) enum WriteError {
     /// The path escapes the task directory.
     #[error("{0:?} is not below the task's directory: give a relative path without \"..\"")]
-    Outside(String),
+    PathEscape(String),
     /// A system call failed, for example because of a symlink in the path.
     #[error("write {path}: {source}{}", if matches!(.source, Errno::ELOOP | Errno::ENOTDIR) { " (a symbolic link or a file is in the way)" } else { "" })]
-    Refused {
+    Syscall {
         /// The path within the task directory.
         path: String,
         #[source]
@@ -44,10 +44,10 @@ pub(crate) enum WriteError {
 
 impl WriteError {
     /// Whether the write failed for lack of space, and may succeed later.
-    pub(crate) fn wants_room(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         match self {
-            WriteError::Outside(_) => false,
-            WriteError::Refused { source, .. } => matches!(source, Errno::ENOSPC | Errno::EDQUOT),
+            WriteError::PathEscape(_) => false,
+            WriteError::Syscall { source, .. } => matches!(source, Errno::ENOSPC | Errno::EDQUOT),
             WriteError::Io { source, .. } => matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded),
         }
     }
@@ -58,10 +58,10 @@ impl WriteError {
 pub(crate) enum ReadError {
     /// The path escapes the task directory.
     #[error("{0:?} is not below the task's directory: give a relative path without \"..\"")]
-    Outside(String),
+    PathEscape(String),
     /// A system call failed, for example because of a symlink in the path.
     #[error("read {path}: {source}{}", if matches!(.source, Errno::ELOOP | Errno::ENOTDIR) { " (a symbolic link or a file is in the way)" } else { "" })]
-    Refused {
+    Syscall {
         /// The path within the task directory.
         path: String,
         #[source]
@@ -69,14 +69,14 @@ pub(crate) enum ReadError {
     },
     /// The path is not a regular file.
     #[error("read {0}: it is not a file")]
-    NoFile(String),
+    NotAFile(String),
     /// The file exceeds the size limit.
-    #[error("read {path}: it has more than {most} bytes")]
+    #[error("read {path}: it has more than {max_bytes} bytes")]
     TooLarge {
         /// The path within the task directory.
         path: String,
         /// The limit in bytes.
-        most: usize,
+        max_bytes: usize,
     },
     /// Reading failed, or the content is not UTF-8.
     #[error("read {path}: {source}")]
@@ -101,84 +101,84 @@ pub(crate) struct Attributes {
 
 const BENEATH: ResolveFlag = ResolveFlag::RESOLVE_BENEATH.union(ResolveFlag::RESOLVE_NO_SYMLINKS).union(ResolveFlag::RESOLVE_NO_MAGICLINKS);
 
-pub(crate) fn open_below(dir: &OwnedFd, name: &OsStr, flags: OFlag, mode: Mode) -> nix::Result<OwnedFd> {
+pub(crate) fn open_beneath(dir: &OwnedFd, name: &OsStr, flags: OFlag, mode: Mode) -> nix::Result<OwnedFd> {
     openat2(dir.as_fd(), name, OpenHow::new().flags(flags | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW).mode(mode).resolve(BENEATH))
 }
 
 /// Splits a relative path into its components. Returns `None` if it is empty or absolute, or contains `..`.
-pub(crate) fn names(relative: &str) -> Option<Vec<&OsStr>> {
-    let mut names = Vec::new();
+pub(crate) fn components(relative: &str) -> Option<Vec<&OsStr>> {
+    let mut components = Vec::new();
     for component in Path::new(relative).components() {
         match component {
-            Component::Normal(name) => names.push(name),
+            Component::Normal(name) => components.push(name),
             Component::CurDir => {}
             Component::RootDir | Component::ParentDir | Component::Prefix(_) => return None,
         }
     }
-    Some(names).filter(|n| !n.is_empty())
+    Some(components).filter(|n| !n.is_empty())
 }
 
 /// Reads the text file `relative` beneath `base`, up to `max_bytes`. Returns `None` if it does not exist.
-pub(crate) fn read_below(folder: &Path, relative: &str, most: usize) -> Result<Option<String>, ReadError> {
+pub(crate) fn read_beneath(base: &Path, relative: &str, max_bytes: usize) -> Result<Option<String>, ReadError> {
     let path = || relative.to_owned();
-    let refused = |source| ReadError::Refused { path: path(), source };
-    let failed = |source| ReadError::Io { path: path(), source };
-    let names = names(relative).ok_or_else(|| ReadError::Outside(path()))?;
-    let below: std::path::PathBuf = names.into_iter().collect();
-    let root = nix::fcntl::open(folder, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(refused)?;
+    let syscall_error = |source| ReadError::Syscall { path: path(), source };
+    let io_error = |source| ReadError::Io { path: path(), source };
+    let components = components(relative).ok_or_else(|| ReadError::PathEscape(path()))?;
+    let normalized: std::path::PathBuf = components.into_iter().collect();
+    let root = nix::fcntl::open(base, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(syscall_error)?;
     // A blocking open of a FIFO would wait for a writer.
-    let file = match open_below(&root, below.as_os_str(), OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()) {
+    let file = match open_beneath(&root, normalized.as_os_str(), OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()) {
         Ok(fd) => File::from(fd),
         Err(Errno::ENOENT) => return Ok(None),
-        Err(e) => return Err(refused(e)),
+        Err(e) => return Err(syscall_error(e)),
     };
-    if !file.metadata().map_err(failed)?.is_file() {
-        return Err(ReadError::NoFile(path()));
+    if !file.metadata().map_err(io_error)?.is_file() {
+        return Err(ReadError::NotAFile(path()));
     }
     let mut text = String::new();
-    let bound = u64::try_from(most).unwrap_or(u64::MAX).saturating_add(1);
-    file.take(bound).read_to_string(&mut text).map_err(failed)?;
-    if text.len() > most { Err(ReadError::TooLarge { path: path(), most }) } else { Ok(Some(text)) }
+    let limit = u64::try_from(max_bytes).unwrap_or(u64::MAX).saturating_add(1);
+    file.take(limit).read_to_string(&mut text).map_err(io_error)?;
+    if text.len() > max_bytes { Err(ReadError::TooLarge { path: path(), max_bytes }) } else { Ok(Some(text)) }
 }
 
 /// Atomically writes `content` to `relative` beneath `base`: a reader sees either the old file or the new one.
-pub(crate) fn write_below(folder: &Path, relative: &str, content: &[u8], attributes: Attributes) -> Result<(), WriteError> {
-    let refused = |source| WriteError::Refused { path: relative.to_owned(), source };
-    let names = names(relative).ok_or_else(|| WriteError::Outside(relative.to_owned()))?;
-    let (file, folders) = names.split_last().ok_or_else(|| WriteError::Outside(relative.to_owned()))?;
-    let root = nix::fcntl::open(folder, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(refused)?;
+pub(crate) fn write_beneath(base: &Path, relative: &str, content: &[u8], attributes: Attributes) -> Result<(), WriteError> {
+    let syscall_error = |source| WriteError::Syscall { path: relative.to_owned(), source };
+    let components = components(relative).ok_or_else(|| WriteError::PathEscape(relative.to_owned()))?;
+    let (file, parents) = components.split_last().ok_or_else(|| WriteError::PathEscape(relative.to_owned()))?;
+    let root = nix::fcntl::open(base, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(syscall_error)?;
     let mut dir = root;
-    for name in folders {
+    for name in parents {
         match mkdirat(dir.as_fd(), *name, Mode::from_bits_truncate(0o755)) {
             Ok(()) | Err(Errno::EEXIST) => {}
-            Err(e) => return Err(refused(e)),
+            Err(e) => return Err(syscall_error(e)),
         }
-        dir = open_below(&dir, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(refused)?;
+        dir = open_beneath(&dir, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(syscall_error)?;
     }
     replace(&dir, file, content, attributes, relative)
 }
 
 pub(crate) fn replace(dir: &OwnedFd, name: &OsStr, content: &[u8], attributes: Attributes, relative: &str) -> Result<(), WriteError> {
-    let refused = |source| WriteError::Refused { path: relative.to_owned(), source };
+    let syscall_error = |source| WriteError::Syscall { path: relative.to_owned(), source };
     let mut temporary = OsStr::new(".").to_owned();
     temporary.push(name);
     temporary.push(".floe-new");
     match unlinkat(dir.as_fd(), temporary.as_os_str(), UnlinkatFlags::NoRemoveDir) {
         Ok(()) | Err(Errno::ENOENT) => {}
-        Err(e) => return Err(refused(e)),
+        Err(e) => return Err(syscall_error(e)),
     }
-    let fd =
-        open_below(dir, &temporary, OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY, Mode::from_bits_truncate(0o600)).map_err(refused)?;
+    let fd = open_beneath(dir, &temporary, OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY, Mode::from_bits_truncate(0o600))
+        .map_err(syscall_error)?;
     let write = || -> Result<(), WriteError> {
         let mut file = File::from(fd);
         file.write_all(content).map_err(|source| WriteError::Io { path: relative.to_owned(), source })?;
         if attributes.uid.is_some() || attributes.gid.is_some() {
-            fchown(&file, attributes.uid.map(Uid::from_raw), attributes.gid.map(Gid::from_raw)).map_err(refused)?;
+            fchown(&file, attributes.uid.map(Uid::from_raw), attributes.gid.map(Gid::from_raw)).map_err(syscall_error)?;
         }
-        fchmod(&file, Mode::from_bits_truncate(attributes.mode & 0o7777)).map_err(refused)?;
+        fchmod(&file, Mode::from_bits_truncate(attributes.mode & 0o7777)).map_err(syscall_error)?;
         // The write is recorded as done and is not repeated after a power failure, so it must be durable.
-        fsync(&file).map_err(refused)?;
-        renameat(dir.as_fd(), temporary.as_os_str(), dir.as_fd(), name).and_then(|()| fsync(dir)).map_err(refused)
+        fsync(&file).map_err(syscall_error)?;
+        renameat(dir.as_fd(), temporary.as_os_str(), dir.as_fd(), name).and_then(|()| fsync(dir)).map_err(syscall_error)
     };
     let result = write();
     if result.is_err() {
@@ -195,13 +195,13 @@ mod tests {
     use crate::swap::while_swapped;
     use std::os::unix::fs::{PermissionsExt, symlink};
 
-    const PLAIN: Attributes = Attributes { mode: 0o640, uid: None, gid: None };
+    const ATTRIBUTES: Attributes = Attributes { mode: 0o640, uid: None, gid: None };
 
     #[test]
-    fn folders_are_made_and_the_mode_is_set() {
+    fn write_creates_parent_dirs_and_sets_the_mode() {
         let dir = tempfile::tempdir().unwrap();
-        write_below(dir.path(), "local/www/./index.html", b"one", PLAIN).unwrap();
-        write_below(dir.path(), "local/www/index.html", b"two", PLAIN).unwrap();
+        write_beneath(dir.path(), "local/www/./index.html", b"one", ATTRIBUTES).unwrap();
+        write_beneath(dir.path(), "local/www/index.html", b"two", ATTRIBUTES).unwrap();
         let path = dir.path().join("local/www/index.html");
         assert_eq!(std::fs::read(&path).unwrap(), b"two");
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
@@ -209,17 +209,17 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_up_to_a_bound_and_nothing_leads_out() {
+    fn reads_are_size_limited_and_cannot_escape() {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::fs::create_dir(dir.path().join("sub")).unwrap();
         std::fs::write(dir.path().join("sub/file"), "12345678").unwrap();
         std::fs::write(outside.path().join("secret"), "secret").unwrap();
-        let read = |path: &str| read_below(dir.path(), path, 8);
+        let read = |path: &str| read_beneath(dir.path(), path, 8);
         assert_eq!(read("sub/./file").unwrap().as_deref(), Some("12345678"));
         assert_eq!(read("sub/none").unwrap(), None);
-        assert!(matches!(read_below(dir.path(), "sub/file", 7), Err(ReadError::TooLarge { .. })));
+        assert!(matches!(read_beneath(dir.path(), "sub/file", 7), Err(ReadError::TooLarge { .. })));
         for path in ["../x", "/etc/passwd", "sub/../../x", ""] {
-            assert!(matches!(read(path), Err(ReadError::Outside(_))), "{path}");
+            assert!(matches!(read(path), Err(ReadError::PathEscape(_))), "{path}");
         }
         symlink(outside.path(), dir.path().join("link")).unwrap();
         symlink(outside.path().join("secret"), dir.path().join("sub/link")).unwrap();
@@ -227,38 +227,40 @@ mod tests {
             let error = read(path).unwrap_err().to_string();
             assert!(error.contains("symbolic link"), "{path}: {error}");
         }
-        assert!(matches!(read("sub"), Err(ReadError::NoFile(_))));
+        assert!(matches!(read("sub"), Err(ReadError::NotAFile(_))));
         nix::unistd::mkfifo(&dir.path().join("pipe"), Mode::S_IRWXU).unwrap();
-        assert!(matches!(read("pipe"), Err(ReadError::NoFile(_))), "and nobody waits for a writer");
+        assert!(matches!(read("pipe"), Err(ReadError::NotAFile(_))), "opening a FIFO must not block");
         std::fs::write(dir.path().join("bytes"), [0xff, 0xfe]).unwrap();
         assert!(matches!(read("bytes"), Err(ReadError::Io { .. })));
     }
 
     #[test]
-    fn nothing_leads_out_of_the_folder() {
+    fn writes_cannot_escape_the_dir() {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         for path in ["../x", "/etc/x", "a/../../x", "", ".", ".."] {
-            assert!(matches!(write_below(dir.path(), path, b"x", PLAIN), Err(WriteError::Outside(_))), "{path}");
+            assert!(matches!(write_beneath(dir.path(), path, b"x", ATTRIBUTES), Err(WriteError::PathEscape(_))), "{path}");
         }
         symlink(outside.path(), dir.path().join("link")).unwrap();
         symlink(outside.path().join("target"), dir.path().join("file")).unwrap();
         symlink(outside.path().join("target"), dir.path().join(".file.floe-new")).unwrap();
-        let error = write_below(dir.path(), "link/x", b"x", PLAIN).unwrap_err();
+        let error = write_beneath(dir.path(), "link/x", b"x", ATTRIBUTES).unwrap_err();
         assert!(error.to_string().contains("symbolic link"), "{error}");
         // A symlink at the destination is replaced, not followed.
-        write_below(dir.path(), "file", b"x", PLAIN).unwrap();
+        write_beneath(dir.path(), "file", b"x", ATTRIBUTES).unwrap();
         assert!(!dir.path().join("file").is_symlink());
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
     }
     #[test]
-    fn a_folder_that_is_swapped_for_a_link_never_leads_out() {
+    fn racing_symlink_swap_cannot_escape() {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::fs::create_dir(dir.path().join("sub")).unwrap();
         symlink(outside.path(), dir.path().join("link")).unwrap();
-        while_swapped(&dir.path().join("sub"), &dir.path().join("link"), || write_below(dir.path(), "sub/file", b"x", PLAIN).is_ok());
+        while_swapped(&dir.path().join("sub"), &dir.path().join("link"), || {
+            write_beneath(dir.path(), "sub/file", b"x", ATTRIBUTES).is_ok()
+        });
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
         std::fs::write(outside.path().join("file"), "secret").unwrap();
-        while_swapped(&dir.path().join("sub"), &dir.path().join("link"), || match read_below(dir.path(), "sub/file", 10) {
+        while_swapped(&dir.path().join("sub"), &dir.path().join("link"), || match read_beneath(dir.path(), "sub/file", 10) {
             Ok(text) => text.as_deref() == Some("x") || panic!("{text:?}"),
             Err(_) => false,
         });

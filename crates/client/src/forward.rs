@@ -1,21 +1,21 @@
 //! Exposes this node's allocations to the log forwarders.
 
 use crate::{
-    keeper::Registry,
+    alloc_table::Registry,
     paths::{LOGS, NodePaths, file_name},
     runner::labels,
 };
 use floe_api::node::{LogForwarderStats, Sample};
-use floe_forward::{About, Allocations, Forwarders, Outputs, Status, TaskOutput};
+use floe_forward::{Allocations, Forwarders, LogSource, Outputs, Status, TaskOutput};
 use floe_model::{AllocId, Node};
 use floe_tasks::env::{Paths, Source, TaskEnv};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// How long removal of a terminal allocation's directories waits for forwarders to send its remaining logs.
-pub(crate) const LAST_LINES: Duration = Duration::from_secs(10);
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct OfNode {
+struct NodeAllocations {
     registry: Registry,
     paths: NodePaths,
     node: watch::Receiver<Arc<Node>>,
@@ -24,13 +24,13 @@ struct OfNode {
 
 /// Creates the forwarder set for the registry's allocations, without starting any forwarder.
 pub(crate) fn forwarders(registry: Registry, paths: NodePaths, (node, region): (watch::Receiver<Arc<Node>>, String)) -> Forwarders {
-    let folder = paths.forwarders().to_owned();
-    Forwarders::new(Arc::new(OfNode { registry, paths, node, region }), folder)
+    let dir = paths.forwarders().to_owned();
+    Forwarders::new(Arc::new(NodeAllocations { registry, paths, node, region }), dir)
 }
 
-impl Allocations for OfNode {
+impl Allocations for NodeAllocations {
     fn all(&self) -> BTreeMap<AllocId, bool> {
-        self.registry.read().iter().map(|(id, entry)| (id.clone(), entry.runner.has_ended())).collect()
+        self.registry.read().iter().map(|(id, entry)| (id.clone(), entry.runner.is_finished())).collect()
     }
 
     fn outputs(&self, alloc: &AllocId) -> Option<Outputs> {
@@ -41,14 +41,14 @@ impl Allocations for OfNode {
         let source = |task| Source { node: &node, alloc: &alloc, job, group, task, region: &self.region, path: "" };
         let tasks = group.tasks.iter().map(|task| output(source(task))).collect();
         let root = self.paths.alloc(&alloc.id).root;
-        Some(Outputs { root, folder: LOGS.into(), tasks })
+        Some(Outputs { root, log_dir: LOGS.into(), tasks })
     }
 }
 
 fn output(source: Source<'_>) -> TaskOutput {
     let Source { node, alloc, task, .. } = source;
     let labels = if task.config.contains_key("labels") { labels(task, &TaskEnv::new(source, &Paths::default())) } else { BTreeMap::new() };
-    let about = About {
+    let about = LogSource {
         node: node.name.clone(),
         namespace: alloc.namespace.to_string(),
         job: alloc.submitted_job_id().to_string(),
@@ -58,20 +58,20 @@ fn output(source: Source<'_>) -> TaskOutput {
         labels,
     };
     let max_file_bytes = crate::runner::max_log_file_bytes(task);
-    TaskOutput { stem: file_name(&task.name), max_file_bytes, about: Arc::new(about) }
+    TaskOutput { stem: file_name(&task.name), max_file_bytes, source: Arc::new(about) }
 }
 
 /// Lets the forwarders send the remaining logs of terminal allocations (all, or `only` one) before their directories are removed.
-pub(crate) async fn finish(forwarders: &Forwarders, registry: &Registry, only: Option<&AllocId>) {
-    let is_meant = |id: &AllocId| only.is_none_or(|only| only == id);
-    let over: Vec<AllocId> =
-        registry.read().iter().filter(|(id, entry)| is_meant(id) && entry.runner.has_ended()).map(|(id, _)| id.clone()).collect();
-    forwarders.finish(&over, LAST_LINES).await;
+pub(crate) async fn flush(forwarders: &Forwarders, registry: &Registry, only: Option<&AllocId>) {
+    let is_selected = |id: &AllocId| only.is_none_or(|only| only == id);
+    let terminal: Vec<AllocId> =
+        registry.read().iter().filter(|(id, entry)| is_selected(id) && entry.runner.is_finished()).map(|(id, _)| id.clone()).collect();
+    forwarders.finish(&terminal, FLUSH_TIMEOUT).await;
 }
 
 /// A forwarder's status as metrics.
 pub(crate) fn samples(status: Status) -> Vec<Sample> {
-    let figures = [
+    let metrics = [
         ("floe_log_forwarder_up", "1 if the destination accepts logs, otherwise 0", u64::from(status.problem.is_none())),
         ("floe_log_forwarder_sent_lines", "Lines delivered since the forwarder started", status.sent_lines),
         ("floe_log_forwarder_refused_lines", "Lines permanently rejected since the forwarder started", status.refused_lines),
@@ -79,7 +79,7 @@ pub(crate) fn samples(status: Status) -> Vec<Sample> {
         ("floe_log_forwarder_behind_bytes", "Log bytes waiting to be forwarded", status.behind_bytes),
     ];
     let labels = vec![("forwarder", status.name)];
-    figures.into_iter().map(|(name, help, value)| Sample { name, help, labels: labels.clone(), value: value as f64 }).collect()
+    metrics.into_iter().map(|(name, help, value)| Sample { name, help, labels: labels.clone(), value: value as f64 }).collect()
 }
 
 /// A forwarder's status for the node stats API.

@@ -9,7 +9,7 @@ mod proxy;
 
 pub(crate) use proxy::is_running;
 
-use crate::{clock, link::ANSWER_TIMEOUT, runner::Shared};
+use crate::{clock, link::RESPONSE_TIMEOUT, runner::Shared};
 use certificates::Certificates;
 use floe_api::rpc::{INGRESS, IngressState, SyncIngress};
 use floe_catalog::{
@@ -29,8 +29,8 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// How often certificates and Caddy are checked: normally, and while something is missing or about to expire.
-const PERIOD: Duration = Duration::from_secs(5);
-const BUSY_PERIOD: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a starting agent may wait for a server before it reports a problem, which makes another node the issuer.
 const START_GRACE: Duration = Duration::from_secs(10);
 /// How many host names a node attribute lists.
@@ -90,10 +90,10 @@ pub(crate) async fn run(shared: Arc<Shared>, settings: IngressSettings) {
     };
     loop {
         let has_catalog = catalog.borrow().version().is_some();
-        ingress.follow_routes();
-        let is_settled = ingress.step(has_catalog).await;
-        let next = Instant::now() + if is_settled { PERIOD } else { BUSY_PERIOD };
-        while matches!(tokio::time::timeout_at(next, catalog.changed()).await, Ok(Ok(()))) && !ingress.follow_routes() {}
+        ingress.update_routes();
+        let is_settled = ingress.reconcile(has_catalog).await;
+        let next = Instant::now() + if is_settled { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL };
+        while matches!(tokio::time::timeout_at(next, catalog.changed()).await, Ok(Ok(()))) && !ingress.update_routes() {}
     }
 }
 
@@ -105,13 +105,13 @@ fn summary(items: &[String]) -> Option<String> {
 
 impl Ingress {
     /// Returns whether a route changed.
-    fn follow_routes(&mut self) -> bool {
+    fn update_routes(&mut self) -> bool {
         let catalog = self.shared.catalog.borrow().clone();
         self.routes.update(catalog.routes(), self.started.elapsed())
     }
 
     /// Syncs certificates and configures Caddy. Returns whether everything has converged.
-    async fn step(&mut self, has_catalog: bool) -> bool {
+    async fn reconcile(&mut self, has_catalog: bool) -> bool {
         let hosts = self.routes.hosts();
         self.certificates.set_own(self.proxy.stored_certificates(hosts.clone()).await);
         let synced = self.sync(&hosts).await;
@@ -138,12 +138,16 @@ impl Ingress {
     fn report_certificates(&self, hosts: &[String], features: Option<Features>) -> bool {
         let now = clock::now();
         let describe = |host: &String| {
-            let lack = self.certificates.lack(host)?;
+            let reason = self.certificates.describe_missing(host)?;
             let can_order = features.is_none_or(|features| caddy::can_order(host, features));
-            Some(if can_order { lack } else { format!("{lack} (a wildcard needs a stored certificate or client.ingress.dns_provider)") })
+            Some(if can_order {
+                reason
+            } else {
+                format!("{reason} (a wildcard needs a stored certificate or client.ingress.dns_provider)")
+            })
         };
-        let why = self.cluster.iter().map(|cluster| cluster.problem.clone()).filter(|why| !why.is_empty());
-        let missing: Vec<_> = why.chain(hosts.iter().filter_map(describe)).collect();
+        let problem = self.cluster.iter().map(|cluster| cluster.problem.clone()).filter(|problem| !problem.is_empty());
+        let missing: Vec<_> = problem.chain(hosts.iter().filter_map(describe)).collect();
         let expiring: Vec<_> = hosts.iter().filter_map(|host| self.certificates.overdue(host, now)).collect();
         self.report(INGRESS_WAITING, summary(&missing));
         self.report(INGRESS_EXPIRING, summary(&expiring));
@@ -156,9 +160,9 @@ impl Ingress {
 
     /// Exchanges certificates with a server. Returns whether any were received: more may follow, and Caddy is reloaded only once for all.
     async fn sync(&mut self, hosts: &[String]) -> Result<bool, String> {
-        let obtained = self.certificates.unshared(self.is_issuer());
-        let asked = SyncIngress { node_id: self.shared.node().id.clone(), known: self.certificates.versions(hosts), obtained };
-        let state = self.shared.link.call::<IngressState>("fetch ingress certificates", INGRESS, &asked, ANSWER_TIMEOUT).await;
+        let obtained = self.certificates.to_upload(self.is_issuer());
+        let request = SyncIngress { node_id: self.shared.node().id.clone(), known: self.certificates.versions(hosts), obtained };
+        let state = self.shared.link.call::<IngressState>("fetch ingress certificates", INGRESS, &request, RESPONSE_TIMEOUT).await;
         let mut state = state.map_err(|error| error.to_string())?;
         let changed = std::mem::take(&mut state.changed);
         let has_changed = !changed.is_empty();

@@ -31,6 +31,7 @@
 //! records. This crate does not depend on Raft or the scheduler.
 #![forbid(unsafe_code)]
 
+mod alloc_table;
 mod catalog;
 mod clock;
 mod config;
@@ -52,7 +53,6 @@ mod forward;
 mod fs;
 mod gc;
 mod ingress;
-mod keeper;
 mod link;
 mod logs;
 mod metadata;
@@ -62,12 +62,12 @@ mod node;
 mod packages;
 mod paths;
 mod place;
-mod program;
 mod reconcile;
 pub mod recovery;
 mod report;
 mod runner;
 mod secrets;
+mod subprocess;
 #[cfg(test)]
 #[path = "../../runtime/tests/it/support/swap.rs"]
 mod swap;
@@ -78,9 +78,10 @@ mod vault;
 mod volumes;
 
 pub use config::{
-    ArtifactSettings, ClientConfig, Description, HostVolume, ImageSettings, JOB_PART, NAMESPACE_PART, Override, Reserve, StoreSettings,
+    ArtifactSettings, ClientConfig, HostVolume, ImageSettings, JOB_PLACEHOLDER, NAMESPACE_PLACEHOLDER, ReloadableConfig, Reserve,
+    ResourceOverrides, StoreSettings,
 };
-pub use devices::DEFAULT_FOLDERS as DEFAULT_CDI_FOLDERS;
+pub use devices::DEFAULT_CDI_DIRS;
 pub use dns::{DnsSettings, STANDBY_COMMAND as DNS_STANDBY_COMMAND, standby_main as dns_standby_main};
 pub use fingerprint::network::default_interface;
 pub use floe_artifacts::Limits as ArtifactLimits;
@@ -88,11 +89,11 @@ pub use floe_catalog::caddy::Settings as ProxySettings;
 pub use floe_forward::{
     Config as LogForwarder, Credentials as LogCredentials, Http as LogServer, MAX_LINE_BYTES, RESERVED_LABELS, Sink as LogSink,
 };
-pub use floe_images::{Credentials, Keep, RegistrySettings, Settings as PullSettings};
+pub use floe_images::{Credentials, RegistrySettings, Retention, Settings as PullSettings};
 pub use floe_template::Store;
 pub use ingress::IngressSettings;
 pub use networking::{HostInterface, HostNetwork, HostNetworks};
-pub use node::{Client, StartError, end_leftovers};
+pub use node::{Client, StartError, kill_leftovers};
 pub use task_api::TaskConnection;
 pub use values::stores::address as store_address;
 pub use vault::VaultLogin;

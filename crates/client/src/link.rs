@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The timeout for a server's response.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The initial backoff after a failure. It doubles up to [`MAX_RETRY`].
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 /// The maximum backoff.
@@ -24,13 +24,13 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum backoff after a failed heartbeat. A new leader waits only seconds for each node.
 const MAX_LEASE_RETRY: Duration = Duration::from_secs(1);
 /// One in this many consecutive failed heartbeats is logged, after one for each server.
-const LOG_EVERY: usize = 15;
+const LOG_EVERY_NTH: usize = 15;
 /// How long a stopping agent tries to announce its restart.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stream may be idle before it is considered dead.
-const SILENCE: Duration = Duration::from_millis(KEEPALIVE_MS * 3);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(KEEPALIVE_MS * 3);
 /// How many frames are buffered for the allocation table before the stream is paused.
-const WAITING_FRAMES: usize = 8;
+const FRAME_CAPACITY: usize = 8;
 
 /// How much of an error response is read, in bytes.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
@@ -38,18 +38,18 @@ const MAX_MESSAGE_BYTES: usize = 64 << 10;
 /// A failed RPC.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
-    #[error("{what}: this agent has no known servers")]
-    NoServer { what: &'static str },
-    #[error("{what}: cannot reach server {server}: {cause}")]
-    Unreachable { what: &'static str, server: String, cause: String },
-    #[error("{what}: server {server} refused: {message}")]
-    Refused { what: &'static str, server: String, status: StatusCode, message: String },
-    #[error("{what}: not supported yet by server {server}, which runs an older version: upgrade it")]
-    NotSupportedYet { what: &'static str, server: String },
-    #[error("{what}: server {server} is not ready: {message}")]
-    NotYet { what: &'static str, server: String, message: String },
-    #[error("{what}: server {server} returned an invalid response: {cause}")]
-    Nonsense { what: &'static str, server: String, cause: String },
+    #[error("{operation}: this agent has no known servers")]
+    NoServer { operation: &'static str },
+    #[error("{operation}: cannot reach server {server}: {cause}")]
+    Unreachable { operation: &'static str, server: String, cause: String },
+    #[error("{operation}: server {server} refused: {message}")]
+    Refused { operation: &'static str, server: String, status: StatusCode, message: String },
+    #[error("{operation}: not supported yet by server {server}, which runs an older version: upgrade it")]
+    NotSupportedYet { operation: &'static str, server: String },
+    #[error("{operation}: server {server} is not ready: {message}")]
+    NotReady { operation: &'static str, server: String, message: String },
+    #[error("{operation}: server {server} returned an invalid response: {cause}")]
+    InvalidResponse { operation: &'static str, server: String, cause: String },
 }
 
 /// RPC connection to the servers. Clones share the connections.
@@ -67,95 +67,96 @@ impl Link {
     /// Sends a request to the currently preferred server. If that server fails, the next call goes to another one.
     pub(crate) async fn post(
         &self,
-        what: &'static str,
+        operation: &'static str,
         path: &str,
         body: &impl Serialize,
     ) -> Result<(String, Response<Incoming>), LinkError> {
-        self.post_within(what, path, body, ANSWER_TIMEOUT).await
+        self.post_with_timeout(operation, path, body, RESPONSE_TIMEOUT).await
     }
 
-    async fn post_within(
+    async fn post_with_timeout(
         &self,
-        what: &'static str,
+        operation: &'static str,
         path: &str,
         body: &impl Serialize,
         timeout: Duration,
     ) -> Result<(String, Response<Incoming>), LinkError> {
-        let server = self.servers.first().ok_or(LinkError::NoServer { what })?;
+        let server = self.servers.first().ok_or(LinkError::NoServer { operation })?;
         let channels = self.servers.channels();
-        let nonsense = |cause: String| LinkError::Nonsense { what, server: server.clone(), cause };
-        let body = rmp_serde::to_vec_named(body).map_err(|e| nonsense(e.to_string()))?;
-        let request = Request::post(channels.uri(&server, path)).body(Full::new(Bytes::from(body))).map_err(|e| nonsense(e.to_string()))?;
+        let invalid = |cause: String| LinkError::InvalidResponse { operation, server: server.clone(), cause };
+        let body = rmp_serde::to_vec_named(body).map_err(|e| invalid(e.to_string()))?;
+        let request = Request::post(channels.uri(&server, path)).body(Full::new(Bytes::from(body))).map_err(|e| invalid(e.to_string()))?;
         let response = channels.call(&server, request, timeout).await.map_err(|e| {
-            self.servers.failed(&server);
-            LinkError::Unreachable { what, server: server.clone(), cause: floe_errors::chain(&e) }
+            self.servers.mark_failed(&server);
+            LinkError::Unreachable { operation, server: server.clone(), cause: floe_errors::chain(&e) }
         })?;
         if response.status().is_success() {
             return Ok((server, response));
         }
         if response.status() == StatusCode::CONFLICT {
-            let message = read_body(response.into_body(), MAX_MESSAGE_BYTES, ANSWER_TIMEOUT).await.unwrap_or_default();
-            return Err(LinkError::NotYet { what, server, message: String::from_utf8_lossy(&message).into_owned() });
+            let message = read_body(response.into_body(), MAX_MESSAGE_BYTES, RESPONSE_TIMEOUT).await.unwrap_or_default();
+            return Err(LinkError::NotReady { operation, server, message: String::from_utf8_lossy(&message).into_owned() });
         }
         // The server is reachable but cannot serve the request: for example it knows no leader, or it was removed and the leader rejects
         // what it forwards. Another server may succeed. A refusal caused by this node will be repeated by the next server.
-        self.servers.failed(&server);
+        self.servers.mark_failed(&server);
         if response.status() == StatusCode::NOT_FOUND && [rpc::VALUES, rpc::TURN, rpc::CATALOG].contains(&path) {
-            return Err(LinkError::NotSupportedYet { what, server });
+            return Err(LinkError::NotSupportedYet { operation, server });
         }
         let status = response.status();
-        let message = read_body(response.into_body(), MAX_MESSAGE_BYTES, ANSWER_TIMEOUT).await.unwrap_or_default();
-        Err(LinkError::Refused { what, server, status, message: String::from_utf8_lossy(&message).into_owned() })
+        let message = read_body(response.into_body(), MAX_MESSAGE_BYTES, RESPONSE_TIMEOUT).await.unwrap_or_default();
+        Err(LinkError::Refused { operation, server, status, message: String::from_utf8_lossy(&message).into_owned() })
     }
 
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
-        what: &'static str,
+        operation: &'static str,
         path: &str,
         body: &impl Serialize,
         timeout: Duration,
     ) -> Result<T, LinkError> {
-        let (server, response) = self.post_within(what, path, body, timeout).await?;
-        let nonsense = |cause: String| LinkError::Nonsense { what, server: server.clone(), cause };
+        let (server, response) = self.post_with_timeout(operation, path, body, timeout).await?;
+        let invalid = |cause: String| LinkError::InvalidResponse { operation, server: server.clone(), cause };
         let bytes = read_body(response.into_body(), floe_api::MAX_RPC_FRAME_BYTES, timeout).await;
-        floe_model::msgpack::from_slice(&bytes.map_err(|e| nonsense(floe_errors::chain(&e)))?).map_err(|e| nonsense(e.to_string()))
+        floe_model::msgpack::from_slice(&bytes.map_err(|e| invalid(floe_errors::chain(&e)))?).map_err(|e| invalid(e.to_string()))
     }
 
     /// A blocking query for template data, which waits up to `wait` for a change.
     pub(crate) async fn values(&self, wants: &[Want], index: u64, wait: Duration) -> Result<rpc::Values, LinkError> {
-        let what = "fetch template data";
+        let operation = "fetch template data";
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(rpc::MAX_WAIT_MS);
-        let ask = AskValues { node_id: self.node_id.clone(), index, wants: wants.to_vec(), wait_ms };
-        let (server, response) = self.post_within(what, rpc::VALUES, &ask, wait + ANSWER_TIMEOUT).await?;
-        let nonsense = |cause: String| LinkError::Nonsense { what, server: server.clone(), cause };
-        let bytes = read_body(response.into_body(), floe_api::MAX_RPC_FRAME_BYTES, ANSWER_TIMEOUT).await;
-        floe_model::msgpack::from_slice(&bytes.map_err(|e| nonsense(floe_errors::chain(&e)))?).map_err(|e| nonsense(e.to_string()))
+        let query = AskValues { node_id: self.node_id.clone(), index, wants: wants.to_vec(), wait_ms };
+        let (server, response) = self.post_with_timeout(operation, rpc::VALUES, &query, wait + RESPONSE_TIMEOUT).await?;
+        let invalid = |cause: String| LinkError::InvalidResponse { operation, server: server.clone(), cause };
+        let bytes = read_body(response.into_body(), floe_api::MAX_RPC_FRAME_BYTES, RESPONSE_TIMEOUT).await;
+        floe_model::msgpack::from_slice(&bytes.map_err(|e| invalid(floe_errors::chain(&e)))?).map_err(|e| invalid(e.to_string()))
     }
 
     /// Requests or keeps the allocation's slot for applying a change that affects its whole group; see [`rpc::AskTurn`].
-    pub(crate) async fn turn(&self, alloc: &AllocId, is_well: Option<bool>) -> Result<rpc::Turn, LinkError> {
-        let asked = rpc::AskTurn { node_id: self.node_id.clone(), alloc: alloc.clone(), is_well };
-        self.call("request a rolling change slot", rpc::TURN, &asked, ANSWER_TIMEOUT).await
+    pub(crate) async fn rolling_slot(&self, alloc: &AllocId, is_healthy: Option<bool>) -> Result<rpc::Turn, LinkError> {
+        let request = rpc::AskTurn { node_id: self.node_id.clone(), alloc: alloc.clone(), is_well: is_healthy };
+        self.call("request a rolling change slot", rpc::TURN, &request, RESPONSE_TIMEOUT).await
     }
 
     /// Claims, releases or lists CSI volumes.
     pub(crate) async fn csi(&self, request: rpc::ClaimRequest) -> Result<rpc::CsiAnswer, rpc::CsiError> {
-        let asked = rpc::AskCsi { node_id: self.node_id.clone(), request };
-        self.call("update CSI claims", rpc::CSI, &asked, ANSWER_TIMEOUT).await.map_err(|error| rpc::CsiError::refused(error.to_string()))
+        let body = rpc::AskCsi { node_id: self.node_id.clone(), request };
+        self.call("update CSI claims", rpc::CSI, &body, RESPONSE_TIMEOUT).await.map_err(|error| rpc::CsiError::refused(error.to_string()))
     }
 
     /// Has a server sign a workload identity token for a task.
     pub(crate) async fn sign_identity(&self, alloc: &AllocId, task: &str, name: &str) -> Result<String, LinkError> {
-        let asked = rpc::SignIdentity { node_id: self.node_id.clone(), alloc: alloc.clone(), task: task.to_owned(), name: name.to_owned() };
-        self.call("sign a workload identity", rpc::SIGN_IDENTITY, &asked, ANSWER_TIMEOUT)
+        let request =
+            rpc::SignIdentity { node_id: self.node_id.clone(), alloc: alloc.clone(), task: task.to_owned(), name: name.to_owned() };
+        self.call("sign a workload identity", rpc::SIGN_IDENTITY, &request, RESPONSE_TIMEOUT)
             .await
             .map(|signed: rpc::SignedIdentity| signed.token)
     }
 
     /// Streams the previous allocation's ephemeral disk data from its node.
-    pub(crate) async fn disk_of_previous(&self, alloc: &AllocId) -> Result<Incoming, LinkError> {
-        let asked = rpc::FetchDisk { node_id: self.node_id.clone(), alloc: alloc.clone() };
-        self.post("fetch the previous allocation's data", rpc::DISK, &asked).await.map(|(_, response)| response.into_body())
+    pub(crate) async fn fetch_previous_disk(&self, alloc: &AllocId) -> Result<Incoming, LinkError> {
+        let request = rpc::FetchDisk { node_id: self.node_id.clone(), alloc: alloc.clone() };
+        self.post("fetch the previous allocation's data", rpc::DISK, &request).await.map(|(_, response)| response.into_body())
     }
 
     pub(crate) async fn report(&self, allocs: &[AllocUpdate]) -> Result<(), LinkError> {
@@ -166,11 +167,11 @@ impl Link {
     /// Asks for the restart grace, trying each server once.
     pub(crate) async fn announce_restart(&self) {
         let body = Heartbeat { node_id: self.node_id.clone() };
-        let end = tokio::time::Instant::now() + ANNOUNCE_TIMEOUT;
+        let deadline = tokio::time::Instant::now() + ANNOUNCE_TIMEOUT;
         for untried in (0..self.servers.all().len()).rev() {
-            let timeout = end.saturating_duration_since(tokio::time::Instant::now()).min(LEASE_TIMEOUT);
-            let Err(error) = self.post_within("announce the restart", rpc::RESTARTING, &body, timeout).await else { return };
-            if untried == 0 || tokio::time::Instant::now() >= end {
+            let timeout = deadline.saturating_duration_since(tokio::time::Instant::now()).min(LEASE_TIMEOUT);
+            let Err(error) = self.post_with_timeout("announce the restart", rpc::RESTARTING, &body, timeout).await else { return };
+            if untried == 0 || tokio::time::Instant::now() >= deadline {
                 tracing::warn!(%error, "no restart grace: this node's allocations may be replaced while the agent is stopped");
                 return;
             }
@@ -180,35 +181,35 @@ impl Link {
     /// The heartbeat loop: registers the node, re-registers it whenever it changes or a server does not know it, and renews its lease.
     /// Publishes the state in `registered` and `lease_expiry`. The expiry is counted from before the request, so the servers never mark the
     /// node down earlier.
-    pub(crate) async fn keep_lease(
+    pub(crate) async fn run_heartbeats(
         self,
         mut node: watch::Receiver<Arc<Node>>,
         reporter: Reporter,
-        (registered, leased): (watch::Sender<bool>, watch::Sender<Timestamp>),
+        (registered, lease_expiry): (watch::Sender<bool>, watch::Sender<Timestamp>),
         stop: CancellationToken,
     ) {
         let mut retry = FIRST_RETRY;
-        let mut told = None;
+        let mut last_registered = None;
         let mut failures = 0_usize;
         loop {
-            let present = node.borrow_and_update().clone();
-            let known = *registered.borrow() && told.as_ref() == Some(&present);
-            let began = clock::now();
+            let current = node.borrow_and_update().clone();
+            let is_registered = *registered.borrow() && last_registered.as_ref() == Some(&current);
+            let started = clock::now();
             let servers = self.servers.all().len();
             // When every server has failed once, the network or the leader's disk may just be slow.
             let timeout = match servers {
-                0 | 1 => ANSWER_TIMEOUT,
+                0 | 1 => RESPONSE_TIMEOUT,
                 _ if failures < servers => LEASE_TIMEOUT,
-                _ => ANSWER_TIMEOUT / 2,
+                _ => RESPONSE_TIMEOUT / 2,
             };
-            let lease: Result<Lease, LinkError> = if known {
+            let lease: Result<Lease, LinkError> = if is_registered {
                 self.call("send a heartbeat", rpc::HEARTBEAT, &Heartbeat { node_id: self.node_id.clone() }, timeout).await
             } else {
-                self.call("register the node", rpc::REGISTER, &RegisterNode { node: (*present).clone() }, timeout).await
+                self.call("register the node", rpc::REGISTER, &RegisterNode { node: (*current).clone() }, timeout).await
             };
             if let Ok(lease) = &lease {
                 failures = 0;
-                leased.send_replace(began.plus(Nanos::from_millis(i64::try_from(lease.ttl_ms).unwrap_or(i64::MAX))));
+                lease_expiry.send_replace(started.plus(Nanos::from_millis(i64::try_from(lease.ttl_ms).unwrap_or(i64::MAX))));
             }
             let wait = match lease {
                 Ok(lease) if lease.unknown => {
@@ -218,23 +219,23 @@ impl Link {
                 }
                 Ok(lease) => {
                     self.servers.learn(&lease.servers);
-                    if !known {
+                    if !is_registered {
                         tracing::info!(node = %self.node_id, "the node is registered");
                         // Servers that did not know the node may also lack the statuses of its allocations.
-                        reporter.say_again();
+                        reporter.resend_all();
                     }
                     registered.send_replace(true);
-                    told = Some(present);
+                    last_registered = Some(current);
                     retry = FIRST_RETRY;
                     // Leaves two attempts before the lease expires.
                     Duration::from_millis(lease.ttl_ms / 2)
                 }
                 Err(error) => {
-                    if failures <= servers || failures.is_multiple_of(LOG_EVERY) {
+                    if failures <= servers || failures.is_multiple_of(LOG_EVERY_NTH) {
                         tracing::warn!(%error, "failed to contact the servers");
                     }
                     failures += 1;
-                    next_wait(&mut retry).min(MAX_LEASE_RETRY)
+                    next_backoff(&mut retry).min(MAX_LEASE_RETRY)
                 }
             };
             let changed = async {
@@ -267,7 +268,7 @@ impl Link {
             if !ready {
                 return;
             }
-            let began = clock::now();
+            let started = clock::now();
             let watch = WatchDesired { node_id: self.node_id.clone(), index, known: known.borrow().clone() };
             match stop.run_until_cancelled(self.stream(&watch, &frames, &mut index)).await {
                 None => return,
@@ -277,10 +278,10 @@ impl Link {
             if frames.is_closed() {
                 return;
             }
-            if clock::now().since(began).to_std() > SILENCE {
+            if clock::now().since(started).to_std() > IDLE_TIMEOUT {
                 retry = FIRST_RETRY;
             }
-            if stop.run_until_cancelled(tokio::time::sleep(next_wait(&mut retry))).await.is_none() {
+            if stop.run_until_cancelled(tokio::time::sleep(next_backoff(&mut retry))).await.is_none() {
                 return;
             }
         }
@@ -299,16 +300,16 @@ impl Link {
     }
 
     /// Opens a stream of frames.
-    pub(crate) async fn subscribe(&self, what: &'static str, path: &str, body: &impl Serialize) -> Result<Subscription, LinkError> {
-        let (server, response) = self.post(what, path, body).await?;
+    pub(crate) async fn subscribe(&self, operation: &'static str, path: &str, body: &impl Serialize) -> Result<Subscription, LinkError> {
+        let (server, response) = self.post(operation, path, body).await?;
         let chunks = response.into_body().into_data_stream();
-        Ok(Subscription { what, server, servers: self.servers.clone(), chunks, deframer: Deframer::default() })
+        Ok(Subscription { operation, server, servers: self.servers.clone(), chunks, deframer: Deframer::default() })
     }
 }
 
 /// A stream of frames from a server.
 pub(crate) struct Subscription {
-    what: &'static str,
+    operation: &'static str,
     server: String,
     servers: Servers,
     chunks: http_body_util::BodyDataStream<Incoming>,
@@ -318,19 +319,19 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// The next message; `None` when the server ends the stream.
     pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, LinkError> {
-        let (what, server) = (self.what, &self.server);
-        let nonsense = |cause: String| LinkError::Nonsense { what, server: server.clone(), cause };
+        let (operation, server) = (self.operation, &self.server);
+        let invalid = |cause: String| LinkError::InvalidResponse { operation, server: server.clone(), cause };
         let unreachable = |cause: String| {
-            self.servers.failed(server);
-            LinkError::Unreachable { what, server: server.clone(), cause }
+            self.servers.mark_failed(server);
+            LinkError::Unreachable { operation, server: server.clone(), cause }
         };
         loop {
-            while let Some(message) = self.deframer.next_frame().map_err(|e| nonsense(e.to_string()))? {
+            while let Some(message) = self.deframer.next_frame().map_err(|e| invalid(e.to_string()))? {
                 if !message.is_empty() {
-                    return floe_model::msgpack::from_slice(&message).map(Some).map_err(|e| nonsense(e.to_string()));
+                    return floe_model::msgpack::from_slice(&message).map(Some).map_err(|e| invalid(e.to_string()));
                 }
             }
-            match tokio::time::timeout(SILENCE, self.chunks.next()).await {
+            match tokio::time::timeout(IDLE_TIMEOUT, self.chunks.next()).await {
                 Err(_) => return Err(unreachable("no keepalive received".to_owned())),
                 Ok(None) => return Ok(None),
                 Ok(Some(Err(e))) => return Err(unreachable(floe_errors::chain(&e))),
@@ -341,11 +342,11 @@ impl Subscription {
 }
 
 /// A channel for frames.
-pub(crate) fn frames() -> (mpsc::Sender<Desired>, mpsc::Receiver<Desired>) {
-    mpsc::channel(WAITING_FRAMES)
+pub(crate) fn frame_channel() -> (mpsc::Sender<Desired>, mpsc::Receiver<Desired>) {
+    mpsc::channel(FRAME_CAPACITY)
 }
 
-fn next_wait(retry: &mut Duration) -> Duration {
+fn next_backoff(retry: &mut Duration) -> Duration {
     let wait = *retry;
     *retry = (*retry * 2).min(MAX_RETRY);
     wait
@@ -361,15 +362,15 @@ mod tests {
     use tokio::net::TcpListener;
 
     /// Starts a server that rejects every request with `status`. Returns its address.
-    async fn refusing(status: StatusCode) -> String {
+    async fn rejecting_server(status: StatusCode) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let answer = service_fn(move |_| async move {
+                let service = service_fn(move |_| async move {
                     Response::builder().status(status).body(Full::new(Bytes::from_static(b"no"))).map_err(std::io::Error::other)
                 });
-                tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), answer));
+                tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
             }
         });
         address
@@ -377,8 +378,8 @@ mod tests {
 
     /// A server whose build lacks the call responds with 404.
     #[tokio::test]
-    async fn a_server_that_cannot_answer_templates_yet_is_named_and_another_one_is_asked() {
-        let (old, newer) = (refusing(StatusCode::NOT_FOUND).await, refusing(StatusCode::SERVICE_UNAVAILABLE).await);
+    async fn outdated_server_is_named_and_skipped() {
+        let (old, newer) = (rejecting_server(StatusCode::NOT_FOUND).await, rejecting_server(StatusCode::SERVICE_UNAVAILABLE).await);
         let servers = Servers::new(Channels::new(Security::Plain), vec![old.clone(), newer.clone()]);
         let link = Link::new(servers.clone(), "n".into());
         let error = link.values(&[], 0, Duration::ZERO).await.unwrap_err();
@@ -389,15 +390,15 @@ mod tests {
 
     /// A server that was removed from the cluster still forwards calls, and the leader rejects them because of the forwarder.
     #[tokio::test]
-    async fn after_any_refusal_another_server_is_asked() {
+    async fn any_refusal_rotates_to_the_next_server() {
         for status in [StatusCode::FORBIDDEN, StatusCode::GONE, StatusCode::SERVICE_UNAVAILABLE] {
-            let (first, second) = (refusing(status).await, refusing(status).await);
+            let (first, second) = (rejecting_server(status).await, rejecting_server(status).await);
             let servers = Servers::new(Channels::new(Security::Plain), vec![first.clone(), second.clone()]);
             let link = Link::new(servers.clone(), "n".into());
-            for asked in [&first, &second, &first] {
-                assert_eq!(servers.first().as_ref(), Some(asked));
+            for expected in [&first, &second, &first] {
+                assert_eq!(servers.first().as_ref(), Some(expected));
                 let refused = link.report(&[]).await.unwrap_err();
-                assert!(matches!(&refused, LinkError::Refused { server, .. } if server == asked), "{refused}");
+                assert!(matches!(&refused, LinkError::Refused { server, .. } if server == expected), "{refused}");
             }
         }
     }

@@ -4,11 +4,11 @@
 //! that exists and the current one is fully read. No symlink is followed, to a file or to the log directory, because a task may have
 //! replaced either.
 
-use crate::keeper::Entry;
+use crate::alloc_table::Entry;
 use crate::paths::{AllocPaths, LOGS, file_name};
 use bytes::Bytes;
 use floe_api::node::{LogError, LogPiece, LogRequest};
-use floe_forward::Folder;
+use floe_forward::LogDir;
 use futures::{StreamExt, stream, stream::BoxStream};
 use nix::libc::{O_CLOEXEC, O_NOFOLLOW, O_NONBLOCK};
 use std::{
@@ -20,13 +20,13 @@ use std::{
 };
 
 /// The size of one read.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 /// How often a following reader polls for new output.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A reader's position in the log.
 struct Cursor {
-    dir: Folder,
+    dir: LogDir,
     stem: String,
     number: u64,
     file: File,
@@ -34,14 +34,14 @@ struct Cursor {
 }
 
 /// The sorted numbers of one stream's log files.
-fn numbers(dir: &Folder, stem: &str) -> io::Result<Vec<u64>> {
+fn numbers(dir: &LogDir, stem: &str) -> io::Result<Vec<u64>> {
     let number = |name: &String| name.strip_prefix(stem)?.strip_prefix('.')?.parse().ok();
     let mut numbers: Vec<u64> = dir.names()?.iter().filter_map(number).collect();
     numbers.sort_unstable();
     Ok(numbers)
 }
 
-fn open(dir: &Folder, stem: &str, number: u64) -> io::Result<File> {
+fn open(dir: &LogDir, stem: &str, number: u64) -> io::Result<File> {
     // Without `O_NONBLOCK`, opening a FIFO would wait for a writer.
     let flags = O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK;
     let file = OpenOptions::new().read(true).custom_flags(flags).open(dir.path(&format!("{stem}.{number}")))?;
@@ -51,7 +51,7 @@ fn open(dir: &Folder, stem: &str, number: u64) -> io::Result<File> {
 impl Cursor {
     /// Opens at `offset` bytes from the start or the end of the concatenated files. Returns `None` if there is no file yet.
     fn open(root: &Path, logs: &str, stem: String, offset: u64, from_end: bool) -> io::Result<Option<Cursor>> {
-        let Some(dir) = Folder::open(root, Path::new(logs))? else { return Ok(None) };
+        let Some(dir) = LogDir::open(root, Path::new(logs))? else { return Ok(None) };
         let numbers = numbers(&dir, &stem)?;
         let mut sizes = Vec::new();
         for number in numbers {
@@ -76,7 +76,7 @@ impl Cursor {
     /// Reads the next chunk; `None` at the current end of the log.
     fn read(&mut self) -> io::Result<Option<LogPiece>> {
         loop {
-            let mut buffer = vec![0; PIECE_BYTES];
+            let mut buffer = vec![0; CHUNK_BYTES];
             let read = self.file.read(&mut buffer)?;
             if read > 0 {
                 buffer.truncate(read);
@@ -87,8 +87,8 @@ impl Cursor {
             let later = numbers(&self.dir, &self.stem)?.into_iter().find(|n| *n > self.number);
             let Some(next) = later else { return Ok(None) };
             // First read anything written to this file between the read above and the rotation.
-            let rest = self.file.metadata()?.len();
-            if rest > self.offset {
+            let len = self.file.metadata()?.len();
+            if len > self.offset {
                 continue;
             }
             self.file = open(&self.dir, &self.stem, next)?;
@@ -102,9 +102,9 @@ pub(crate) fn stderr_tail(paths: &AllocPaths, task: &str, bytes: u64) -> io::Res
     let mut tail = Vec::new();
     let Some(mut cursor) = Cursor::open(&paths.root, LOGS, format!("{}.stderr", file_name(task)), bytes, true)? else { return Ok(tail) };
     while (tail.len() as u64) < bytes
-        && let Some(piece) = cursor.read()?
+        && let Some(chunk) = cursor.read()?
     {
-        tail.extend(piece.data);
+        tail.extend(chunk.data);
     }
     Ok(tail)
 }
@@ -121,41 +121,41 @@ pub(crate) async fn read(
     }
     let stem = format!("{}.{}", file_name(&request.task), request.kind.as_str());
     let task = request.task.clone();
-    let failed = move |source| LogError::Io { task: task.clone(), source };
+    let io_error = move |source| LogError::Io { task: task.clone(), source };
     let cursor = loop {
         let (root, stem) = (paths.root.clone(), stem.clone());
         let open = tokio::task::spawn_blocking(move || Cursor::open(&root, LOGS, stem, request.offset, request.from_end)).await;
         match open.map_err(io::Error::other).and_then(|r| r) {
             Ok(Some(cursor)) => break cursor,
-            Ok(None) | Err(_) if request.follow && !entry.runner.has_ended() => tokio::time::sleep(LOOK_AGAIN).await,
+            Ok(None) | Err(_) if request.follow && !entry.runner.is_finished() => tokio::time::sleep(POLL_INTERVAL).await,
             Ok(None) => return Err(LogError::NotStarted { alloc: request.alloc, task: request.task }),
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(LogError::NotStarted { alloc: request.alloc, task: request.task }),
-            Err(e) => return Err(failed(e)),
+            Err(e) => return Err(io_error(e)),
         }
     };
     let follow = request.follow;
-    let pieces = stream::try_unfold((cursor, entry), move |(mut cursor, entry)| {
-        let failed = failed.clone();
+    let chunks = stream::try_unfold((cursor, entry), move |(mut cursor, entry)| {
+        let io_error = io_error.clone();
         async move {
             loop {
                 // Checked before the read, so that output written just before the exit is picked up by one more iteration.
-                let ended = entry.runner.has_ended();
-                let (back, piece) = tokio::task::spawn_blocking(move || {
-                    let piece = cursor.read();
-                    (cursor, piece)
+                let is_finished = entry.runner.is_finished();
+                let (returned, chunk) = tokio::task::spawn_blocking(move || {
+                    let chunk = cursor.read();
+                    (cursor, chunk)
                 })
                 .await
-                .map_err(|e| failed(io::Error::other(e)))?;
-                cursor = back;
-                match piece.map_err(&failed)? {
-                    Some(piece) => return Ok(Some((piece, (cursor, entry)))),
-                    None if !follow || ended => return Ok(None),
-                    None => tokio::time::sleep(LOOK_AGAIN).await,
+                .map_err(|e| io_error(io::Error::other(e)))?;
+                cursor = returned;
+                match chunk.map_err(&io_error)? {
+                    Some(chunk) => return Ok(Some((chunk, (cursor, entry)))),
+                    None if !follow || is_finished => return Ok(None),
+                    None => tokio::time::sleep(POLL_INTERVAL).await,
                 }
             }
         }
     });
-    Ok(pieces.boxed())
+    Ok(chunks.boxed())
 }
 
 #[cfg(test)]
@@ -175,11 +175,11 @@ mod tests {
         dir
     }
 
-    fn all(dir: &Path, offset: u64, from_end: bool) -> Option<String> {
+    fn read_all(dir: &Path, offset: u64, from_end: bool) -> Option<String> {
         let mut cursor = Cursor::open(dir, ".", "t.stdout".to_owned(), offset, from_end).unwrap()?;
         let mut text = Vec::new();
-        while let Some(piece) = cursor.read().unwrap() {
-            text.extend(piece.data);
+        while let Some(chunk) = cursor.read().unwrap() {
+            text.extend(chunk.data);
         }
         Some(String::from_utf8(text).unwrap())
     }
@@ -187,34 +187,34 @@ mod tests {
     #[test]
     fn rotated_files_are_one_stream_in_numeric_order() {
         let dir = files(&[(9, "nine "), (10, "ten "), (11, "")]);
-        assert_eq!(all(dir.path(), 0, false).unwrap(), "nine ten ");
-        assert_eq!(all(dir.path(), 5, false).unwrap(), "ten ");
-        assert_eq!(all(dir.path(), 7, false).unwrap(), "n ");
-        assert_eq!(all(dir.path(), 99, false).unwrap(), "");
-        assert_eq!(all(dir.path(), 6, true).unwrap(), "e ten ");
-        assert_eq!(all(dir.path(), 99, true).unwrap(), "nine ten ");
-        assert_eq!(all(files(&[]).path(), 0, false), None);
+        assert_eq!(read_all(dir.path(), 0, false).unwrap(), "nine ten ");
+        assert_eq!(read_all(dir.path(), 5, false).unwrap(), "ten ");
+        assert_eq!(read_all(dir.path(), 7, false).unwrap(), "n ");
+        assert_eq!(read_all(dir.path(), 99, false).unwrap(), "");
+        assert_eq!(read_all(dir.path(), 6, true).unwrap(), "e ten ");
+        assert_eq!(read_all(dir.path(), 99, true).unwrap(), "nine ten ");
+        assert_eq!(read_all(files(&[]).path(), 0, false), None);
     }
 
     #[test]
-    fn a_reader_goes_on_across_rotation() {
+    fn reader_continues_across_rotation() {
         let dir = files(&[(0, "a")]);
         let mut cursor = Cursor::open(dir.path(), ".", "t.stdout".to_owned(), 0, false).unwrap().unwrap();
         assert_eq!(cursor.read().unwrap().unwrap().data, "a");
         assert!(cursor.read().unwrap().is_none());
         fs::write(dir.path().join("t.stdout.1"), "b").unwrap();
-        let piece = cursor.read().unwrap().unwrap();
-        assert_eq!((piece.file.as_str(), piece.offset, &piece.data[..]), ("t.stdout.1", 1, &b"b"[..]));
+        let chunk = cursor.read().unwrap().unwrap();
+        assert_eq!((chunk.file.as_str(), chunk.offset, &chunk.data[..]), ("t.stdout.1", 1, &b"b"[..]));
     }
 
     #[test]
     fn links_are_not_followed() {
         let dir = files(&[]);
         std::os::unix::fs::symlink("/etc/passwd", dir.path().join("t.stdout.0")).unwrap();
-        assert_eq!(all(dir.path(), 0, false), None);
+        assert_eq!(read_all(dir.path(), 0, false), None);
     }
     #[test]
-    fn nobody_waits_for_a_pipe_in_the_place_of_a_file() {
+    fn fifo_in_place_of_a_file_does_not_block() {
         let dir = files(&[(1, "one")]);
         for name in ["t.stdout.0", "t.stdout.2"] {
             nix::unistd::mkfifo(&dir.path().join(name), nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_swapped_for_a_link_shows_nothing_else() {
+    fn symlink_swap_race_leaks_nothing() {
         let (dir, outside) = (files(&[]), files(&[(0, "secret")]));
         let at = |name: &str| dir.path().join(name);
         fs::create_dir(at("logs")).unwrap();
@@ -234,8 +234,8 @@ mod tests {
         std::os::unix::fs::symlink(outside.path().join("t.stdout.0"), at("logs/link")).unwrap();
         for (own, link) in [("logs", "link"), ("logs/t.stdout.0", "logs/link")] {
             while_swapped(&at(own), &at(link), || {
-                let piece = Cursor::open(dir.path(), "logs", "t.stdout".to_owned(), 0, false).unwrap().and_then(|mut c| c.read().unwrap());
-                piece.is_some_and(|piece| piece.data == "own" || panic!("{piece:?}"))
+                let chunk = Cursor::open(dir.path(), "logs", "t.stdout".to_owned(), 0, false).unwrap().and_then(|mut c| c.read().unwrap());
+                chunk.is_some_and(|chunk| chunk.data == "own" || panic!("{chunk:?}"))
             });
         }
     }

@@ -2,7 +2,7 @@
 //! agent restarts.
 
 use crate::{
-    db::{Change, Db, Said},
+    db::{Change, Db, DynamicMetadata},
     runner::Shared,
 };
 use floe_api::node::{NodeError, NodeMetadata};
@@ -10,86 +10,86 @@ use floe_model::{Node, StringMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The limit on all dynamic metadata together, in bytes. Every server stores it.
-const MOST: usize = 64 * 1024;
+const MAX_DYNAMIC_BYTES: usize = 64 * 1024;
 
 /// The node's metadata. `write_lock` is held until an update is on disk.
 pub(crate) struct Metadata {
-    known: Mutex<NodeMetadata>,
-    changes: tokio::sync::Mutex<()>,
+    state: Mutex<NodeMetadata>,
+    write_lock: tokio::sync::Mutex<()>,
 }
 
 impl Metadata {
-    pub(crate) fn new(configured: StringMap, said: Said) -> Self {
-        let known = NodeMetadata { meta: merged(&configured, &said), dynamic: said, configured };
-        Metadata { known: Mutex::new(known), changes: tokio::sync::Mutex::default() }
+    pub(crate) fn new(configured: StringMap, dynamic: DynamicMetadata) -> Self {
+        let state = NodeMetadata { meta: merged(&configured, &dynamic), dynamic, configured };
+        Metadata { state: Mutex::new(state), write_lock: tokio::sync::Mutex::default() }
     }
 
-    pub(crate) fn now(&self) -> NodeMetadata {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn get(&self) -> NodeMetadata {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn change(&self, change: impl FnOnce(&mut NodeMetadata)) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut known);
-        known.meta = merged(&known.configured, &known.dynamic);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut state);
+        state.meta = merged(&state.configured, &state.dynamic);
     }
 
     /// Replaces the configured values after a reload.
     pub(crate) fn configure(&self, configured: StringMap) {
-        self.change(|known| known.configured = configured);
+        self.change(|state| state.configured = configured);
     }
 
     /// Sets or unsets dynamic values, and persists them.
-    async fn say(&self, db: &Db, more: Said) -> Result<(), NodeError> {
-        let _alone = self.changes.lock().await;
-        let before = self.now();
-        let said = joined(&before, more)?;
-        if said != before.dynamic {
-            db.write(vec![Change::Said(said.clone())]).await.map_err(|e| NodeError::Failed(e.to_string()))?;
+    async fn update(&self, db: &Db, updates: DynamicMetadata) -> Result<(), NodeError> {
+        let _guard = self.write_lock.lock().await;
+        let before = self.get();
+        let dynamic = apply_updates(&before, updates)?;
+        if dynamic != before.dynamic {
+            db.write(vec![Change::Metadata(dynamic.clone())]).await.map_err(|e| NodeError::Failed(e.to_string()))?;
         }
-        self.change(|known| known.dynamic = said);
+        self.change(|state| state.dynamic = dynamic);
         Ok(())
     }
 }
 
 /// Updates the dynamic metadata and publishes the changed node to the servers.
-pub(crate) async fn say(shared: Arc<Shared>, more: Said) -> Result<NodeMetadata, NodeError> {
-    shared.metadata.say(&shared.db, more).await?;
+pub(crate) async fn update(shared: Arc<Shared>, updates: DynamicMetadata) -> Result<NodeMetadata, NodeError> {
+    shared.metadata.update(&shared.db, updates).await?;
     shared.node.send_if_modified(|node| {
         // Read inside the closure, so that of two concurrent updates the newer is published last.
-        let meta = shared.metadata.now().meta;
-        let is_new = node.meta != meta;
-        if is_new {
+        let meta = shared.metadata.get().meta;
+        let is_changed = node.meta != meta;
+        if is_changed {
             *node = Arc::new(Node { meta, ..(**node).clone() });
         }
-        is_new
+        is_changed
     });
-    Ok(shared.metadata.now())
+    Ok(shared.metadata.get())
 }
 
-fn merged(configured: &StringMap, said: &Said) -> StringMap {
-    let kept = configured.iter().filter(|(key, _)| !said.contains_key(*key)).map(|(key, value)| (key.clone(), value.clone()));
-    kept.chain(said.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)))).collect()
+fn merged(configured: &StringMap, dynamic: &DynamicMetadata) -> StringMap {
+    let kept = configured.iter().filter(|(key, _)| !dynamic.contains_key(*key)).map(|(key, value)| (key.clone(), value.clone()));
+    kept.chain(dynamic.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)))).collect()
 }
 
 /// The dynamic metadata after applying `updates`. Values equal to the configured ones, and unsets of keys that are not configured, are
 /// dropped.
-fn joined(before: &NodeMetadata, more: Said) -> Result<Said, NodeError> {
+fn apply_updates(before: &NodeMetadata, updates: DynamicMetadata) -> Result<DynamicMetadata, NodeError> {
     if let Some(key) =
-        more.keys().find(|key| key.is_empty() || key.contains(|c: char| c.is_whitespace() || c.is_control() || "{}$\"".contains(c)))
+        updates.keys().find(|key| key.is_empty() || key.contains(|c: char| c.is_whitespace() || c.is_control() || "{}$\"".contains(c)))
     {
         return Err(NodeError::Invalid(format!(
             "{key:?} is not a valid node metadata key: jobs must be able to reference it as ${{meta.KEY}}"
         )));
     }
-    let mut said = before.dynamic.clone();
-    said.extend(more);
-    said.retain(|key, value| value.as_ref() != before.configured.get(key));
-    let bytes: usize = said.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, String::len)).sum();
-    if bytes > MOST {
-        return Err(NodeError::Invalid(format!("dynamic node metadata would total {bytes} bytes; the limit is {MOST}")));
+    let mut dynamic = before.dynamic.clone();
+    dynamic.extend(updates);
+    dynamic.retain(|key, value| value.as_ref() != before.configured.get(key));
+    let bytes: usize = dynamic.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, String::len)).sum();
+    if bytes > MAX_DYNAMIC_BYTES {
+        return Err(NodeError::Invalid(format!("dynamic node metadata would total {bytes} bytes; the limit is {MAX_DYNAMIC_BYTES}")));
     }
-    Ok(said)
+    Ok(dynamic)
 }
 
 #[cfg(test)]
@@ -101,27 +101,27 @@ mod tests {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
-    fn said(pairs: &[(&str, Option<&str>)]) -> Said {
+    fn dynamic(pairs: &[(&str, Option<&str>)]) -> DynamicMetadata {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned))).collect()
     }
 
     #[test]
-    fn what_was_said_wins_until_it_is_taken_back() {
-        let metadata = Metadata::new(map(&[("rack", "r1"), ("old", "1")]), said(&[("rack", Some("r2")), ("old", None)]));
-        assert_eq!(metadata.now().meta, map(&[("rack", "r2")]));
-        let next = joined(&metadata.now(), said(&[("rack", None), ("new", Some("")), ("never", None)])).unwrap();
-        assert_eq!(next, said(&[("rack", None), ("old", None), ("new", Some(""))]));
+    fn dynamic_values_override_until_unset() {
+        let metadata = Metadata::new(map(&[("rack", "r1"), ("old", "1")]), dynamic(&[("rack", Some("r2")), ("old", None)]));
+        assert_eq!(metadata.get().meta, map(&[("rack", "r2")]));
+        let next = apply_updates(&metadata.get(), dynamic(&[("rack", None), ("new", Some("")), ("never", None)])).unwrap();
+        assert_eq!(next, dynamic(&[("rack", None), ("old", None), ("new", Some(""))]));
         metadata.configure(map(&[("rack", "r3"), ("more", "x")]));
-        assert_eq!(metadata.now().meta, map(&[("rack", "r2"), ("more", "x")]));
+        assert_eq!(metadata.get().meta, map(&[("rack", "r2"), ("more", "x")]));
     }
 
     #[test]
-    fn what_no_job_could_name_or_no_server_should_keep_is_refused() {
-        let metadata = Metadata::new(StringMap::new(), Said::new()).now();
+    fn invalid_keys_and_oversized_values_are_refused() {
+        let metadata = Metadata::new(StringMap::new(), DynamicMetadata::new()).get();
         for key in ["", "a b", "x}"] {
-            assert!(matches!(joined(&metadata, said(&[(key, Some("x"))])), Err(NodeError::Invalid(_))), "{key:?}");
+            assert!(matches!(apply_updates(&metadata, dynamic(&[(key, Some("x"))])), Err(NodeError::Invalid(_))), "{key:?}");
         }
-        let long = "x".repeat(MOST);
-        assert!(joined(&metadata, said(&[("k", Some(&long))])).unwrap_err().to_string().contains("65537 bytes"));
+        let long = "x".repeat(MAX_DYNAMIC_BYTES);
+        assert!(apply_updates(&metadata, dynamic(&[("k", Some(&long))])).unwrap_err().to_string().contains("65537 bytes"));
     }
 }

@@ -1,11 +1,11 @@
 //! The client's metrics, with Nomad's names and labels. Usage is measured when it is scraped.
 
 use crate::{
+    alloc_table::{Entry, Registry},
     disk,
-    keeper::{Entry, Registry},
     paths::NodePaths,
     report::Reporter,
-    usage::Looks,
+    usage::Sampler,
 };
 use floe_api::node::{HostStats, ResourceUsage, Sample};
 use floe_model::{AllocClientStatus, Allocation, Nanos, Node, resources::Amounts};
@@ -22,38 +22,38 @@ fn labelled(labels: &Labels, metrics: &[Metric]) -> Vec<Sample> {
     metrics.iter().map(|&(name, help, value)| Sample { name, help, labels: labels.clone(), value }).collect()
 }
 
-fn node_labels(node: &Node, more: &[(&'static str, &str)]) -> Labels {
+fn node_labels(node: &Node, extra: &[(&'static str, &str)]) -> Labels {
     let class = if node.node_class.is_empty() { "none" } else { &node.node_class };
-    let own = [
+    let base = [
         ("datacenter", node.datacenter.as_str()),
         ("host", &node.name),
         ("node_class", class),
         ("node_id", node.id.as_str()),
         ("node_pool", &node.node_pool),
     ];
-    own.iter().chain(more).map(|(name, value)| (*name, (*value).to_owned())).collect()
+    base.iter().chain(extra).map(|(name, value)| (*name, (*value).to_owned())).collect()
 }
 
 /// Allocation counts and allocated resources.
-pub(crate) fn of_client(node: &Node, registry: &Registry, reporter: &Reporter, uptime: Nanos) -> Vec<Sample> {
+pub(crate) fn client_samples(node: &Node, registry: &Registry, reporter: &Reporter, uptime: Nanos) -> Vec<Sample> {
     let (mut running, mut pending, mut blocked, mut migrating, mut terminal) = (0.0, 0.0, 0.0, 0.0, 0.0);
-    let mut held = Amounts::default();
+    let mut allocated = Amounts::default();
     let entries = registry.read();
     for Entry { alloc, runner } in entries.values() {
-        if runner.has_ended() {
+        if runner.is_finished() {
             terminal += 1.0;
             continue;
         }
-        held = held.plus(alloc.allocated_resources.amounts());
+        allocated = allocated.plus(alloc.allocated_resources.amounts());
         let is_pending = reporter.status(&alloc.id).is_none_or(|status| status == AllocClientStatus::Pending);
         *match entries.get(&alloc.previous_allocation) {
             _ if !is_pending => &mut running,
-            Some(previous) if !previous.runner.has_ended() => &mut blocked,
-            None if disk::wants_to_travel(alloc) => &mut migrating,
+            Some(previous) if !previous.runner.is_finished() => &mut blocked,
+            None if disk::should_migrate(alloc) => &mut migrating,
             _ => &mut pending,
         } += 1.0;
     }
-    let free = node.capacity().minus(held);
+    let free = node.capacity().minus(allocated);
     labelled(
         &node_labels(node, &[]),
         &[
@@ -63,9 +63,9 @@ pub(crate) fn of_client(node: &Node, registry: &Registry, reporter: &Reporter, u
             ("nomad_client_allocations_migrating", "Pending allocations that take over data from another node", migrating),
             ("nomad_client_allocations_pending", "Other pending allocations", pending),
             ("nomad_client_allocations_terminal", "Terminal allocations that are not yet garbage-collected", terminal),
-            ("nomad_client_allocated_cpu", "Allocated CPU in MHz", held.cpu_mhz as f64),
-            ("nomad_client_allocated_memory", "Allocated memory in MiB", held.memory_mb as f64),
-            ("nomad_client_allocated_disk", "Allocated disk in MiB", held.disk_mb as f64),
+            ("nomad_client_allocated_cpu", "Allocated CPU in MHz", allocated.cpu_mhz as f64),
+            ("nomad_client_allocated_memory", "Allocated memory in MiB", allocated.memory_mb as f64),
+            ("nomad_client_allocated_disk", "Allocated disk in MiB", allocated.disk_mb as f64),
             ("nomad_client_unallocated_cpu", "Unallocated CPU in MHz", free.cpu_mhz as f64),
             ("nomad_client_unallocated_memory", "Unallocated memory in MiB", free.memory_mb as f64),
             ("nomad_client_unallocated_disk", "Unallocated disk in MiB", free.disk_mb as f64),
@@ -74,19 +74,19 @@ pub(crate) fn of_client(node: &Node, registry: &Registry, reporter: &Reporter, u
 }
 
 /// The usage of the host and of the running tasks of `entries`. Values that cannot be measured are omitted.
-pub(crate) async fn measure(looks: Looks, paths: NodePaths, node: Arc<Node>, entries: Vec<Entry>) -> Vec<Sample> {
-    let allocs = entries.into_iter().map(|entry| measure_tasks(looks.clone(), node.clone(), entry));
-    let (host, tasks) = join(looks.clone().of_host(paths, node.clone()), join_all(allocs)).await;
-    host.iter().flat_map(|host| of_host(&node, host)).chain(tasks.into_iter().flatten()).collect()
+pub(crate) async fn measure(sampler: Sampler, paths: NodePaths, node: Arc<Node>, entries: Vec<Entry>) -> Vec<Sample> {
+    let allocs = entries.into_iter().map(|entry| measure_tasks(sampler.clone(), node.clone(), entry));
+    let (host, tasks) = join(sampler.clone().host_usage(paths, node.clone()), join_all(allocs)).await;
+    host.iter().flat_map(|host| host_samples(&node, host)).chain(tasks.into_iter().flatten()).collect()
 }
 
-async fn measure_tasks(looks: Looks, node: Arc<Node>, Entry { alloc, runner }: Entry) -> Vec<Sample> {
+async fn measure_tasks(sampler: Sampler, node: Arc<Node>, Entry { alloc, runner }: Entry) -> Vec<Sample> {
     let processes = runner.processes().await;
-    let usage = looks.of_alloc(alloc.id.clone(), processes, node.clone()).await.unwrap_or_default();
-    usage.tasks.iter().flat_map(|(task, usage)| of_task(&node, &alloc, task, &usage.resource_usage)).collect()
+    let usage = sampler.alloc_usage(alloc.id.clone(), processes, node.clone()).await.unwrap_or_default();
+    usage.tasks.iter().flat_map(|(task, usage)| task_samples(&node, &alloc, task, &usage.resource_usage)).collect()
 }
 
-fn of_host(node: &Node, host: &HostStats) -> Vec<Sample> {
+fn host_samples(node: &Node, host: &HostStats) -> Vec<Sample> {
     let mut samples = labelled(
         &node_labels(node, &[]),
         &[
@@ -118,7 +118,7 @@ fn of_host(node: &Node, host: &HostStats) -> Vec<Sample> {
     samples
 }
 
-fn of_task(node: &Node, alloc: &Allocation, task: &str, ResourceUsage { memory, cpu, .. }: &ResourceUsage) -> Vec<Sample> {
+fn task_samples(node: &Node, alloc: &Allocation, task: &str, ResourceUsage { memory, cpu, .. }: &ResourceUsage) -> Vec<Sample> {
     let job = alloc.job.as_deref();
     let labels = [
         ("alloc_id", alloc.id.as_str()),

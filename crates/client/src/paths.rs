@@ -24,8 +24,8 @@ const MAX_PLAIN_NAME: usize = 80;
 
 /// A task's name for use in file names: the name itself if it is safe, otherwise its digest.
 pub(crate) fn file_name(task: &str) -> String {
-    let harmless = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
-    if !task.is_empty() && task.len() <= MAX_PLAIN_NAME && task.bytes().all(harmless) {
+    let is_safe = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
+    if !task.is_empty() && task.len() <= MAX_PLAIN_NAME && task.bytes().all(is_safe) {
         return task.to_owned();
     }
     let digest = Sha256::digest(task.as_bytes());
@@ -65,15 +65,21 @@ impl NodePaths {
     }
 
     pub(crate) fn new(data: &Path) -> Self {
-        let own = |name: &str| data.join("client").join(name);
-        Self { allocs: data.join("alloc"), shims: own("shims"), images: own("images"), packages: own("nix"), forwarders: own("logs") }
+        let client_dir = |name: &str| data.join("client").join(name);
+        Self {
+            allocs: data.join("alloc"),
+            shims: client_dir("shims"),
+            images: client_dir("images"),
+            packages: client_dir("nix"),
+            forwarders: client_dir("logs"),
+        }
     }
     /// The parent of all allocation directories.
     pub(crate) fn allocs(&self) -> &Path {
         &self.allocs
     }
     /// Prefetched artifacts. They are inside the allocations directory, which may be a mount, so that they can be moved by renaming.
-    pub(crate) fn fetched(&self) -> PathBuf {
+    pub(crate) fn prefetched(&self) -> PathBuf {
         self.allocs.join(".fetched")
     }
     /// The directory of shim records.

@@ -5,7 +5,7 @@
 //! resolved beneath a descriptor on both sides, without following symlinks. Symlinks in the artifact must stay within it, and special files
 //! are skipped.
 
-use crate::files::{Attributes, WriteError, names, open_below, replace};
+use crate::files::{Attributes, WriteError, components, open_beneath, replace};
 use floe_runtime::Project;
 use nix::{
     dir::Dir,
@@ -50,15 +50,15 @@ pub(crate) enum PlaceError {
     #[error(transparent)]
     Write(#[from] WriteError),
     #[error("{path}: {source}{}", if matches!(.source, Errno::ELOOP | Errno::ENOTDIR | Errno::EISDIR | Errno::EEXIST) { " (something else of this name is in the way)" } else { "" })]
-    Refused {
+    Syscall {
         path: String,
         #[source]
         source: Errno,
     },
     #[error("the link {path} points to {target:?}, which is outside the copied files")]
-    LeadsOut { path: String, target: String },
+    SymlinkEscape { path: String, target: String },
     #[error("it has more than {MAX_ENTRIES} files")]
-    TooMany,
+    TooManyEntries,
     #[error("its directories are more than {MAX_DEPTH} deep")]
     TooDeep,
     #[error("{0} is too large for the task's secrets")]
@@ -69,87 +69,88 @@ pub(crate) enum PlaceError {
 ///
 /// # Errors
 /// If the path escapes the task directory.
-pub(crate) fn parts(relative: &str) -> Result<Vec<&OsStr>, WriteError> {
+pub(crate) fn split_destination(relative: &str) -> Result<Vec<&OsStr>, WriteError> {
     match relative.trim_end_matches('/') {
         "" | "." => Ok(Vec::new()),
-        _ => names(relative).ok_or_else(|| WriteError::Outside(relative.to_owned())),
+        _ => components(relative).ok_or_else(|| WriteError::PathEscape(relative.to_owned())),
     }
 }
 
 /// Moves `from`, a directory's contents or a single file, to `relative` beneath `base`. Existing directories are merged, and existing files
 /// are replaced.
-pub(crate) fn take(from: &Path, folder: &Path, relative: &str, owner: Owner) -> Result<(), PlaceError> {
-    let refused = |source| PlaceError::Refused { path: relative.to_owned(), source };
-    let open =
-        |path: &Path| nix::fcntl::open(path, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(refused);
-    let parts = parts(relative)?;
-    let (stage, number) = (from.parent().unwrap_or(from), from.file_name().unwrap_or_default());
+pub(crate) fn install(from: &Path, base: &Path, relative: &str, owner: Owner) -> Result<(), PlaceError> {
+    let syscall_error = |source| PlaceError::Syscall { path: relative.to_owned(), source };
+    let open = |path: &Path| {
+        nix::fcntl::open(path, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(syscall_error)
+    };
+    let parts = split_destination(relative)?;
+    let (stage, staged_name) = (from.parent().unwrap_or(from), from.file_name().unwrap_or_default());
     let stage = open(stage)?;
-    let mut work = Work { owner, left: MAX_ENTRIES };
-    let mut to = open(folder)?;
-    match open_below(&stage, number, OFlag::O_DIRECTORY, Mode::empty()) {
+    let mut installer = Installer { owner, remaining: MAX_ENTRIES };
+    let mut to = open(base)?;
+    match open_beneath(&stage, staged_name, OFlag::O_DIRECTORY, Mode::empty()) {
         Ok(tree) => {
-            work.check(&tree, 0)?;
+            installer.validate(&tree, 0)?;
             for part in parts {
-                to = work.enter(&to, part)?;
+                to = installer.ensure_dir(&to, part)?;
             }
-            work.merge(&tree, &to)
+            installer.merge(&tree, &to)
         }
         Err(Errno::ENOTDIR) => {
-            let (name, above) = parts.split_last().ok_or_else(|| refused(Errno::EISDIR))?;
-            for part in above {
-                to = work.enter(&to, part)?;
+            let (name, parents) = parts.split_last().ok_or_else(|| syscall_error(Errno::EISDIR))?;
+            for part in parents {
+                to = installer.ensure_dir(&to, part)?;
             }
-            work.file(&stage, number, &to, name)
+            installer.file(&stage, staged_name, &to, name)
         }
-        Err(errno) => Err(refused(errno)),
+        Err(errno) => Err(syscall_error(errno)),
     }
 }
 
-struct Work {
+struct Installer {
     owner: Owner,
-    left: u64,
+    remaining: u64,
 }
 
-fn refused(name: &OsStr) -> impl Fn(Errno) -> PlaceError + '_ {
-    move |source| PlaceError::Refused { path: name.to_string_lossy().into_owned(), source }
+fn syscall_error(name: &OsStr) -> impl Fn(Errno) -> PlaceError + '_ {
+    move |source| PlaceError::Syscall { path: name.to_string_lossy().into_owned(), source }
 }
 
-impl Work {
+impl Installer {
     fn ids(&self) -> (Option<Uid>, Option<Gid>) {
         (Some(Uid::from_raw(self.owner.uid)), Some(Gid::from_raw(self.owner.gid)))
     }
 
     /// Opens a subdirectory on the task's side, creating it if it is missing.
-    fn enter(&self, at: &OwnedFd, name: &OsStr) -> Result<OwnedFd, PlaceError> {
-        let made = match mkdirat(at.as_fd(), name, Mode::from_bits_truncate(0o755)) {
+    fn ensure_dir(&self, parent: &OwnedFd, name: &OsStr) -> Result<OwnedFd, PlaceError> {
+        let created = match mkdirat(parent.as_fd(), name, Mode::from_bits_truncate(0o755)) {
             Ok(()) => true,
             Err(Errno::EEXIST) => false,
-            Err(errno) => return Err(refused(name)(errno)),
+            Err(errno) => return Err(syscall_error(name)(errno)),
         };
-        let folder = open_below(at, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(refused(name))?;
-        if made {
+        let dir = open_beneath(parent, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(syscall_error(name))?;
+        if created {
             let (uid, gid) = self.ids();
             // Set the mode explicitly, regardless of the umask.
-            fchmod(&folder, Mode::from_bits_truncate(0o755)).and_then(|()| fchown(&folder, uid, gid)).map_err(refused(name))?;
+            fchmod(&dir, Mode::from_bits_truncate(0o755)).and_then(|()| fchown(&dir, uid, gid)).map_err(syscall_error(name))?;
         }
-        Ok(folder)
+        Ok(dir)
     }
 
     /// Validates the whole tree before anything is moved.
-    fn check(&mut self, from: &OwnedFd, depth: usize) -> Result<(), PlaceError> {
+    fn validate(&mut self, from: &OwnedFd, depth: usize) -> Result<(), PlaceError> {
         if depth > MAX_DEPTH {
             return Err(PlaceError::TooDeep);
         }
         for (name, kind) in entries(from)? {
-            self.left = self.left.checked_sub(1).ok_or(PlaceError::TooMany)?;
+            self.remaining = self.remaining.checked_sub(1).ok_or(PlaceError::TooManyEntries)?;
             if kind == SFlag::S_IFDIR {
-                self.check(&inner(from, &name)?, depth + 1)?;
+                self.validate(&open_subdir(from, &name)?, depth + 1)?;
             } else if kind == SFlag::S_IFLNK {
-                let target = readlinkat(from, name.as_os_str()).map_err(refused(&name))?;
-                if !stays(Path::new(&target), depth) {
+                let target = readlinkat(from, name.as_os_str()).map_err(syscall_error(&name))?;
+                if !stays_inside(Path::new(&target), depth) {
                     let target = target.to_string_lossy().into_owned();
-                    return Err(PlaceError::LeadsOut { path: name.to_string_lossy().into_owned(), target });
+                    return Err(PlaceError::SymlinkEscape { path: name.to_string_lossy().into_owned(), target });
                 }
             }
         }
@@ -159,9 +160,9 @@ impl Work {
     fn merge(&self, from: &OwnedFd, to: &OwnedFd) -> Result<(), PlaceError> {
         for (name, kind) in entries(from)? {
             match kind {
-                SFlag::S_IFDIR => self.merge(&inner(from, &name)?, &self.enter(to, &name)?)?,
+                SFlag::S_IFDIR => self.merge(&open_subdir(from, &name)?, &self.ensure_dir(to, &name)?)?,
                 SFlag::S_IFREG => self.file(from, &name, to, &name)?,
-                SFlag::S_IFLNK => self.link(from, &name, to)?,
+                SFlag::S_IFLNK => self.copy_symlink(from, &name, to)?,
                 _ => {}
             }
         }
@@ -169,41 +170,41 @@ impl Work {
     }
 
     fn file(&self, from: &OwnedFd, name: &OsStr, to: &OwnedFd, new_name: &OsStr) -> Result<(), PlaceError> {
-        let failed = refused(new_name);
-        let file = open_below(from, name, OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()).map_err(&failed)?;
-        let about = fstat(&file).map_err(&failed)?;
-        if SFlag::from_bits_truncate(about.st_mode) & SFlag::S_IFMT != SFlag::S_IFREG {
+        let failed = syscall_error(new_name);
+        let file = open_beneath(from, name, OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()).map_err(&failed)?;
+        let stat = fstat(&file).map_err(&failed)?;
+        if SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT != SFlag::S_IFREG {
             return Err(failed(Errno::EINVAL));
         }
         let (uid, gid) = self.ids();
         fchown(&file, uid, gid).map_err(&failed)?;
         // Strip the setuid, setgid and sticky bits, which are of no use to a task.
-        fchmod(&file, Mode::from_bits_truncate(about.st_mode & 0o777)).map_err(&failed)?;
+        fchmod(&file, Mode::from_bits_truncate(stat.st_mode & 0o777)).map_err(&failed)?;
         // A file downloaded before the allocation directory existed is not in its quota project yet, so the rename would fail.
         if let Some(project) = Project::of(to) {
             project.assign(&file).map_err(|error| failed(Errno::from_raw(error.io().raw_os_error().unwrap_or_default())))?;
         }
         match renameat(from, name, to, new_name) {
-            Err(Errno::EXDEV) => self.copy(File::from(file), about.st_mode & 0o777, to, new_name),
+            Err(Errno::EXDEV) => self.copy_file(File::from(file), stat.st_mode & 0o777, to, new_name),
             result => result.map_err(failed),
         }
     }
 
     /// Copies a file to another file system, namely the task's secrets directory.
-    fn copy(&self, file: File, mode: u32, to: &OwnedFd, name: &OsStr) -> Result<(), PlaceError> {
-        let shown = name.to_string_lossy();
+    fn copy_file(&self, file: File, mode: u32, to: &OwnedFd, name: &OsStr) -> Result<(), PlaceError> {
+        let display_name = name.to_string_lossy();
         let mut content = Vec::new();
         let read = file.take(MAX_COPIED_BYTES + 1).read_to_end(&mut content);
-        read.map_err(|source| WriteError::Io { path: shown.clone().into_owned(), source })?;
+        read.map_err(|source| WriteError::Io { path: display_name.clone().into_owned(), source })?;
         if content.len() as u64 > MAX_COPIED_BYTES {
-            return Err(PlaceError::TooLarge(shown.into_owned()));
+            return Err(PlaceError::TooLarge(display_name.into_owned()));
         }
         let attributes = Attributes { mode, uid: Some(self.owner.uid), gid: Some(self.owner.gid) };
-        Ok(replace(to, name, &content, attributes, &shown)?)
+        Ok(replace(to, name, &content, attributes, &display_name)?)
     }
 
-    fn link(&self, from: &OwnedFd, name: &OsStr, to: &OwnedFd) -> Result<(), PlaceError> {
-        let failed = refused(name);
+    fn copy_symlink(&self, from: &OwnedFd, name: &OsStr, to: &OwnedFd) -> Result<(), PlaceError> {
+        let failed = syscall_error(name);
         let target = readlinkat(from, name).map_err(&failed)?;
         match unlinkat(to, name, UnlinkatFlags::NoRemoveDir) {
             Ok(()) | Err(Errno::ENOENT) => {}
@@ -215,22 +216,22 @@ impl Work {
     }
 }
 
-fn inner(folder: &OwnedFd, name: &OsStr) -> Result<OwnedFd, PlaceError> {
-    open_below(folder, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(refused(name))
+fn open_subdir(dir: &OwnedFd, name: &OsStr) -> Result<OwnedFd, PlaceError> {
+    open_beneath(dir, name, OFlag::O_DIRECTORY, Mode::empty()).map_err(syscall_error(name))
 }
 
 /// Lists a directory's entries with their file types.
-fn entries(folder: &OwnedFd) -> Result<Vec<(OsString, SFlag)>, PlaceError> {
+fn entries(dir: &OwnedFd) -> Result<Vec<(OsString, SFlag)>, PlaceError> {
     let here = OsStr::new(".");
     // Use a separate descriptor, because listing advances its offset.
-    let mut listed = Dir::from_fd(inner(folder, here)?).map_err(refused(here))?;
+    let mut listing = Dir::from_fd(open_subdir(dir, here)?).map_err(syscall_error(here))?;
     let mut found = Vec::new();
-    for entry in listed.iter() {
-        let entry = entry.map_err(refused(here))?;
+    for entry in listing.iter() {
+        let entry = entry.map_err(syscall_error(here))?;
         let name = OsStr::from_bytes(entry.file_name().to_bytes());
         if name != "." && name != ".." {
-            let about = fstatat(folder, name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(refused(name))?;
-            found.push((name.to_owned(), SFlag::from_bits_truncate(about.st_mode) & SFlag::S_IFMT));
+            let stat = fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(syscall_error(name))?;
+            found.push((name.to_owned(), SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT));
         }
     }
     Ok(found)
@@ -239,7 +240,7 @@ fn entries(folder: &OwnedFd) -> Result<Vec<(OsString, SFlag)>, PlaceError> {
 /// Whether a symlink `depth` directories deep stays within the artifact. `..` is allowed only at the start of the target, because after a
 /// name its
 /// meaning depends on other symlinks.
-fn stays(target: &Path, depth: usize) -> bool {
+fn stays_inside(target: &Path, depth: usize) -> bool {
     let mut parts = target.components().filter(|part| *part != Component::CurDir).peekable();
     let mut up = 0;
     while parts.next_if_eq(&Component::ParentDir).is_some() {
@@ -259,7 +260,7 @@ mod tests {
     };
 
     /// Creates a staging directory containing `0`, and a task directory containing `local`.
-    fn folders() -> (tempfile::TempDir, tempfile::TempDir) {
+    fn create_dirs() -> (tempfile::TempDir, tempfile::TempDir) {
         let (stage, task) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::create_dir(stage.path().join("0")).unwrap();
         fs::create_dir(task.path().join("local")).unwrap();
@@ -267,77 +268,77 @@ mod tests {
     }
 
     #[test]
-    fn files_arrive_and_fill_what_is_there() {
-        let (stage, task) = folders();
-        let (from, at) = (stage.path().join("0"), task.path().join("local/app"));
-        fs::create_dir_all(at.join("bin")).unwrap();
-        fs::write(at.join("bin/old"), "old").unwrap();
+    fn files_are_merged_into_existing_dirs() {
+        let (stage, task) = create_dirs();
+        let (from, target) = (stage.path().join("0"), task.path().join("local/app"));
+        fs::create_dir_all(target.join("bin")).unwrap();
+        fs::write(target.join("bin/old"), "old").unwrap();
         fs::create_dir(from.join("bin")).unwrap();
         fs::write(from.join("bin/app"), "app").unwrap();
         fs::set_permissions(from.join("bin/app"), fs::Permissions::from_mode(0o6755)).unwrap();
         symlink("../bin/app", from.join("bin/link")).unwrap();
         nix::unistd::mkfifo(&from.join("pipe"), Mode::S_IRWXU).unwrap();
-        take(&from, task.path(), "local/app/", Owner { uid: 7, gid: 8 }).unwrap();
-        assert_eq!(fs::read_to_string(at.join("bin/link")).unwrap(), "app");
-        assert_eq!(fs::read_to_string(at.join("bin/old")).unwrap(), "old");
-        let about = fs::metadata(at.join("bin/app")).unwrap();
-        assert_eq!((about.uid(), about.gid(), about.mode() & 0o7777), (7, 8, 0o755));
-        assert!(!at.join("pipe").exists());
+        install(&from, task.path(), "local/app/", Owner { uid: 7, gid: 8 }).unwrap();
+        assert_eq!(fs::read_to_string(target.join("bin/link")).unwrap(), "app");
+        assert_eq!(fs::read_to_string(target.join("bin/old")).unwrap(), "old");
+        let stat = fs::metadata(target.join("bin/app")).unwrap();
+        assert_eq!((stat.uid(), stat.gid(), stat.mode() & 0o7777), (7, 8, 0o755));
+        assert!(!target.join("pipe").exists());
         // A single file is installed as the destination itself.
         fs::write(stage.path().join("1"), "one").unwrap();
-        take(&stage.path().join("1"), task.path(), "local/app/conf", Owner::ROOT).unwrap();
-        assert_eq!(fs::read_to_string(at.join("conf")).unwrap(), "one");
+        install(&stage.path().join("1"), task.path(), "local/app/conf", Owner::ROOT).unwrap();
+        assert_eq!(fs::read_to_string(target.join("conf")).unwrap(), "one");
     }
 
     #[test]
-    fn nothing_leads_out_on_either_side() {
-        let (stage, task) = folders();
+    fn neither_source_nor_destination_can_escape() {
+        let (stage, task) = create_dirs();
         let outside = tempfile::tempdir().unwrap();
         let from = stage.path().join("0");
         fs::write(from.join("file"), "x").unwrap();
         symlink(outside.path(), task.path().join("local/link")).unwrap();
-        let refused = |to: &str| take(&from, task.path(), to, Owner::ROOT).unwrap_err().to_string();
-        assert!(refused("local/link").contains("in the way"));
-        assert!(refused("local/link/deeper").contains("in the way"));
+        let error_for = |to: &str| install(&from, task.path(), to, Owner::ROOT).unwrap_err().to_string();
+        assert!(error_for("local/link").contains("in the way"));
+        assert!(error_for("local/link/deeper").contains("in the way"));
         for outside in ["../x", "local/../../x", "/etc"] {
-            assert!(refused(outside).contains("not below the task's directory"), "{outside}");
+            assert!(error_for(outside).contains("not below the task's directory"), "{outside}");
         }
         symlink(outside.path(), from.join("bad")).unwrap();
-        assert!(refused("local").contains("outside the copied files"));
+        assert!(error_for("local").contains("outside the copied files"));
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
         // A compromised helper may leave a symlink in place of its files.
         symlink(outside.path(), stage.path().join("1")).unwrap();
-        take(&stage.path().join("1"), task.path(), "local/x", Owner::ROOT).unwrap_err();
+        install(&stage.path().join("1"), task.path(), "local/x", Owner::ROOT).unwrap_err();
     }
 
     #[test]
-    fn links_stay_among_their_files() {
+    fn symlinks_must_stay_inside_the_artifact() {
         for (target, depth) in [("a", 0), ("./a/b", 0), ("../a", 1), ("../../a/b", 2), ("..", 1), (".", 0)] {
-            assert!(stays(Path::new(target), depth), "{target} {depth}");
+            assert!(stays_inside(Path::new(target), depth), "{target} {depth}");
         }
         for (target, depth) in [("/a", 0), ("..", 0), ("../a", 0), ("../../a", 1), ("a/../b", 3), ("../a/..", 3)] {
-            assert!(!stays(Path::new(target), depth), "{target} {depth}");
+            assert!(!stays_inside(Path::new(target), depth), "{target} {depth}");
         }
     }
 
     #[test]
-    fn folders_are_taken_up_to_the_bound() {
-        for (depth, taken) in [(MAX_DEPTH, true), (MAX_DEPTH + 1, false)] {
-            let (stage, task) = folders();
+    fn dir_depth_is_limited() {
+        for (depth, is_accepted) in [(MAX_DEPTH, true), (MAX_DEPTH + 1, false)] {
+            let (stage, task) = create_dirs();
             fs::create_dir_all(stage.path().join("0").join("d/".repeat(depth))).unwrap();
-            assert_eq!(take(&stage.path().join("0"), task.path(), "local", Owner::ROOT).is_ok(), taken, "{depth}");
+            assert_eq!(install(&stage.path().join("0"), task.path(), "local", Owner::ROOT).is_ok(), is_accepted, "{depth}");
         }
     }
     #[test]
-    fn a_folder_that_is_swapped_for_a_link_gets_no_files_elsewhere() {
-        let (stage, task) = folders();
+    fn racing_symlink_swap_cannot_redirect_files() {
+        let (stage, task) = create_dirs();
         let outside = tempfile::tempdir().unwrap();
-        let (folder, link) = (task.path().join("local/app"), task.path().join("local/link"));
-        fs::create_dir(&folder).unwrap();
+        let (dir, link) = (task.path().join("local/app"), task.path().join("local/link"));
+        fs::create_dir(&dir).unwrap();
         symlink(outside.path(), &link).unwrap();
-        while_swapped(&folder, &link, || {
+        while_swapped(&dir, &link, || {
             fs::write(stage.path().join("0/file"), "").unwrap();
-            take(&stage.path().join("0"), task.path(), "local/app/deeper", Owner::ROOT).is_ok()
+            install(&stage.path().join("0"), task.path(), "local/app/deeper", Owner::ROOT).is_ok()
         });
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
     }

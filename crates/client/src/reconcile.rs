@@ -9,16 +9,16 @@ use std::{
 
 /// The node's view of an allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct KnownAlloc {
     /// The `alloc_modify_index` of the node's copy.
     pub(crate) alloc_modify_index: u64,
     /// Its runner has finished.
-    pub(crate) ended: bool,
+    pub(crate) is_finished: bool,
 }
 
 /// An operation on one allocation.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Action {
+pub(crate) enum AllocOp {
     /// Run a new allocation.
     Run(Arc<Allocation>),
     /// Update a running allocation in place.
@@ -26,47 +26,51 @@ pub(crate) enum Action {
     /// Stop an allocation, with the reason.
     Stop(Arc<Allocation>, String),
     /// Report an allocation that the node does not have as complete, so that the servers stop waiting for it.
-    SayGone(Arc<Allocation>),
+    ReportMissing(Arc<Allocation>),
     /// Remove an allocation that the servers have purged, with its directories.
-    Forget(AllocId),
+    Purge(AllocId),
 }
 
 /// The operations that lead to `desired`. Stops and purges come first, so that resources are freed before they are reused.
-pub(crate) fn reconcile(known: &BTreeMap<AllocId, Known>, desired: Desired) -> Vec<Action> {
+pub(crate) fn reconcile(known: &BTreeMap<AllocId, KnownAlloc>, desired: Desired) -> Vec<AllocOp> {
     let mut stops = Vec::new();
     let mut runs = Vec::new();
     for alloc in desired.changed {
         let alloc = Arc::new(alloc);
         let unwanted = alloc.desired_status != AllocDesiredStatus::Run;
         // The servers marked it lost while this node was disconnected. Any tasks that still run must stop.
-        let given_up = alloc.client_status.is_terminal();
+        let is_terminal = alloc.client_status.is_terminal();
         match known.get(&alloc.id) {
-            None if unwanted && !given_up => stops.push(Action::SayGone(alloc)),
-            None if unwanted || given_up => {}
-            None => runs.push(Action::Run(alloc)),
-            Some(k) if k.ended => {}
-            Some(_) if unwanted || given_up => {
+            None if unwanted && !is_terminal => stops.push(AllocOp::ReportMissing(alloc)),
+            None if unwanted || is_terminal => {}
+            None => runs.push(AllocOp::Run(alloc)),
+            Some(k) if k.is_finished => {}
+            Some(_) if unwanted || is_terminal => {
                 let reason = if unwanted {
                     alloc.desired_description.clone()
                 } else {
                     "the servers marked it lost while this node was disconnected".to_owned()
                 };
-                stops.push(Action::Stop(alloc, reason));
+                stops.push(AllocOp::Stop(alloc, reason));
             }
             // Restoring a snapshot can bring back an older index. The servers' current version wins.
-            Some(k) if k.alloc_modify_index != alloc.alloc_modify_index => runs.push(Action::Update(alloc)),
+            Some(k) if k.alloc_modify_index != alloc.alloc_modify_index => runs.push(AllocOp::Update(alloc)),
             Some(_) => {}
         }
     }
-    let forgotten = known.keys().filter(|id| !desired.allocs.contains_key(*id)).cloned().map(Action::Forget);
-    stops.into_iter().chain(forgotten).chain(runs).collect()
+    let purged = known.keys().filter(|id| !desired.allocs.contains_key(*id)).cloned().map(AllocOp::Purge);
+    stops.into_iter().chain(purged).chain(runs).collect()
 }
 
 /// Returns the allocations to stop now because no server is reachable, and the next deadline. The node counts as disconnected from
 /// `lease_expiry`; `limits` holds how long each allocation may keep running after that.
-pub(crate) fn cut_off(limits: &BTreeMap<AllocId, Nanos>, leased: Timestamp, now: Timestamp) -> (BTreeSet<AllocId>, Option<Timestamp>) {
-    let due = limits.iter().filter(|(_, after)| leased.plus(**after) <= now).map(|(id, _)| id.clone()).collect();
-    (due, limits.values().map(|after| leased.plus(*after)).filter(|at| *at > now).min())
+pub(crate) fn due_after_disconnect(
+    limits: &BTreeMap<AllocId, Nanos>,
+    lease_expiry: Timestamp,
+    now: Timestamp,
+) -> (BTreeSet<AllocId>, Option<Timestamp>) {
+    let due = limits.iter().filter(|(_, after)| lease_expiry.plus(**after) <= now).map(|(id, _)| id.clone()).collect();
+    (due, limits.values().map(|after| lease_expiry.plus(*after)).filter(|at| *at > now).min())
 }
 
 #[cfg(test)]
@@ -82,16 +86,16 @@ mod tests {
     fn desired(changed: Vec<Allocation>) -> Desired {
         Desired { index: 9, allocs: changed.iter().map(|a| (a.id.clone(), a.alloc_modify_index)).collect(), changed }
     }
-    fn known(ended: bool) -> BTreeMap<AllocId, Known> {
-        BTreeMap::from([("a".into(), Known { alloc_modify_index: 5, ended })])
+    fn known(is_finished: bool) -> BTreeMap<AllocId, KnownAlloc> {
+        BTreeMap::from([("a".into(), KnownAlloc { alloc_modify_index: 5, is_finished })])
     }
-    fn kinds(known: &BTreeMap<AllocId, Known>, changed: Vec<Allocation>) -> Vec<&'static str> {
-        let kind = |a: Action| match a {
-            Action::Run(_) => "run",
-            Action::Update(_) => "update",
-            Action::Stop(..) => "stop",
-            Action::SayGone(_) => "gone",
-            Action::Forget(_) => "forget",
+    fn kinds(known: &BTreeMap<AllocId, KnownAlloc>, changed: Vec<Allocation>) -> Vec<&'static str> {
+        let kind = |a: AllocOp| match a {
+            AllocOp::Run(_) => "run",
+            AllocOp::Update(_) => "update",
+            AllocOp::Stop(..) => "stop",
+            AllocOp::ReportMissing(_) => "gone",
+            AllocOp::Purge(_) => "forget",
         };
         reconcile(known, desired(changed)).into_iter().map(kind).collect()
     }
@@ -103,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn each_case() {
+    fn operation_depends_on_desired_and_known_state() {
         let none = BTreeMap::new();
         assert_eq!(kinds(&none, vec![alloc("a", 5, |_| {})]), ["run"]);
         assert_eq!(kinds(&none, vec![alloc("a", 5, stopped)]), ["gone"]);
@@ -118,20 +122,20 @@ mod tests {
     }
 
     #[test]
-    fn room_is_made_before_it_is_used() {
+    fn stops_come_before_runs() {
         let order = kinds(&known(false), vec![alloc("b", 6, |_| {}), alloc("a", 6, stopped)]);
         assert_eq!(order, ["stop", "run"]);
     }
 
     #[test]
-    fn what_is_cut_off_for_long_enough_is_due() {
+    fn allocations_are_due_after_their_disconnect_limit() {
         let at = |s| Timestamp(1).plus(Nanos::from_secs(s));
         let limits = BTreeMap::from([("a".into(), Nanos::from_secs(10)), ("b".into(), Nanos::from_secs(30))]);
         let ids = |ids: &[&str]| ids.iter().map(|id| AllocId::from(*id)).collect::<BTreeSet<_>>();
-        assert_eq!(cut_off(&limits, at(0), at(9)), (ids(&[]), Some(at(10))));
-        assert_eq!(cut_off(&limits, at(0), at(10)), (ids(&["a"]), Some(at(30))));
-        assert_eq!(cut_off(&limits, at(0), at(31)), (ids(&["a", "b"]), None));
-        assert_eq!(cut_off(&limits, at(25), at(31)), (ids(&[]), Some(at(35))), "a server was reached meanwhile");
-        assert_eq!(cut_off(&BTreeMap::new(), at(0), at(9)), (ids(&[]), None));
+        assert_eq!(due_after_disconnect(&limits, at(0), at(9)), (ids(&[]), Some(at(10))));
+        assert_eq!(due_after_disconnect(&limits, at(0), at(10)), (ids(&["a"]), Some(at(30))));
+        assert_eq!(due_after_disconnect(&limits, at(0), at(31)), (ids(&["a", "b"]), None));
+        assert_eq!(due_after_disconnect(&limits, at(25), at(31)), (ids(&[]), Some(at(35))), "a server was reached meanwhile");
+        assert_eq!(due_after_disconnect(&BTreeMap::new(), at(0), at(9)), (ids(&[]), None));
     }
 }

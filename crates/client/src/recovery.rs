@@ -2,10 +2,10 @@
 
 use crate::{
     paths::NodePaths,
-    volumes::{MadeVolume, Manifest},
+    volumes::{DynamicVolume, Manifest},
 };
 use floe_model::NodeId;
-use floe_store::{DataFolder, LocalError, LocalState, local::NodeIdentity};
+use floe_store::{DataDir, LocalError, LocalState, local::NodeIdentity};
 use std::{
     collections::BTreeSet,
     fs::{File, TryLockError},
@@ -34,7 +34,7 @@ pub(crate) async fn prepare(state: &LocalState, data: &Path, node_id: Option<&No
 
 fn save_manifest(state: &LocalState, data: &Path) -> Result<(), LocalError> {
     if let Some(identity) = state.identity()? {
-        Manifest { node_id: identity.node_id, volumes: state.volumes::<MadeVolume>()?.into_values().collect() }.save(data);
+        Manifest { node_id: identity.node_id, volumes: state.volumes::<DynamicVolume>()?.into_values().collect() }.save(data);
     }
     Ok(())
 }
@@ -70,7 +70,7 @@ pub fn last_node_id(data: &Path) -> Option<NodeId> {
 ///
 /// # Errors
 /// When the agent still runs, or a task cannot be stopped.
-pub fn retire(folder: &DataFolder) -> Result<usize, String> {
+pub fn retire(folder: &DataDir) -> Result<usize, String> {
     let data = folder.path();
     if data.join(STATE_FILE).exists() {
         // If the database is damaged, the manifest that the agent last wrote stays.
@@ -81,5 +81,5 @@ pub fn retire(folder: &DataFolder) -> Result<usize, String> {
         }
     }
     floe_runtime::stop_gracefully(NodePaths::new(data).shims());
-    crate::end_leftovers(data)
+    crate::kill_leftovers(data)
 }

@@ -13,45 +13,45 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// The delay before a failed report is retried.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The queue of allocation statuses for the servers.
 #[derive(Clone, Default)]
 pub(crate) struct Reporter {
     pending: Arc<Mutex<BTreeMap<AllocId, AllocUpdate>>>,
     /// The latest status of each allocation on this node.
-    said: Arc<Mutex<BTreeMap<AllocId, AllocUpdate>>>,
+    latest: Arc<Mutex<BTreeMap<AllocId, AllocUpdate>>>,
     wake: Arc<Notify>,
 }
 
 impl Reporter {
     /// Queues a status, replacing any unsent one for the same allocation.
     pub(crate) fn report(&self, report: AllocUpdate) {
-        lock(&self.said).insert(report.id.clone(), report.clone());
-        self.say(report);
+        lock(&self.latest).insert(report.id.clone(), report.clone());
+        self.report_once(report);
     }
 
     /// Like [`Reporter::report`], for an allocation that the node does not have: the status is not kept for resending.
-    pub(crate) fn say(&self, report: AllocUpdate) {
+    pub(crate) fn report_once(&self, report: AllocUpdate) {
         lock(&self.pending).insert(report.id.clone(), report);
         self.wake.notify_one();
     }
 
     /// The last reported status of an allocation.
     pub(crate) fn status(&self, id: &AllocId) -> Option<AllocClientStatus> {
-        lock(&self.said).get(id).map(|report| report.client_status)
+        lock(&self.latest).get(id).map(|report| report.client_status)
     }
 
     /// Queues the latest status of every allocation again.
-    pub(crate) fn say_again(&self) {
-        let said: Vec<AllocUpdate> = lock(&self.said).values().cloned().collect();
-        self.put_back(said);
+    pub(crate) fn resend_all(&self) {
+        let latest: Vec<AllocUpdate> = lock(&self.latest).values().cloned().collect();
+        self.requeue(latest);
         self.wake.notify_one();
     }
 
     /// Drops the cached status of a purged allocation.
-    pub(crate) fn forget(&self, id: &AllocId) {
-        lock(&self.said).remove(id);
+    pub(crate) fn remove(&self, id: &AllocId) {
+        lock(&self.latest).remove(id);
     }
 
     fn take(&self) -> Vec<AllocUpdate> {
@@ -61,7 +61,7 @@ impl Reporter {
     }
 
     /// Requeues unsent reports, unless newer ones are pending.
-    fn put_back(&self, reports: Vec<AllocUpdate>) {
+    fn requeue(&self, reports: Vec<AllocUpdate>) {
         let mut pending = lock(&self.pending);
         for report in reports {
             pending.entry(report.id.clone()).or_insert(report);
@@ -90,8 +90,8 @@ impl Reporter {
                 }
                 if let Err(error) = sent {
                     tracing::warn!(%error, "failed to report allocation status to the servers");
-                    self.put_back(reports);
-                    if stop.run_until_cancelled(tokio::time::sleep(RETRY)).await.is_none() {
+                    self.requeue(reports);
+                    if stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await.is_none() {
                         return;
                     }
                 }
@@ -114,20 +114,20 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_word_of_what_the_node_has_can_be_said_again() {
+    fn latest_statuses_can_be_resent() {
         let reporter = Reporter::default();
         reporter.report(report("a", AllocClientStatus::Pending));
         reporter.report(report("a", AllocClientStatus::Running));
         reporter.report(report("b", AllocClientStatus::Complete));
-        reporter.say(report("never-had", AllocClientStatus::Complete));
+        reporter.report_once(report("never-had", AllocClientStatus::Complete));
         assert_eq!(reporter.take().len(), 3);
         assert!(reporter.is_idle());
         reporter.report(report("b", AllocClientStatus::Failed));
-        reporter.forget(&"c".into());
-        reporter.say_again();
+        reporter.remove(&"c".into());
+        reporter.resend_all();
         assert_eq!(reporter.take(), [report("a", AllocClientStatus::Running), report("b", AllocClientStatus::Failed)]);
-        reporter.forget(&"a".into());
-        reporter.say_again();
+        reporter.remove(&"a".into());
+        reporter.resend_all();
         assert_eq!(reporter.take(), [report("b", AllocClientStatus::Failed)]);
     }
 }

@@ -16,10 +16,10 @@ pub(crate) const CREDENTIALS: &str = "private/credentials";
 const CREDENTIALS_BYTES: u64 = 32 << 20;
 
 /// Mounts [`CREDENTIALS`], unless it is mounted. Call [`mount`] first.
-pub(crate) fn make_credentials(task_directory: &Path) -> Result<(), String> {
-    let folder = task_directory.join(CREDENTIALS);
-    fs::create_dir_all(&folder).map_err(|e| format!("create {}: {e}", folder.display()))?;
-    floe_runtime::mount_secrets(&folder, CREDENTIALS_BYTES).map(drop).map_err(|e| floe_errors::chain(&e))
+pub(crate) fn mount_credentials(task_dir: &Path) -> Result<(), String> {
+    let dir = task_dir.join(CREDENTIALS);
+    fs::create_dir_all(&dir).map_err(|e| format!("create {}: {e}", dir.display()))?;
+    floe_runtime::mount_secrets(&dir, CREDENTIALS_BYTES).map(drop).map_err(|e| floe_errors::chain(&e))
 }
 
 /// Mounts a task's in-memory secrets directory if necessary, sized by its `resources`. Returns whether it lacks the files of earlier
@@ -27,54 +27,54 @@ pub(crate) fn make_credentials(task_directory: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// If it cannot be mounted.
-pub(crate) fn make(paths: &NodePaths, folder: &Path, task: &Task) -> Result<bool, String> {
-    let asked = task.resources.as_ref().and_then(|r| r.secrets_mb).and_then(|mb| u64::try_from(mb).ok()).filter(|mb| *mb > 0);
-    let bytes = asked.unwrap_or(DEFAULT_SECRETS_MB) << 20;
+pub(crate) fn mount(paths: &NodePaths, dir: &Path, task: &Task) -> Result<bool, String> {
+    let requested = task.resources.as_ref().and_then(|r| r.secrets_mb).and_then(|mb| u64::try_from(mb).ok()).filter(|mb| *mb > 0);
+    let bytes = requested.unwrap_or(DEFAULT_SECRETS_MB) << 20;
     // Mounted lazily, so that a node that has run nothing has no mounts.
-    let made = floe_runtime::own_mount(paths.allocs()).and_then(|()| floe_runtime::mount_secrets(folder, bytes));
-    if made.map_err(|e| floe_errors::chain(&e))? {
-        drop(fs::remove_file(mark(folder)));
+    let mounted = floe_runtime::make_private_mount(paths.allocs()).and_then(|()| floe_runtime::mount_secrets(dir, bytes));
+    if mounted.map_err(|e| floe_errors::chain(&e))? {
+        drop(fs::remove_file(marker_path(dir)));
     }
-    Ok(fs::read_to_string(mark(folder)).ok() != Some(floe_runtime::boot_id().map_err(|e| floe_errors::chain(&e))?.to_string()))
+    Ok(fs::read_to_string(marker_path(dir)).ok() != Some(floe_runtime::boot_id().map_err(|e| floe_errors::chain(&e))?.to_string()))
 }
 
 /// Records, until the next reboot, that the directory holds its artifacts and templates. If that fails, the next start writes them again.
-pub(crate) fn filled(folder: &Path) {
-    drop(floe_runtime::boot_id().map(|boot| fs::write(mark(folder), boot)));
+pub(crate) fn mark_populated(dir: &Path) {
+    drop(floe_runtime::boot_id().map(|boot| fs::write(marker_path(dir), boot)));
 }
 
-fn mark(folder: &Path) -> PathBuf {
-    folder.with_file_name("private").join("secrets-filled")
+fn marker_path(dir: &Path) -> PathBuf {
+    dir.with_file_name("private").join("secrets-filled")
 }
 
 /// Unmounts the secrets of all tasks of an allocation. Its directories stay.
-pub(crate) fn forget(paths: &NodePaths, alloc: &AllocId) {
+pub(crate) fn unmount(paths: &NodePaths, alloc: &AllocId) {
     let root = paths.alloc(alloc).root;
     // An allocation without directories has no secrets.
     for entry in fs::read_dir(&root).into_iter().flatten().flatten() {
-        for folder in ["secrets", CREDENTIALS].map(|name| entry.path().join(name)) {
+        for dir in ["secrets", CREDENTIALS].map(|name| entry.path().join(name)) {
             // Tasks write to the shared directory, so a path in it may be a link to anywhere.
             if entry.file_name() != "alloc"
-                && let Err(error) = floe_runtime::unmount_secrets(&folder)
+                && let Err(error) = floe_runtime::unmount_secrets(&dir)
             {
-                tracing::warn!(path = %folder.display(), error = %floe_errors::chain(&error), "failed to remove a task's secrets");
+                tracing::warn!(path = %dir.display(), error = %floe_errors::chain(&error), "failed to remove a task's secrets");
             }
         }
     }
 }
 
 /// Runs [`unmount`] for several allocations on a blocking thread.
-pub(crate) async fn forget_all(paths: &NodePaths, allocs: Vec<AllocId>) {
+pub(crate) async fn unmount_many(paths: &NodePaths, allocs: Vec<AllocId>) {
     let paths = paths.clone();
-    let forgotten = tokio::task::spawn_blocking(move || allocs.iter().for_each(|id| forget(&paths, id)));
-    if let Err(error) = forgotten.await {
+    let unmounted = tokio::task::spawn_blocking(move || allocs.iter().for_each(|id| unmount(&paths, id)));
+    if let Err(error) = unmounted.await {
         tracing::warn!(%error, "failed to remove secrets");
     }
 }
 
 /// Unmounts all secrets of a node that no longer runs any task.
-pub(crate) fn give_up(paths: &NodePaths) {
-    if let Err(error) = floe_runtime::give_up_mount(paths.allocs()) {
+pub(crate) fn unmount_all(paths: &NodePaths) {
+    if let Err(error) = floe_runtime::remove_private_mount(paths.allocs()) {
         tracing::warn!(error = %floe_errors::chain(&error), "failed to unmount the allocations directory; it stays mounted until reboot");
     }
 }

@@ -1,6 +1,6 @@
 //! A task's API socket, `secrets/api.sock`. The client accepts connections, and the agent serves them.
 
-use crate::files::open_below;
+use crate::files::open_beneath;
 use floe_tasks::env::API_SOCKET;
 use nix::{fcntl::OFlag, sys::stat::Mode};
 use std::{
@@ -55,7 +55,7 @@ fn bind(secrets: &Path) -> io::Result<UnixListener> {
     // If an old socket stays, bind reports it.
     drop(fs::remove_file(&path));
     let listener = UnixListener::bind(&path)?;
-    let socket = File::from(open_below(&directory, API_SOCKET.as_ref(), OFlag::O_PATH, Mode::empty())?);
+    let socket = File::from(open_beneath(&directory, API_SOCKET.as_ref(), OFlag::O_PATH, Mode::empty())?);
     if !socket.metadata()?.file_type().is_socket() {
         return Err(io::Error::other("the socket was replaced"));
     }

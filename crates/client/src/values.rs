@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 /// Maximum number of values that one task may watch.
 pub(crate) const MAX_PER_TASK: usize = 128;
 /// How long the servers or a store may be unreachable before running tasks are notified.
-const AWAY: Duration = Duration::from_secs(15);
+const OUTAGE_GRACE: Duration = Duration::from_secs(15);
 /// Maximum retry delay after a failure. The backoff starts at an eighth of it.
 const MAX_RETRY: Duration = Duration::from_secs(4);
 
@@ -34,9 +34,9 @@ const MAX_RETRY: Duration = Duration::from_secs(4);
 pub(crate) struct Values {
     table: Arc<Mutex<Table>>,
     /// Incremented when a value changes, or the servers become unreachable or reachable.
-    found: watch::Sender<u64>,
+    updates: watch::Sender<u64>,
     /// Incremented when a new dependency is added.
-    wanted: watch::Sender<u64>,
+    demand: watch::Sender<u64>,
 }
 
 /// The task on whose behalf a value is read.
@@ -56,42 +56,49 @@ impl Reader {
 
 /// Why a value is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Why {
+pub(crate) enum MissingReason {
     /// The value does not exist.
     Absent,
     /// The source is unreachable or returned an error that may be temporary.
-    Trouble(String),
+    Failed(String),
     /// The source refuses the request, and retrying will not help.
     Refused(String),
 }
 
-impl Why {
+impl MissingReason {
     pub(crate) fn is_absent(&self) -> bool {
-        *self == Why::Absent
+        *self == MissingReason::Absent
     }
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for MissingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Why::Absent => f.write_str("it does not exist"),
-            Why::Trouble(why) | Why::Refused(why) => f.write_str(why),
+            MissingReason::Absent => f.write_str("it does not exist"),
+            MissingReason::Failed(reason) | MissingReason::Refused(reason) => f.write_str(reason),
         }
     }
 }
 
 impl Default for Values {
     fn default() -> Self {
-        Values { table: Arc::default(), found: watch::channel(0).0, wanted: watch::channel(0).0 }
+        Values { table: Arc::default(), updates: watch::channel(0).0, demand: watch::channel(0).0 }
     }
 }
 
 impl Values {
     /// Creates a subscription for a task.
-    pub(crate) fn reading(&self, alloc: &Allocation, task: &str) -> Reading {
+    pub(crate) fn subscribe(&self, alloc: &Allocation, task: &str) -> Subscription {
         let reader = Reader::of(alloc, task);
         let id = self.lock().new_id();
-        Reading { values: self.clone(), changes: self.found.subscribe(), reader, id, seen: BTreeMap::new(), wants: BTreeSet::new() }
+        Subscription {
+            values: self.clone(),
+            changes: self.updates.subscribe(),
+            reader,
+            id,
+            seen: BTreeMap::new(),
+            dependencies: BTreeSet::new(),
+        }
     }
 
     /// The requests to make with a task's Vault token, each with whether it has a response.
@@ -101,13 +108,13 @@ impl Values {
 
     /// Changes whenever any task adds a new dependency.
     pub(crate) fn demand(&self) -> watch::Receiver<u64> {
-        self.wanted.subscribe()
+        self.demand.subscribe()
     }
 
     /// Delivers the result of a task's Vault request to its templates.
     pub(crate) fn deliver(&self, reader: &Reader, request: &VaultRequest, result: Result<Found, stores::Failure>) {
-        if self.lock().take_read(&reader.key(&Dependency::Vault(request.clone())), result, Instant::now()) {
-            self.found.send_modify(|n| *n += 1);
+        if self.lock().apply_read(&reader.key(&Dependency::Vault(request.clone())), result, Instant::now()) {
+            self.updates.send_modify(|n| *n += 1);
         }
     }
 
@@ -117,50 +124,50 @@ impl Values {
     }
 
     /// Keeps the table current with blocking queries to the servers, until `stop`.
-    pub(crate) async fn ask(self, link: Link, stop: CancellationToken) {
-        stop.run_until_cancelled(self.ask_on(link)).await;
+    pub(crate) async fn sync_with_servers(self, link: Link, stop: CancellationToken) {
+        stop.run_until_cancelled(self.query_loop(link)).await;
     }
 
-    async fn ask_on(self, link: Link) {
-        let mut wanted = self.wanted.subscribe();
+    async fn query_loop(self, link: Link) {
+        let mut demand = self.demand.subscribe();
         let mut retry = MAX_RETRY / 8;
         let mut failing_since: Option<Instant> = None;
         loop {
-            wanted.borrow_and_update();
-            let question = self.lock().question();
-            let Some(question) = question else {
+            demand.borrow_and_update();
+            let query = self.lock().query();
+            let Some(query) = query else {
                 // The sender is in `self`, so this returns only when a dependency is added.
-                let _ = wanted.changed().await;
+                let _ = demand.changed().await;
                 continue;
             };
-            let answer = if question.is_urgent() {
-                Some(link.values(&question.wants, question.index, question.wait).await)
+            let response = if query.is_urgent() {
+                Some(link.values(&query.wants, query.index, query.wait).await)
             } else {
                 tokio::select! {
-                    answer = link.values(&question.wants, question.index, question.wait) => Some(answer),
+                    response = link.values(&query.wants, query.index, query.wait) => Some(response),
                     // Restart the query, so that a new dependency does not wait for a change to the old ones.
-                    _ = wanted.changed() => None,
+                    _ = demand.changed() => None,
                 }
             };
-            let wait = match answer {
+            let should_back_off = match response {
                 None => continue,
-                Some(Ok(answer)) => {
+                Some(Ok(response)) => {
                     failing_since = None;
-                    let taken = self.lock().take(question, answer);
-                    if taken.is_news {
-                        self.found.send_modify(|n| *n += 1);
+                    let outcome = self.lock().apply_response(query, response);
+                    if outcome.has_changed {
+                        self.updates.send_modify(|n| *n += 1);
                     }
-                    taken.has_trouble
+                    outcome.needs_retry
                 }
                 Some(Err(error)) => {
                     let since = *failing_since.get_or_insert_with(Instant::now);
                     tracing::debug!(error = %floe_errors::chain(&error), "failed to fetch template data");
-                    self.lock().failed(floe_errors::chain(&error), since.elapsed() >= AWAY);
-                    self.found.send_modify(|n| *n += 1);
+                    self.lock().record_failure(floe_errors::chain(&error), since.elapsed() >= OUTAGE_GRACE);
+                    self.updates.send_modify(|n| *n += 1);
                     true
                 }
             };
-            if wait {
+            if should_back_off {
                 tokio::time::sleep(retry).await;
                 retry = (retry * 2).min(MAX_RETRY);
             } else {
@@ -171,86 +178,86 @@ impl Values {
 }
 
 /// A task's subscription to the values that its templates read. Dropping it unsubscribes.
-pub(crate) struct Reading {
+pub(crate) struct Subscription {
     values: Values,
     changes: watch::Receiver<u64>,
     reader: Reader,
     id: u64,
-    wants: BTreeSet<Dependency>,
+    dependencies: BTreeSet<Dependency>,
     /// The change counter of each dependency when it was last read.
     seen: BTreeMap<Dependency, u64>,
 }
 
-impl Reading {
+impl Subscription {
     /// Replaces the set of dependencies. File dependencies are ignored.
     ///
     /// # Errors
     /// If there are too many.
-    pub(crate) fn want(&mut self, wants: BTreeSet<Dependency>) -> Result<(), String> {
-        let wants: BTreeSet<Dependency> = wants.into_iter().filter(|d| !matches!(d, Dependency::File(_))).collect();
-        if wants.len() > MAX_PER_TASK {
-            return Err(format!("the task's templates read {} values, and at most {MAX_PER_TASK} can be watched", wants.len()));
+    pub(crate) fn set_dependencies(&mut self, dependencies: BTreeSet<Dependency>) -> Result<(), String> {
+        let dependencies: BTreeSet<Dependency> = dependencies.into_iter().filter(|d| !matches!(d, Dependency::File(_))).collect();
+        if dependencies.len() > MAX_PER_TASK {
+            return Err(format!("the task's templates read {} values, and at most {MAX_PER_TASK} can be watched", dependencies.len()));
         }
-        if wants == self.wants {
+        if dependencies == self.dependencies {
             return Ok(());
         }
-        let is_more = self.values.lock().want(self.id, &self.reader, &wants)?;
-        self.wants = wants;
-        if is_more {
-            self.values.wanted.send_modify(|n| *n += 1);
+        let has_new = self.values.lock().subscribe(self.id, &self.reader, &dependencies)?;
+        self.dependencies = dependencies;
+        if has_new {
+            self.values.demand.send_modify(|n| *n += 1);
         }
         Ok(())
     }
 
     /// Whether there are any dependencies.
-    pub(crate) fn wants_anything(&self) -> bool {
-        !self.wants.is_empty()
+    pub(crate) fn has_dependencies(&self) -> bool {
+        !self.dependencies.is_empty()
     }
 
     /// The currently known values of the dependencies.
-    pub(crate) fn found(&mut self) -> BTreeMap<Dependency, Found> {
+    pub(crate) fn current_values(&mut self) -> BTreeMap<Dependency, Found> {
         self.changes.borrow_and_update();
         let table = self.values.lock();
-        self.seen = table.versions(&self.reader, &self.wants);
-        table.found(&self.reader, &self.wants)
+        self.seen = table.versions(&self.reader, &self.dependencies);
+        table.found(&self.reader, &self.dependencies)
     }
 
     /// Why a dependency has no value, if the reason is known.
-    pub(crate) fn why_not(&self, dependency: &Dependency) -> Option<Why> {
-        self.values.lock().why_not(&self.reader, dependency)
+    pub(crate) fn missing_reason(&self, dependency: &Dependency) -> Option<MissingReason> {
+        self.values.lock().missing_reason(&self.reader, dependency)
     }
 
     /// Why a dependency may be stale, other than unreachable servers. With `needed`, a value that does not exist also counts.
-    pub(crate) fn trouble(&self, dependency: &Dependency, needed: bool) -> Option<Why> {
-        self.values.lock().stale(&self.reader, dependency, needed)
+    pub(crate) fn stale_reason(&self, dependency: &Dependency, needed: bool) -> Option<MissingReason> {
+        self.values.lock().stale_reason(&self.reader, dependency, needed)
     }
 
     /// The last error, if the servers have been unreachable for a while.
-    pub(crate) fn away(&self) -> Option<String> {
-        self.values.lock().away()
+    pub(crate) fn server_outage(&self) -> Option<String> {
+        self.values.lock().server_outage()
     }
 
     /// Waits until a dependency may have changed, or the servers' reachability has.
     pub(crate) async fn changed(&mut self) {
-        let away = self.away();
+        let outage = self.server_outage();
         loop {
             // The sender is in `values`, so the channel cannot be closed.
             let _ = self.changes.changed().await;
             let table = self.values.lock();
-            if table.versions(&self.reader, &self.wants) != self.seen || table.away() != away {
+            if table.versions(&self.reader, &self.dependencies) != self.seen || table.server_outage() != outage {
                 return;
             }
         }
     }
 
     /// Waits for any update of the table, including a failed query.
-    pub(crate) async fn heard(&mut self) {
+    pub(crate) async fn any_update(&mut self) {
         let _ = self.changes.changed().await;
     }
 }
 
-impl Drop for Reading {
+impl Drop for Subscription {
     fn drop(&mut self) {
-        self.values.lock().give_up(self.id);
+        self.values.lock().unsubscribe(self.id);
     }
 }

@@ -119,7 +119,7 @@ impl Session {
         }
         match self.api.write(&token.secret, "auth/token/renew-self", &json!({})).await {
             Ok(response) => token.lease = token.lease.renewed(now, lease::seconds(&response, "/auth/lease_duration"), jitter()),
-            Err(outage @ Failure::Away(_)) => return Err(outage),
+            Err(outage @ Failure::Unavailable(_)) => return Err(outage),
             // It was revoked, or expired during an outage.
             Err(_) => return Ok(false),
         }
@@ -130,9 +130,10 @@ impl Session {
     pub(crate) async fn log_in(&mut self, saved: &mut Saved, jwt: &str) -> Result<(), Failure> {
         let now = clock::now();
         let response = self.api.write("", &self.login_path, &json!({ "jwt": jwt, "role": self.role })).await;
-        let response = response.map_err(|failure| failure.of(&format!("log in at {} with role {:?}", self.login_path, self.role)))?;
+        let response =
+            response.map_err(|failure| failure.with_context(&format!("log in at {} with role {:?}", self.login_path, self.role)))?;
         let secret = response.pointer("/auth/client_token").and_then(Value::as_str);
-        let secret = secret.ok_or_else(|| Failure::Trouble(format!("{} returned no token", self.login_path)))?.to_owned();
+        let secret = secret.ok_or_else(|| Failure::Transient(format!("{} returned no token", self.login_path)))?.to_owned();
         let lease = Lease::granted(now, lease::seconds(&response, "/auth/lease_duration"), true, jitter());
         // As in Nomad, a token that cannot be renewed is not replaced either.
         let is_renewed = !self.may_expire && response.pointer("/auth/renewable") == Some(&Value::Bool(true));
@@ -153,7 +154,7 @@ impl Session {
                     cached.lease = cached.lease.renewed(now, lease::seconds(&renewal, "/lease_duration"), jitter());
                     return Ok(Some(cached.response.clone()));
                 }
-                Err(outage @ Failure::Away(_)) => return Err(outage),
+                Err(outage @ Failure::Unavailable(_)) => return Err(outage),
                 Err(_) => {}
             }
         }

@@ -1,11 +1,11 @@
 //! Measures the time from a server's restart to its first linearizable read, for a given number of allocations.
 //!
 //! usage: restart_bench [ALLOCATIONS] [directory]
-#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::cast_possible_truncation, reason = "a program for people")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::cast_possible_truncation, reason = "a benchmark run by hand")]
 
-use floe_consensus::{Config, Consensus, DataFolder, ServerAddress};
+use floe_consensus::{Config, Consensus, DataDir, ServerAddress};
 use floe_model::{Allocation, Job, Node, Task, TaskGroup};
-use floe_state::{Command as Wish, Plan, command::RegisterJob};
+use floe_state::{Command as StateCommand, Plan, command::RegisterJob};
 use std::{
     io::Write,
     path::Path,
@@ -14,9 +14,9 @@ use std::{
 };
 
 /// Allocations per plan.
-const PLAN: u64 = 500;
+const ALLOCS_PER_PLAN: u64 = 500;
 /// Allocations per node.
-const NODE: u64 = 100;
+const ALLOCS_PER_NODE: u64 = 100;
 
 /// Argument that precedes the directory and selects the restart phase. The phase runs in a fresh process so that leftover memory is not
 /// counted.
@@ -37,8 +37,8 @@ fn main() {
     for nth in 1..=3 {
         print!("| {nth} ");
         std::io::stdout().flush().unwrap();
-        let again = Command::new(std::env::current_exe().unwrap()).arg(RESTART).arg(dir.path()).status();
-        assert!(again.unwrap().success());
+        let status = Command::new(std::env::current_exe().unwrap()).arg(RESTART).arg(dir.path()).status();
+        assert!(status.unwrap().success());
     }
 }
 
@@ -48,29 +48,29 @@ fn run(work: impl Future<Output = ()>) {
 
 fn config(dir: &Path) -> Config {
     let address = ServerAddress::new("bench".to_owned(), "127.0.0.1:4647".to_owned());
-    let mut config = Config::single("bench".to_owned().into(), DataFolder::open(dir).unwrap(), address);
+    let mut config = Config::single("bench".to_owned().into(), DataDir::open(dir).unwrap(), address);
     config.timings.deadline = Duration::from_secs(120);
     config
 }
 
 async fn bench(dir: &Path, count: u64) {
     let server = Consensus::open(config(dir)).await.unwrap();
-    let began = Instant::now();
+    let start = Instant::now();
     fill(&server, count).await;
-    println!("filled with {count} allocations in {:.1?}", began.elapsed());
-    let began = Instant::now();
+    println!("filled with {count} allocations in {:.1?}", start.elapsed());
+    let start = Instant::now();
     server.snapshot().await.unwrap();
-    println!("snapshot made in {:.1?}", began.elapsed());
+    println!("snapshot made in {:.1?}", start.elapsed());
     server.shutdown().await;
 }
 
 async fn restart(dir: &Path) {
-    let began = Instant::now();
+    let start = Instant::now();
     let server = Consensus::open(config(dir)).await.unwrap();
-    let opened = began.elapsed();
+    let opened = start.elapsed();
     let state = server.linearizable().await.unwrap();
-    let (read, used) = (began.elapsed(), cpu_time());
-    println!("| {opened:.2?} | {read:.2?} | {used:.2?} | {} | {} |", resident() >> 10, state.allocs().count());
+    let (read, used) = (start.elapsed(), cpu_time());
+    println!("| {opened:.2?} | {read:.2?} | {used:.2?} | {} | {} |", resident_kib() >> 10, state.allocs().count());
     server.shutdown().await;
 }
 
@@ -84,14 +84,14 @@ async fn fill(server: &Consensus, count: u64) {
         task_groups: vec![group.clone()],
         ..Job::default()
     };
-    for plan in 0..count.div_ceil(PLAN) {
+    for plan in 0..count.div_ceil(ALLOCS_PER_PLAN) {
         let job = job(plan);
         let register = RegisterJob { job: Box::new(job.clone()), submission: None, enforce_index: None, eval_priority: None };
-        server.propose(Wish::RegisterJob(register)).await.unwrap();
-        let range = plan * PLAN..((plan + 1) * PLAN).min(count);
-        for node in range.clone().step_by(NODE as usize).map(|n| n / NODE) {
+        server.propose(StateCommand::RegisterJob(register)).await.unwrap();
+        let range = plan * ALLOCS_PER_PLAN..((plan + 1) * ALLOCS_PER_PLAN).min(count);
+        for node in range.clone().step_by(ALLOCS_PER_NODE as usize).map(|n| n / ALLOCS_PER_NODE) {
             let node = Node { id: id(u64::MAX - node).into(), name: format!("n{node}"), ..Node::default() };
-            server.propose(Wish::RegisterNode { node: Box::new(node) }).await.unwrap();
+            server.propose(StateCommand::RegisterNode { node: Box::new(node) }).await.unwrap();
         }
         let placements = range.map(|n| Allocation {
             id: id(n).into(),
@@ -99,11 +99,11 @@ async fn fill(server: &Consensus, count: u64) {
             name: format!("{}.web[{n}]", job.id),
             job_id: job.id.clone(),
             task_group: "web".to_owned(),
-            node_id: id(u64::MAX - n / NODE).into(),
+            node_id: id(u64::MAX - n / ALLOCS_PER_NODE).into(),
             ..Allocation::default()
         });
         let plan = Plan { placements: placements.collect(), job: Some(Box::new(job.clone())), ..Plan::default() };
-        server.propose(Wish::Plan(Box::new(plan))).await.unwrap();
+        server.propose(StateCommand::Plan(Box::new(plan))).await.unwrap();
     }
 }
 
@@ -112,7 +112,7 @@ fn id(n: u64) -> String {
 }
 
 /// Resident memory of this process in KiB.
-fn resident() -> u64 {
+fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|l| l.starts_with("VmRSS")).unwrap().to_owned();
     line.split_whitespace().nth(1).unwrap().parse().unwrap()

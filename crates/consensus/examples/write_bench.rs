@@ -1,7 +1,13 @@
 //! Measures durable writes through Raft on one server against the disk's raw fdatasync rate. usage: write_bench [directory]
-#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_precision_loss, reason = "a program for people")]
+#![allow(
+    clippy::print_stdout,
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::cast_precision_loss,
+    reason = "a benchmark run by hand"
+)]
 
-use floe_consensus::{Config, Consensus, DataFolder, ServerAddress};
+use floe_consensus::{Config, Consensus, DataDir, ServerAddress};
 use floe_model::{AllocClientStatus, Allocation, Job, Node, Task, TaskGroup, TaskState, alloc::TaskPhase};
 use floe_state::{
     Command, Plan,
@@ -16,7 +22,7 @@ use std::{
 
 const NODE: &str = "11111111-1111-4111-8111-111111111111";
 const ALLOC: &str = "22222222-2222-4222-8222-222222222222";
-const RUN: Duration = Duration::from_secs(4);
+const RUN_TIME: Duration = Duration::from_secs(4);
 const RAW_BYTES: usize = 512;
 
 fn main() {
@@ -25,60 +31,61 @@ fn main() {
     println!("folder {}, {} cores", base.display(), std::thread::available_parallelism().unwrap());
     println!("| what | writes/s | p50 ms | p99 ms | syncs | writes a sync |");
     println!("|---|---|---|---|---|---|");
-    raw(dir.path(), "append + fdatasync", RAW_BYTES as u64);
-    raw(dir.path(), "overwrite + fdatasync", 0);
+    bench_raw(dir.path(), "append + fdatasync", RAW_BYTES as u64);
+    bench_raw(dir.path(), "overwrite + fdatasync", 0);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     for proposers in [1, 64, 256] {
         runtime.block_on(bench(&dir.path().join(proposers.to_string()), proposers));
     }
-    raw(dir.path(), "append + fdatasync, again", RAW_BYTES as u64);
-    raw(dir.path(), "overwrite + fdatasync, again", 0);
+    bench_raw(dir.path(), "append + fdatasync, again", RAW_BYTES as u64);
+    bench_raw(dir.path(), "overwrite + fdatasync, again", 0);
 }
 
-fn row(what: &str, mut latencies: Vec<Duration>, took: Duration, syncs: u64) {
+fn print_row(label: &str, mut latencies: Vec<Duration>, elapsed: Duration, syncs: u64) {
     latencies.sort();
-    let at = |part: usize| latencies[(latencies.len() - 1) * part / 100].as_secs_f64() * 1e3;
-    let rate = latencies.len() as f64 / took.as_secs_f64();
-    let each = latencies.len() as f64 / syncs as f64;
-    println!("| {what} | {rate:.0} | {:.2} | {:.2} | {syncs} | {each:.1} |", at(50), at(99));
+    let percentile_ms = |percent: usize| latencies[(latencies.len() - 1) * percent / 100].as_secs_f64() * 1e3;
+    let rate = latencies.len() as f64 / elapsed.as_secs_f64();
+    let per_sync = latencies.len() as f64 / syncs as f64;
+    println!("| {label} | {rate:.0} | {:.2} | {:.2} | {syncs} | {per_sync:.1} |", percentile_ms(50), percentile_ms(99));
 }
 
 /// Baseline of sequential synced writes. Appending changes the file length, which the file system must also persist; redb writes into
 /// preallocated space.
-fn raw(dir: &Path, what: &str, step: u64) {
+fn bench_raw(dir: &Path, label: &str, step: u64) {
     let file = File::create(dir.join("raw")).unwrap();
     file.write_all_at(&vec![0; 1 << 20], 0).unwrap();
     file.sync_all().unwrap();
     let started = Instant::now();
     let mut latencies = Vec::new();
-    let mut at = if step == 0 { 0 } else { 1 << 20 };
-    while started.elapsed() < RUN / 2 {
-        let began = Instant::now();
-        file.write_all_at(&[7; RAW_BYTES], at).unwrap();
+    let mut offset = if step == 0 { 0 } else { 1 << 20 };
+    while started.elapsed() < RUN_TIME / 2 {
+        let start = Instant::now();
+        file.write_all_at(&[7; RAW_BYTES], offset).unwrap();
         file.sync_data().unwrap();
-        latencies.push(began.elapsed());
-        at += step;
+        latencies.push(start.elapsed());
+        offset += step;
     }
     let syncs = latencies.len() as u64;
-    row(what, latencies, started.elapsed(), syncs);
+    print_row(label, latencies, started.elapsed(), syncs);
 }
 
 /// Measures the CPU use and syncs of an idle server. Each thread has its own `schedstat` file.
-async fn idle(server: &Consensus) {
-    let all = || {
+async fn bench_idle(server: &Consensus) {
+    let cpu_ns = || {
         let threads = std::fs::read_dir("/proc/self/task").unwrap();
-        let one = |t: std::io::Result<std::fs::DirEntry>| std::fs::read_to_string(t.unwrap().path().join("schedstat")).unwrap_or_default();
-        threads.map(one).map(|s| s.split(' ').next().and_then(|n| n.parse::<u64>().ok()).unwrap_or(0)).sum::<u64>()
+        let schedstat =
+            |t: std::io::Result<std::fs::DirEntry>| std::fs::read_to_string(t.unwrap().path().join("schedstat")).unwrap_or_default();
+        threads.map(schedstat).map(|s| s.split(' ').next().and_then(|n| n.parse::<u64>().ok()).unwrap_or(0)).sum::<u64>()
     };
-    let (before, commits) = (all(), server.status().log.commits);
-    tokio::time::sleep(RUN).await;
-    let part = (all() - before) as f64 / RUN.as_nanos() as f64 * 100.0;
-    println!("<!-- idle: {part:.2} % of a core, {} syncs in {RUN:?} -->", server.status().log.commits - commits);
+    let (before, commits) = (cpu_ns(), server.status().log.commits);
+    tokio::time::sleep(RUN_TIME).await;
+    let percent = (cpu_ns() - before) as f64 / RUN_TIME.as_nanos() as f64 * 100.0;
+    println!("<!-- idle: {percent:.2} % of a core, {} syncs in {RUN_TIME:?} -->", server.status().log.commits - commits);
 }
 
 async fn bench(dir: &Path, proposers: usize) {
     let address = ServerAddress::new("bench".to_owned(), "127.0.0.1:4647".to_owned());
-    let server = Consensus::open(Config::single("bench".to_owned().into(), DataFolder::open(dir).unwrap(), address)).await.unwrap();
+    let server = Consensus::open(Config::single("bench".to_owned().into(), DataDir::open(dir).unwrap(), address)).await.unwrap();
     place(&server).await;
     let before = server.status().log.commits;
     let started = Instant::now();
@@ -87,10 +94,10 @@ async fn bench(dir: &Path, proposers: usize) {
             let server = server.clone();
             tokio::spawn(async move {
                 let mut latencies = Vec::new();
-                while started.elapsed() < RUN {
-                    let began = Instant::now();
-                    server.propose(report()).await.unwrap();
-                    latencies.push(began.elapsed());
+                while started.elapsed() < RUN_TIME {
+                    let start = Instant::now();
+                    server.propose(status_update()).await.unwrap();
+                    latencies.push(start.elapsed());
                 }
                 latencies
             })
@@ -100,19 +107,19 @@ async fn bench(dir: &Path, proposers: usize) {
     for task in tasks {
         latencies.extend(task.await.unwrap());
     }
-    let (took, syncs) = (started.elapsed(), server.status().log.commits - before);
-    row(&format!("{proposers} proposers"), latencies, took, syncs);
+    let (elapsed, syncs) = (started.elapsed(), server.status().log.commits - before);
+    print_row(&format!("{proposers} proposers"), latencies, elapsed, syncs);
     if proposers == 1 {
-        idle(&server).await;
+        bench_idle(&server).await;
     }
-    let began = Instant::now();
+    let start = Instant::now();
     server.shutdown().await;
-    let stopped = began.elapsed();
+    let stopped = start.elapsed();
     drop(server);
-    let began = Instant::now();
+    let start = Instant::now();
     let address = ServerAddress::new("bench".to_owned(), "127.0.0.1:4647".to_owned());
-    let server = Consensus::open(Config::single("bench".to_owned().into(), DataFolder::open(dir).unwrap(), address)).await.unwrap();
-    let (opened, index) = (began.elapsed(), server.view().index());
+    let server = Consensus::open(Config::single("bench".to_owned().into(), DataDir::open(dir).unwrap(), address)).await.unwrap();
+    let (opened, index) = (start.elapsed(), server.view().index());
     server.shutdown().await;
     println!("<!-- shut down in {stopped:.1?}, opened at entry {index} in {opened:.1?} -->");
 }
@@ -138,7 +145,7 @@ async fn place(server: &Consensus) {
     assert!(server.view().alloc(&ALLOC.into()).is_some(), "the allocation was not placed");
 }
 
-fn report() -> Command {
+fn status_update() -> Command {
     let task = TaskState { state: TaskPhase::Running, ..TaskState::default() };
     let update = AllocUpdate {
         id: ALLOC.into(),

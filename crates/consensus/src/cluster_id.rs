@@ -16,9 +16,9 @@ pub struct ClusterId(String);
 
 impl ClusterId {
     /// Derives the ID from the initial servers, which must be distinct and in order.
-    pub(crate) fn of<'a>(founders: impl Iterator<Item = &'a ServerId>) -> Self {
+    pub(crate) fn from_servers<'a>(servers: impl Iterator<Item = &'a ServerId>) -> Self {
         let mut hasher = Sha256::new();
-        for id in founders {
+        for id in servers {
             // The length prefix distinguishes ["ab"] from ["a", "b"].
             hasher.update((id.as_str().len() as u64).to_be_bytes());
             hasher.update(id.as_str());
@@ -49,11 +49,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_founders_make_another_cluster() {
-        let of = |ids: &[&str]| ClusterId::of(ids.iter().map(|id| ServerId::from((*id).to_owned())).collect::<Vec<_>>().iter());
-        assert_eq!(of(&["a", "b"]), of(&["a", "b"]));
-        assert_ne!(of(&["a", "b"]), of(&["ab"]));
-        assert_ne!(of(&["a", "b"]), of(&["a"]));
-        assert_eq!(of(&["a"]).as_str().len(), 2 * ID_BYTES);
+    fn different_initial_servers_yield_different_ids() {
+        let cluster_id =
+            |ids: &[&str]| ClusterId::from_servers(ids.iter().map(|id| ServerId::from((*id).to_owned())).collect::<Vec<_>>().iter());
+        assert_eq!(cluster_id(&["a", "b"]), cluster_id(&["a", "b"]));
+        assert_ne!(cluster_id(&["a", "b"]), cluster_id(&["ab"]));
+        assert_ne!(cluster_id(&["a", "b"]), cluster_id(&["a"]));
+        assert_eq!(cluster_id(&["a"]).as_str().len(), 2 * ID_BYTES);
     }
 }

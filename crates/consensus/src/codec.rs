@@ -4,8 +4,8 @@
 //! the integrity of the bytes, so anything that fails to decode was written by a newer build.
 
 use crate::{
+    encoded_command::EncodedCommand,
     raft_types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, Vote, log_id, position},
-    wish::Wish,
 };
 use bytes::Bytes;
 use floe_state::Stamp;
@@ -19,7 +19,7 @@ const MEMBERSHIP: u8 = 2;
 /// MessagePack marker for a map with two entries.
 const MAP_OF_TWO: u8 = 0x82;
 /// Maximum size of a record excluding its command, in bytes.
-pub(crate) const STAMP_ROOM: usize = 64;
+pub(crate) const RECORD_OVERHEAD: usize = 64;
 
 /// Data that this build cannot decode.
 #[derive(Debug, thiserror::Error)]
@@ -27,12 +27,12 @@ pub(crate) enum DecodeError {
     #[error(
         "decode log entry {index}: its kind {kind} is not known here; it was written by a newer version, so upgrade floe on this server"
     )]
-    FutureKind { index: u64, kind: u8 },
+    UnknownKind { index: u64, kind: u8 },
     #[error(
         "decode log entry {index}: it is intact, but this build cannot decode it; it was written by a newer version, so upgrade floe on \
          this server"
     )]
-    FutureEntry {
+    NewerEntry {
         index: u64,
         #[source]
         source: floe_model::msgpack::Error,
@@ -40,7 +40,7 @@ pub(crate) enum DecodeError {
     #[error("decode log entry {index}: it is empty")]
     Empty { index: u64 },
     #[error("decode {what}: it was written by a newer version, so upgrade floe on this server")]
-    Future {
+    Newer {
         what: &'static str,
         #[source]
         source: floe_model::msgpack::Error,
@@ -61,7 +61,7 @@ pub(crate) fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    floe_model::msgpack::from_slice(bytes).map_err(|source| DecodeError::Future { what, source })
+    floe_model::msgpack::from_slice(bytes).map_err(|source| DecodeError::Newer { what, source })
 }
 
 /// Whether a log record holds a command.
@@ -72,7 +72,7 @@ pub(crate) fn is_command(payload: &[u8]) -> bool {
 /// Builds the record payload, an encoded [`floe_state::Entry`], around an already encoded command.
 pub(crate) fn command_record(stamp: Stamp, command: &[u8]) -> Result<Bytes, EncodeError> {
     let fail = |source| EncodeError { what: "log entry", source };
-    let mut payload = Vec::with_capacity(command.len() + STAMP_ROOM);
+    let mut payload = Vec::with_capacity(command.len() + RECORD_OVERHEAD);
     payload.push(COMMAND);
     payload.push(MAP_OF_TWO);
     let mut write = |key: &str, stamp: Option<Stamp>| {
@@ -89,14 +89,14 @@ pub(crate) fn command_record(stamp: Stamp, command: &[u8]) -> Result<Bytes, Enco
 /// Decodes the payload of a command record.
 pub(crate) fn decode_command(index: u64, payload: &[u8]) -> Result<floe_state::Entry, DecodeError> {
     let (_, body) = payload.split_first().ok_or(DecodeError::Empty { index })?;
-    floe_model::msgpack::from_slice(body).map_err(|source| DecodeError::FutureEntry { index, source })
+    floe_model::msgpack::from_slice(body).map_err(|source| DecodeError::NewerEntry { index, source })
 }
 
 /// Converts an entry to a log record.
 pub(crate) fn encode_entry(entry: &Entry) -> Result<LogRecord, EncodeError> {
     let payload = match &entry.payload {
         Payload::Blank => vec![BLANK].into(),
-        Payload::Normal(wish) => wish.record(),
+        Payload::Normal(command) => command.record(),
         Payload::Membership(membership) => {
             let mut payload = vec![MEMBERSHIP];
             let written = membership.serialize(&mut rmp_serde::Serializer::new(&mut payload).with_struct_map());
@@ -111,12 +111,12 @@ pub(crate) fn encode_entry(entry: &Entry) -> Result<LogRecord, EncodeError> {
 pub(crate) fn decode_entry(record: &LogRecord) -> Result<Entry, DecodeError> {
     let index = record.index();
     let (kind, body) = record.payload.split_first().ok_or(DecodeError::Empty { index })?;
-    let future = |source| DecodeError::FutureEntry { index, source };
-    let payload = match (*kind, Wish::of_record(&record.payload)) {
-        (_, Some(wish)) => Payload::Normal(wish),
+    let newer = |source| DecodeError::NewerEntry { index, source };
+    let payload = match (*kind, EncodedCommand::from_record(&record.payload)) {
+        (_, Some(command)) => Payload::Normal(command),
         (BLANK, None) => Payload::Blank,
-        (MEMBERSHIP, None) => Payload::Membership(floe_model::msgpack::from_slice(body).map_err(future)?),
-        (kind, None) => return Err(DecodeError::FutureKind { index, kind }),
+        (MEMBERSHIP, None) => Payload::Membership(floe_model::msgpack::from_slice(body).map_err(newer)?),
+        (kind, None) => return Err(DecodeError::UnknownKind { index, kind }),
     };
     Ok(Entry { log_id: log_id(record.position), payload })
 }

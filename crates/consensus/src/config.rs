@@ -1,14 +1,14 @@
 //! Server configuration and limits.
 
 use crate::{
-    Clock, Entropy, NoTransport, OpenError, OsEntropy, ServerAddress, ServerId, SystemClock, Timings, Transport, check::CHECK_ENTRIES,
+    Clock, Entropy, NoTransport, OpenError, OsEntropy, ServerAddress, ServerId, SystemClock, Timings, Transport, divergence::CHECK_ENTRIES,
 };
 use floe_state::{State, command::CLUSTER_VERSION};
-use floe_store::DataFolder;
+use floe_store::DataDir;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Maximum size of an entry in bytes, chosen to fit into one RPC frame.
-pub const ENTRY_BYTES: usize = 8 << 20;
+pub const MAX_ENTRY_BYTES: usize = 8 << 20;
 /// Maximum number of pending proposals on this server. Further proposals wait for a permit until their deadline.
 pub const PROPOSALS_IN_FLIGHT: usize = 8192;
 /// Number of entries between snapshots. Replaying this many takes well under a second.
@@ -18,17 +18,17 @@ pub const SNAPSHOT_ENTRIES: u64 = 8192;
 pub const LOG_ENTRIES_KEPT: u64 = 2 * SNAPSHOT_ENTRIES;
 
 /// Maximum entry bytes in one append RPC, unless a single entry is larger.
-pub const APPEND_BYTES: usize = 1 << 20;
+pub const MAX_APPEND_BYTES: usize = 1 << 20;
 /// Maximum size of an RPC request or response in bytes: a maximum-size entry plus its envelope. Transports must support this size.
-pub const CALL_BYTES: usize = ENTRY_BYTES + (1 << 20);
+pub const MAX_CALL_BYTES: usize = MAX_ENTRY_BYTES + (1 << 20);
 /// Snapshot bytes per RPC.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Maximum size of a received snapshot in bytes. The state lives in memory, so real snapshots are far smaller.
-pub const SNAPSHOT_BYTES: u64 = 4 << 30;
+pub const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 /// Maximum number of entries that a learner may lag behind the leader and still be promoted.
-pub const PROMOTE_LAG: u64 = 250;
+pub const MAX_PROMOTE_LAG: u64 = 250;
 /// Timeout for the leadership transfer when a leader shuts down.
-pub const HAND_OVER: Duration = Duration::from_secs(2);
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Function that applies an entry to the state.
 pub type Apply = fn(&mut State, u64, &floe_state::Entry) -> floe_state::Applied;
@@ -51,7 +51,7 @@ pub struct Config {
     /// The server's ID, derived from its key pair. Stored in the log on first start; another server's log is rejected.
     pub id: ServerId,
     /// The data directory, already locked by the agent.
-    pub data: DataFolder,
+    pub data: DataDir,
     /// The server's display name and RPC address.
     pub address: ServerAddress,
     /// Whether to bootstrap or join a cluster.
@@ -63,7 +63,7 @@ pub struct Config {
     /// Entries retained behind a snapshot; [`LOG_ENTRIES_KEPT`] except in tests. Must be at least `snapshot_entries`.
     pub log_entries_kept: u64,
     /// Snapshot bytes per RPC; [`SNAPSHOT_CHUNK_BYTES`] except in tests. At least one.
-    pub snapshot_piece_bytes: usize,
+    pub snapshot_chunk_bytes: usize,
     /// Entries between state comparisons; [`CHECK_ENTRIES`] except in tests. Must be the same on all servers.
     pub check_entries: u64,
     /// Highest supported command version; [`CLUSTER_VERSION`] unless a test simulates an older server.
@@ -80,7 +80,7 @@ pub struct Config {
 
 impl Config {
     /// Configuration for a single-server cluster that uses the system clock.
-    pub fn single(id: ServerId, data: DataFolder, address: ServerAddress) -> Self {
+    pub fn single(id: ServerId, data: DataDir, address: ServerAddress) -> Self {
         Self {
             data,
             start: Start::Bootstrap { voters: BTreeMap::from([(id.clone(), address.clone())]) },
@@ -89,7 +89,7 @@ impl Config {
             timings: Timings::default(),
             snapshot_entries: SNAPSHOT_ENTRIES,
             log_entries_kept: LOG_ENTRIES_KEPT,
-            snapshot_piece_bytes: SNAPSHOT_CHUNK_BYTES,
+            snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
             check_entries: CHECK_ENTRIES,
             known_version: CLUSTER_VERSION,
             apply: State::apply,
@@ -100,8 +100,8 @@ impl Config {
     }
 
     /// Rejects inconsistent settings.
-    fn check(&self) -> Result<(), OpenError> {
-        self.timings.check()?;
+    fn validate(&self) -> Result<(), OpenError> {
+        self.timings.validate()?;
         if self.log_entries_kept < self.snapshot_entries {
             let text = format!(
                 "{} entries are kept behind a snapshot, but at least the {} between two snapshots are needed",
@@ -113,7 +113,7 @@ impl Config {
     }
 
     /// The initial voters, if this server bootstraps a cluster.
-    pub(crate) fn founders(&self) -> Result<Option<&BTreeMap<ServerId, ServerAddress>>, OpenError> {
+    pub(crate) fn initial_voters(&self) -> Result<Option<&BTreeMap<ServerId, ServerAddress>>, OpenError> {
         match &self.start {
             Start::Join => Ok(None),
             Start::Bootstrap { voters } if voters.contains_key(&self.id) => Ok(Some(voters)),
@@ -126,7 +126,7 @@ impl Config {
     }
 
     pub(crate) fn raft(&self) -> Result<openraft::Config, OpenError> {
-        self.check()?;
+        self.validate()?;
         let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let timings = &self.timings;
         let config = openraft::Config {
@@ -136,7 +136,7 @@ impl Config {
             election_timeout_max: ms(timings.election_max),
             // A leader that can send but not receive would suppress elections forever. Without a quorum it therefore pauses long enough for
             // the others to hold one.
-            quorum_loss_probe_interval: Some(ms(timings.silence())),
+            quorum_loss_probe_interval: Some(ms(timings.contact_timeout())),
             enable_pre_vote: Some(true),
             // A crashed leader may have replicated entries that never reached its own disk. If it resumed in the same term, it would create
             // different entries with the same log IDs. A new election costs only one more vote write.

@@ -63,7 +63,7 @@ pub enum OpenError {
         "open server: the log begins after entry {purged}, but the newest intact snapshot ends at {snapshot}; stop the agent and run \
          `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to rejoin the cluster or restore a backup"
     )]
-    Hole {
+    LogGap {
         /// Index of the last purged entry.
         purged: u64,
         /// Index of the snapshot's last entry, or zero without a snapshot.
@@ -125,7 +125,7 @@ pub enum ProposeError {
         "propose {command}: this needs cluster version {needed}, and the cluster runs version {present} until all of its servers are \
          upgraded; upgrade or remove the older servers (floe server members)"
     )]
-    NotYet {
+    NotYetSupported {
         /// The command's name.
         command: &'static str,
         /// The cluster version that the command requires.

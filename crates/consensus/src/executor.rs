@@ -28,7 +28,7 @@ pub trait Executor {
     /// Runs blocking work, immediately or when the simulation schedules it. The work is dropped if the server crashes first.
     fn block(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
     /// Decides whether to drop a piece of expendable work.
-    fn loses_work(&self) -> bool;
+    fn drops_work(&self) -> bool;
     /// A random number.
     fn random(&self) -> u64;
 }
@@ -38,20 +38,20 @@ thread_local! {
 }
 
 /// Routes all work on this thread to a simulated executor until dropped.
-pub struct Simulated {
-    before: Option<Rc<dyn Executor>>,
+pub struct ExecutorGuard {
+    previous: Option<Rc<dyn Executor>>,
 }
 
-impl Simulated {
+impl ExecutorGuard {
     /// Installs `executor` on the current thread.
-    pub fn on(executor: Rc<dyn Executor>) -> Self {
-        Self { before: SIMULATED.replace(Some(executor)) }
+    pub fn install(executor: Rc<dyn Executor>) -> Self {
+        Self { previous: SIMULATED.replace(Some(executor)) }
     }
 }
 
-impl Drop for Simulated {
+impl Drop for ExecutorGuard {
     fn drop(&mut self) {
-        SIMULATED.set(self.before.take());
+        SIMULATED.set(self.previous.take());
     }
 }
 
@@ -105,10 +105,10 @@ where
     F::Output: Send + 'static,
 {
     let Some(executor) = simulated() else { return Task(Running::Tokio(tokio::spawn(future))) };
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     // The handle may have been dropped.
-    executor.spawn(Box::pin(async move { drop(tell.send(future.await)) }));
-    Task(Running::Simulated(told))
+    executor.spawn(Box::pin(async move { drop(sender.send(future.await)) }));
+    Task(Running::Simulated(receiver))
 }
 
 /// Runs blocking work off the async workers. The work starts immediately, even if the future is never polled. The future fails if the work
@@ -116,30 +116,30 @@ where
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> + Send + 'static {
-    let begun = match simulated() {
+    let started = match simulated() {
         None => Either::Left(tokio::task::spawn_blocking(work)),
         Some(executor) => {
-            let (tell, told) = oneshot::channel();
-            Either::Right((executor.block(Box::new(move || drop(tell.send(work())))), told))
+            let (sender, receiver) = oneshot::channel();
+            Either::Right((executor.block(Box::new(move || drop(sender.send(work())))), receiver))
         }
     };
     async {
-        match begun {
+        match started {
             Either::Left(thread) => Ok(thread.await?),
-            Either::Right((done, told)) => {
+            Either::Right((done, receiver)) => {
                 done.await;
-                told.await.map_err(|_| TaskError { is_panic: false })
+                receiver.await.map_err(|_| TaskError { is_panic: false })
             }
         }
     }
 }
 
 /// Like [`blocking`], for work that can simply be retried. A simulation may drop it, as if its thread had panicked.
-pub fn blocking_or_lost<T: Send + 'static>(
+pub fn blocking_expendable<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> + Send + 'static {
-    let is_lost = simulated().is_some_and(|executor| executor.loses_work());
-    let done = blocking(move || (!is_lost).then(work));
+    let is_dropped = simulated().is_some_and(|executor| executor.drops_work());
+    let done = blocking(move || (!is_dropped).then(work));
     async { done.await?.ok_or(TaskError { is_panic: true }) }
 }
 

@@ -7,12 +7,12 @@ use crate::{
     raft_types::{Instant, Raft, ReadPolicy, ServerMetrics, StoredMembership, WatchReceiver},
     stop::StopCell,
 };
-use floe_store::planted::{self, Bug};
+use floe_store::injected::{self, Bug};
 use std::time::Duration;
 use tokio::{sync::watch, time::sleep};
 
 /// Delay before retrying a failed leadership confirmation.
-const CONFIRM_AGAIN: Duration = Duration::from_millis(50);
+const CONFIRM_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// This server's view of the current leadership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(crate) fn is_sole_member(metrics: &ServerMetrics) -> bool {
 }
 
 /// State of the [`track`] task.
-struct Follower {
+struct Tracker {
     server: Consensus,
     /// The term in which this server's leadership was confirmed, unless it has lost quorum since.
     confirmed_term: Option<u64>,
@@ -45,71 +45,71 @@ struct Follower {
 }
 
 /// Publishes leadership changes until openraft stops. Also keeps the address book in sync with the membership.
-pub(crate) async fn follow(server: Consensus, tell: watch::Sender<Leadership>) {
+pub(crate) async fn track(server: Consensus, sender: watch::Sender<Leadership>) {
     let (raft, stop) = (server.raft().clone(), server.stop().clone());
     let tick = server.timings().heartbeat;
-    let (mut metrics, mut heard) = (raft.server_metrics(), server.peers().watch_leader());
-    let mut follower = Follower { server, confirmed_term: None, elected: None };
+    let (mut metrics, mut contact) = (raft.server_metrics(), server.peers().watch_leader_contact());
+    let mut tracker = Tracker { server, confirmed_term: None, elected: None };
     loop {
-        heard.mark_unchanged();
-        let now = metrics.borrow_watched().clone();
-        let next = follower.look(&now);
-        let must_confirm = now.state.is_leader() && !next.is_leader;
+        contact.mark_unchanged();
+        let current = metrics.borrow_watched().clone();
+        let next = tracker.update(&current);
+        let must_confirm = current.state.is_leader() && !next.is_leader;
         // openraft reports a new leader slightly before the contact with it is recorded.
-        let may_be_heard = !now.state.is_leader() && next.leader.is_none();
+        let awaits_contact = !current.state.is_leader() && next.leader.is_none();
         // Without other servers nothing depends on time, so the timers are suspended until the membership changes.
-        let is_resting = next.is_leader && is_sole_member(&now);
-        raft.runtime_config().tick(!is_resting);
-        tell.send_if_modified(|present| {
-            let is_new = *present != next;
-            *present = next;
+        let is_idle = next.is_leader && is_sole_member(&current);
+        raft.runtime_config().tick(!is_idle);
+        sender.send_if_modified(|published| {
+            let is_new = *published != next;
+            *published = next;
             is_new
         });
         let is_alive = tokio::select! {
             biased;
             confirmed = confirm(&raft), if must_confirm => {
-                follower.confirmed_term = confirmed.then_some(now.vote.leader_id.term).or(follower.confirmed_term);
+                tracker.confirmed_term = confirmed.then_some(current.vote.leader_id.term).or(tracker.confirmed_term);
                 true
             }
             changed = metrics.changed() => changed.is_ok(),
-            _ = heard.changed(), if may_be_heard => true,
-            () = sleep(tick), if !must_confirm && !is_resting => true,
+            _ = contact.changed(), if awaits_contact => true,
+            () = sleep(tick), if !must_confirm && !is_idle => true,
         };
         if !is_alive {
             break;
         }
     }
-    tell.send_modify(|present| *present = Leadership { term: present.term, ..Leadership::default() });
-    note_end(&raft, &stop);
+    sender.send_modify(|published| *published = Leadership { term: published.term, ..Leadership::default() });
+    record_exit(&raft, &stop);
 }
 
-impl Follower {
-    fn look(&mut self, now: &ServerMetrics) -> Leadership {
+impl Tracker {
+    fn update(&mut self, current: &ServerMetrics) -> Leadership {
         let server = self.server.clone();
         let peers = server.peers();
-        peers.set_membership(now.membership_config.membership());
-        server.receiving().expire();
-        let term = now.vote.leader_id.term;
-        let is_heard = if now.state.is_leader() {
-            let unheard = self.without_quorum(term);
-            peers.mute(is_quiet(unheard, server.timings()));
+        peers.set_membership(current.membership_config.membership());
+        server.snapshot_receiver().expire();
+        let term = current.vote.leader_id.term;
+        let has_contact = if current.state.is_leader() {
+            let unheard = self.time_without_quorum(term);
+            peers.set_muted(should_mute(unheard, server.timings()));
             unheard < server.timings().election_max
         } else {
-            peers.mute(false);
-            peers.leader_heard().is_some_and(|ago| ago <= server.timings().silence())
+            peers.set_muted(false);
+            peers.since_leader_contact().is_some_and(|ago| ago <= server.timings().contact_timeout())
         };
-        if !is_heard {
+        if !has_contact {
             self.confirmed_term = None;
         }
-        let is_confirmed = self.confirmed_term == Some(term) || planted::is_on(Bug::UnconfirmedLeaderActs);
-        let is_leader = now.state.is_leader() && is_confirmed;
-        let leader = now.current_leader.as_ref().filter(|_| is_heard).and_then(|id| server_of(&now.membership_config, id));
+        let is_confirmed = self.confirmed_term == Some(term) || injected::is_on(Bug::UnconfirmedLeaderActs);
+        let is_leader = current.state.is_leader() && is_confirmed;
+        let leader = current.current_leader.as_ref().filter(|_| has_contact).and_then(|id| server_of(&current.membership_config, id));
         Leadership { is_leader, leader, term }
     }
 
     /// Time since a quorum last acknowledged this leader or, if none has, since its election.
-    fn without_quorum(&mut self, term: u64) -> Duration {
-        if self.server.is_alone() {
+    fn time_without_quorum(&mut self, term: u64) -> Duration {
+        if self.server.is_sole_voter() {
             return Duration::ZERO;
         }
         let elected = self.elected.filter(|(elected, _)| *elected == term).unwrap_or_else(|| (term, tokio::time::Instant::now()));
@@ -122,22 +122,22 @@ impl Follower {
 /// Whether a leader that has had no quorum for `unheard` should stop sending, so that the others can elect a new one. A leader that can
 /// send but not receive would otherwise be followed forever. openraft withholds heartbeats in alternating periods long enough for an
 /// election. It does not withhold entries, so they are muted here on the same schedule.
-fn is_quiet(unheard: Duration, timings: &Timings) -> bool {
-    let Some(over) = unheard.checked_sub(timings.election_max) else { return false };
-    (over.as_nanos() / timings.silence().as_nanos().max(1)).is_multiple_of(2)
+fn should_mute(unheard: Duration, timings: &Timings) -> bool {
+    let Some(excess) = unheard.checked_sub(timings.election_max) else { return false };
+    (excess.as_nanos() / timings.contact_timeout().as_nanos().max(1)).is_multiple_of(2)
 }
 
 /// Confirms leadership with a quorum and waits until all committed entries are applied locally.
 async fn confirm(raft: &Raft) -> bool {
     let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok();
     if !confirmed {
-        sleep(CONFIRM_AGAIN).await;
+        sleep(CONFIRM_RETRY_INTERVAL).await;
     }
     confirmed
 }
 
 /// Records openraft's exit as a failure unless a stop reason is already set.
-fn note_end(raft: &Raft, stop: &StopCell) {
+fn record_exit(raft: &Raft, stop: &StopCell) {
     if stop.get().is_some() {
         return;
     }
@@ -153,15 +153,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_without_a_quorum_falls_silent_by_turns() {
+    fn leader_without_quorum_is_muted_in_alternating_periods() {
         let timings = Timings::default();
-        let (lease, turn) = (timings.election_max, timings.silence());
+        let (lease, period) = (timings.election_max, timings.contact_timeout());
         let just_before = |span: Duration| span.saturating_sub(Duration::from_nanos(1));
-        assert!(!is_quiet(Duration::ZERO, &timings));
-        assert!(!is_quiet(just_before(lease), &timings));
-        assert!(is_quiet(lease, &timings));
-        assert!(is_quiet(just_before(lease + turn), &timings));
-        assert!(!is_quiet(lease + turn, &timings));
-        assert!(is_quiet(lease + 2 * turn, &timings));
+        assert!(!should_mute(Duration::ZERO, &timings));
+        assert!(!should_mute(just_before(lease), &timings));
+        assert!(should_mute(lease, &timings));
+        assert!(should_mute(just_before(lease + period), &timings));
+        assert!(!should_mute(lease + period, &timings));
+        assert!(should_mute(lease + 2 * period, &timings));
     }
 }

@@ -46,46 +46,46 @@
 //! - Every wait is bounded by a deadline or by server shutdown.
 #![forbid(unsafe_code)]
 
-mod absence;
-pub mod check;
 pub mod cluster_id;
+mod coalesce;
 mod codec;
 pub mod config;
 pub mod consensus;
+pub mod divergence;
+mod encoded_command;
 pub mod error;
 pub mod executor;
+mod leader_probe;
 pub mod leadership;
 mod log;
 mod machine;
 pub mod membership;
 pub mod network;
+mod parallel;
 pub mod publish;
 mod raft_types;
 pub mod recover;
 pub mod server_id;
-mod spread;
 pub mod stamp;
 pub mod status;
 mod stop;
 pub mod timings;
-mod together;
 mod watchers;
-mod wish;
 
 #[cfg(test)]
 mod tests;
 
-pub use check::Divergence;
 pub use cluster_id::ClusterId;
 pub use config::{Config, Start};
 pub use consensus::{Consensus, Proposed};
+pub use divergence::Divergence;
 pub use error::{OpenError, ProposeError, ReadError, StopReason, TooOld};
-pub use floe_store::{DataFolder, FolderError, Position};
+pub use floe_store::{DataDir, DataDirError, Position};
 pub use leadership::Leadership;
 pub use membership::{ChangeError, Member};
 pub use network::{Delivery, HandleError, NoTransport, Rpc, Transport, TransportError};
 pub use publish::{Event, EventError, Events};
-pub use recover::{RecoverError, Survey, recover};
+pub use recover::{LogSummary, RecoverError, recover};
 pub use server_id::{Server, ServerAddress, ServerId};
 pub use stamp::{Clock, Entropy, OsEntropy, SystemClock};
 pub use status::{Peer, Status};
@@ -93,7 +93,7 @@ pub use timings::Timings;
 pub use watchers::Subscription;
 
 #[doc(hidden)]
-pub use floe_store::planted;
+pub use floe_store::injected;
 
 /// Whether this build supports injected bugs. Only floe-sim's build may.
-pub const PLANTED_BUGS: bool = floe_store::planted::ARE_BUILT_IN;
+pub const INJECTED_BUGS: bool = floe_store::injected::ARE_BUILT_IN;

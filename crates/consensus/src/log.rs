@@ -2,15 +2,15 @@
 
 use crate::{
     codec,
-    config::APPEND_BYTES,
+    config::MAX_APPEND_BYTES,
     executor,
     raft_types::{Entry, IoFlushed, LogId, LogState, OptionalSend, RaftLogReader, RaftLogStorage, TypeConfig, Vote, log_id, position},
     stop::StopCell,
 };
 use floe_store::{
     LogRecord, LogStore,
-    log::Done,
-    planted::{self, Bug},
+    injected::{self, Bug},
+    log::WriteCallback,
 };
 use futures::{Stream, TryStreamExt, stream};
 use std::{fmt::Debug, io, ops::Bound, ops::Range, ops::RangeBounds};
@@ -53,7 +53,7 @@ impl Log {
     }
 
     /// Callback for writes that are not awaited. Write ordering keeps them safe, and a failure stops the server.
-    fn unattended(&self) -> Done {
+    fn stop_on_error(&self) -> WriteCallback {
         let stop = self.stop.clone();
         Box::new(move |result| {
             if let Err(e) = result {
@@ -64,10 +64,10 @@ impl Log {
 }
 
 /// Returns a write callback and a receiver for its result.
-pub(crate) fn awaited() -> (Done, oneshot::Receiver<Result<(), floe_store::LogError>>) {
-    let (tell, told) = oneshot::channel();
+pub(crate) fn callback_channel() -> (WriteCallback, oneshot::Receiver<Result<(), floe_store::LogError>>) {
+    let (sender, receiver) = oneshot::channel();
     // The receiver may have been dropped.
-    (Box::new(move |result| drop(tell.send(result))), told)
+    (Box::new(move |result| drop(sender.send(result))), receiver)
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -97,15 +97,15 @@ impl RaftLogReader<TypeConfig> for Log {
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let log = self.clone();
-        let chunks = stream::try_unfold(bounds(&range), move |left| {
+        let chunks = stream::try_unfold(bounds(&range), move |remaining| {
             let log = log.clone();
             async move {
-                let chunk = left.start..left.end.min(left.start.saturating_add(READ_ENTRIES));
+                let chunk = remaining.start..remaining.end.min(remaining.start.saturating_add(READ_ENTRIES));
                 if chunk.is_empty() {
                     return Ok(None);
                 }
                 let entries = log.read(chunk.clone()).await?;
-                let rest = if entries.is_empty() { left.end..left.end } else { chunk.end..left.end };
+                let rest = if entries.is_empty() { remaining.end..remaining.end } else { chunk.end..remaining.end };
                 Ok::<_, io::Error>(Some((stream::iter(entries.into_iter().map(Ok)), rest)))
             }
         });
@@ -120,7 +120,7 @@ impl RaftLogReader<TypeConfig> for Log {
             let records = self.records(next..end.min(next.saturating_add(SEND_ENTRIES))).await?;
             for record in &records {
                 bytes += record.payload.len();
-                if bytes > APPEND_BYTES && !entries.is_empty() {
+                if bytes > MAX_APPEND_BYTES && !entries.is_empty() {
                     return Ok(entries);
                 }
                 entries.push(codec::decode_entry(record).map_err(|e| self.stop.fail(&e))?);
@@ -152,9 +152,9 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let bytes = codec::encode_vote(vote).map_err(|e| self.stop.fail(&e))?;
-        let (done, told) = awaited();
+        let (done, receiver) = callback_channel();
         self.store.save_vote(bytes, done).await.map_err(|e| self.stop.fail(&e))?;
-        told.await.map_err(io::Error::other)?.map_err(|e| self.stop.fail(&e))
+        receiver.await.map_err(io::Error::other)?.map_err(|e| self.stop.fail(&e))
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -165,7 +165,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         // The commit index is written with the same or a later batch of entries, but a truncated log may end before it.
         let last = self.store.bounds().last;
-        if planted::is_on(Bug::WholeLogIsCommitted) {
+        if injected::is_on(Bug::WholeLogIsCommitted) {
             return Ok(last.map(log_id));
         }
         Ok(self.store.committed().filter(|c| Some(*c) <= last).map(log_id))
@@ -179,15 +179,15 @@ impl RaftLogStorage<TypeConfig> for Log {
         let records: Result<Vec<_>, _> = entries.into_iter().map(|entry| codec::encode_entry(&entry)).collect();
         let records = records.map_err(|e| self.stop.fail(&e))?;
         let stop = self.stop.clone();
-        let done: Done = Box::new(move |result| callback.io_completed(result.map_err(|e| stop.fail(&e))));
+        let done: WriteCallback = Box::new(move |result| callback.io_completed(result.map_err(|e| stop.fail(&e))));
         self.store.append(records, done).await.map_err(|e| self.stop.fail(&e))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        self.store.truncate_after(last.as_ref().map(position), self.unattended()).await.map_err(|e| self.stop.fail(&e))
+        self.store.truncate_after(last.as_ref().map(position), self.stop_on_error()).await.map_err(|e| self.stop.fail(&e))
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.store.purge(position(&upto), self.unattended()).await.map_err(|e| self.stop.fail(&e))
+        self.store.purge(position(&upto), self.stop_on_error()).await.map_err(|e| self.stop.fail(&e))
     }
 }

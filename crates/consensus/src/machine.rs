@@ -4,17 +4,16 @@
 //! them. An entry that panics leaves a state that must not be exposed, so the machine is marked broken and applies nothing more.
 
 use crate::{
-    Divergence, OpenError, StopReason, TooOld,
-    check::Check,
-    codec,
+    Divergence, OpenError, StopReason, TooOld, codec,
     config::Apply,
+    divergence::DigestCheck,
     executor,
+    parallel::run_parallel,
     publish::{Event, Publisher},
     raft_types::{
         ApplyResponder, Entry, EntryResponder, LogId, OptionalSend, Payload, RaftSnapshotBuilder, RaftStateMachine, Snapshot, SnapshotMeta,
         StoredMembership, TypeConfig, position,
     },
-    spread::side_by_side,
     stop::StopCell,
 };
 use floe_state::{
@@ -23,7 +22,7 @@ use floe_state::{
 };
 use floe_store::{
     SnapshotFile, SnapshotId, SnapshotStore,
-    planted::{self, Bug},
+    injected::{self, Bug},
 };
 use futures::{FutureExt, Stream, StreamExt};
 use serde::{Deserialize, Serialize};
@@ -61,7 +60,7 @@ enum ApplyError {
 
 /// The result returned to an entry's proposer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Answered {
+pub(crate) struct ApplyResult {
     /// The state's index right after the entry.
     pub(crate) index: u64,
     pub(crate) outcome: Outcome,
@@ -75,20 +74,20 @@ struct Applied {
     membership: StoredMembership,
 }
 
-type Current = Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>;
+type CurrentSnapshot = Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>;
 
 /// The Raft state machine.
 pub(crate) struct Machine {
     pub(crate) apply: Apply,
     /// The highest command version that may be applied.
     pub(crate) known_version: u32,
-    check: Check,
+    check: DigestCheck,
     /// This server's digest report, kept until it appears in the log.
-    pub(crate) due: watch::Sender<Option<DigestReport>>,
+    pub(crate) pending_report: watch::Sender<Option<DigestReport>>,
     applied: Applied,
     snapshots: SnapshotStore,
     /// The newest snapshot.
-    current: Current,
+    current: CurrentSnapshot,
     publisher: Publisher,
     stop: StopCell,
     is_broken: bool,
@@ -107,7 +106,7 @@ impl Restored {
         let id = found.id;
         let fail = |source: Box<dyn std::error::Error + Send + Sync>| OpenError::Restore { index: id.index, term: id.term, source };
         let meta = codec::decode_meta(&found.meta).map_err(|e| fail(Box::new(e)))?;
-        let state = State::decode_by(&found.body, side_by_side).map_err(|e| fail(Box::new(e)))?;
+        let state = State::decode_with(&found.body, run_parallel).map_err(|e| fail(Box::new(e)))?;
         let applied = Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         let file = snapshots.list()?.into_iter().find(|f| f.id() == id);
         Ok(Self { applied, current: file.map(|file| (meta, file)) })
@@ -125,14 +124,14 @@ impl Restored {
 }
 
 impl Machine {
-    pub(crate) fn new(restored: Restored, snapshots: SnapshotStore, publisher: Publisher, stop: StopCell, check: Check) -> Self {
+    pub(crate) fn new(restored: Restored, snapshots: SnapshotStore, publisher: Publisher, stop: StopCell, check: DigestCheck) -> Self {
         let current = Arc::new(Mutex::new(restored.current));
-        let due = watch::Sender::new(None);
+        let pending_report = watch::Sender::new(None);
         Self {
             apply: State::apply,
             known_version: CLUSTER_VERSION,
             check,
-            due,
+            pending_report,
             applied: restored.applied,
             snapshots,
             current,
@@ -145,16 +144,16 @@ impl Machine {
     /// Applies a batch, publishes the new view, then responds to the proposers.
     fn apply_batch(&mut self, batch: Vec<EntryResponder>) -> Result<(), ApplyError> {
         let (mut changes, mut events) = (Vec::new(), Vec::new());
-        let mut answers: Vec<(ApplyResponder, Answered)> = Vec::new();
+        let mut results: Vec<(ApplyResponder, ApplyResult)> = Vec::new();
         for (entry, responder) in batch {
             let (outcome, event) = self.apply_entry(entry, &mut changes)?;
             events.extend(event);
             let index = self.applied.state.index();
-            answers.extend(responder.map(|r| (r, Answered { index, outcome })));
+            results.extend(responder.map(|r| (r, ApplyResult { index, outcome })));
         }
         self.publisher.publish(self.applied.state.clone(), changes, events);
-        for (responder, answer) in answers {
-            responder.send(answer);
+        for (responder, result) in results {
+            responder.send(result);
         }
         Ok(())
     }
@@ -165,9 +164,9 @@ impl Machine {
             return Err(ApplyError::Broken { index });
         }
         let done = match entry.payload {
-            Payload::Normal(wish) => {
-                let wish = wish.decode(index).inspect_err(|_| self.is_broken = true)?;
-                self.apply_command(index, &wish, changes)?
+            Payload::Normal(command) => {
+                let command = command.decode(index).inspect_err(|_| self.is_broken = true)?;
+                self.apply_command(index, &command, changes)?
             }
             Payload::Blank => {
                 self.applied.state.skip(index);
@@ -182,21 +181,21 @@ impl Machine {
             }
         };
         self.applied.last = Some(entry.log_id);
-        if let Some(report) = self.check.applied(&self.applied.state) {
-            self.due.send_replace(Some(report));
+        if let Some(report) = self.check.on_apply(&self.applied.state) {
+            self.pending_report.send_replace(Some(report));
         }
         Ok(done)
     }
 
     /// Compares a reported digest with this server's. On divergence no further entries are applied.
-    fn compare(&mut self, report: &DigestReport) -> Result<(), Divergence> {
-        self.due.send_if_modified(|due| {
-            let is_own = due.as_ref().is_some_and(|d| d.server == report.server && d.index <= report.index);
-            *due = due.take().filter(|_| !is_own);
+    fn compare_digest(&mut self, report: &DigestReport) -> Result<(), Divergence> {
+        self.pending_report.send_if_modified(|pending| {
+            let is_own = pending.as_ref().is_some_and(|d| d.server == report.server && d.index <= report.index);
+            *pending = pending.take().filter(|_| !is_own);
             is_own
         });
         let voters = self.applied.membership.membership().voter_ids().collect();
-        self.check.heard(report, &voters).inspect_err(|_| self.is_broken = true)
+        self.check.on_report(report, &voters).inspect_err(|_| self.is_broken = true)
     }
 
     /// Stops the server permanently.
@@ -210,35 +209,35 @@ impl Machine {
     fn apply_command(
         &mut self,
         index: u64,
-        wish: &floe_state::Entry,
+        entry: &floe_state::Entry,
         changes: &mut Vec<Change>,
     ) -> Result<(Outcome, Option<Event>), ApplyError> {
-        if planted::is_on(Bug::EntryAfterSnapshotSkipped) && self.follows_snapshot(index) {
+        if injected::is_on(Bug::EntryAfterSnapshotSkipped) && self.follows_snapshot(index) {
             self.applied.state.skip(index);
             return Ok((Outcome::Done, None));
         }
-        if let Command::SetClusterVersion { version } = wish.command {
+        if let Command::SetClusterVersion { version } = entry.command {
             TooOld::check(version, self.known_version).map_err(|source| {
                 self.is_broken = true;
                 ApplyError::TooOld { index, source }
             })?;
         }
         let (apply, state) = (self.apply, &mut self.applied.state);
-        if planted::is_on(Bug::DoubleApply) {
-            drop(apply(state, index, wish));
+        if injected::is_on(Bug::DoubleApply) {
+            drop(apply(state, index, entry));
         }
-        let mut run = || catch_unwind(AssertUnwindSafe(|| apply(state, index, wish)));
-        let done = if matches!(wish.command, Command::Restore(_)) { aside(run) } else { run() };
+        let mut run = || catch_unwind(AssertUnwindSafe(|| apply(state, index, entry)));
+        let done = if matches!(entry.command, Command::Restore(_)) { block_in_place(run) } else { run() };
         let applied = done.map_err(|panic| {
             self.is_broken = true;
-            ApplyError::Panicked { index, command: wish.command.name(), message: panic_message(panic.as_ref()) }
+            ApplyError::Panicked { index, command: entry.command.name(), message: panic_message(panic.as_ref()) }
         })?;
-        if let Command::ReportDigest(report) = &wish.command {
-            self.compare(report)?;
+        if let Command::ReportDigest(report) = &entry.command {
+            self.compare_digest(report)?;
         }
         changes.extend_from_slice(&applied.effects.changes);
-        let is_heard = self.publisher.has_subscribers() && !applied.effects.changes.is_empty();
-        let event = is_heard.then(|| Event { index, effects: applied.effects, state: self.applied.state.clone() });
+        let has_event = self.publisher.has_subscribers() && !applied.effects.changes.is_empty();
+        let event = has_event.then(|| Event { index, effects: applied.effects, state: self.applied.state.clone() });
         Ok((applied.outcome, event))
     }
 
@@ -255,7 +254,7 @@ impl Machine {
 }
 
 /// Runs work that may take seconds, such as decoding a whole backup, without stalling this thread's other tasks, which include heartbeats.
-fn aside<T>(work: impl FnOnce() -> T) -> T {
+fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         // There is no other worker thread to take over.
         RuntimeFlavor::CurrentThread => work(),
@@ -312,18 +311,22 @@ impl RaftStateMachine<TypeConfig> for Machine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
         let (snapshots, meta, known) = (self.snapshots.clone(), meta.clone(), self.known_version);
         let install = move || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
-            let found = file.read()?;
-            let state = State::decode_by(&found.body, side_by_side)?;
+            let contents = file.read()?;
+            let state = State::decode_with(&contents.body, run_parallel)?;
             TooOld::check(state.cluster_version(), known)?;
-            let own = if snapshots.holds(&file) { snapshots.adopt(&file)? } else { snapshots.save(found.id, &found.meta, &found.body)? };
-            Ok((state, meta, own))
+            let stored = if snapshots.owns(&file) {
+                snapshots.adopt(&file)?
+            } else {
+                snapshots.save(contents.id, &contents.meta, &contents.body)?
+            };
+            Ok((state, meta, stored))
         };
         let installed = executor::blocking(install).await.map_err(io::Error::other)?;
-        let (state, meta, own) = installed.map_err(|e| self.stop.fail(e.as_ref()))?;
-        let state = if planted::is_on(Bug::SnapshotStateNotInstalled) { self.applied.state.clone() } else { state };
+        let (state, meta, stored) = installed.map_err(|e| self.stop.fail(e.as_ref()))?;
+        let state = if injected::is_on(Bug::SnapshotStateNotInstalled) { self.applied.state.clone() } else { state };
         self.applied = Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
-        self.check.replaced();
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta, own));
+        self.check.reset();
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta, stored));
         let (state, changes) = (self.applied.state.clone(), vec![Change::Everything]);
         let event = Event { index: state.log_index(), effects: floe_state::Effects { changes: changes.clone() }, state: state.clone() };
         self.publisher.publish(state, changes, vec![event]);
@@ -340,7 +343,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 pub(crate) struct Builder {
     applied: Applied,
     snapshots: SnapshotStore,
-    current: Current,
+    current: CurrentSnapshot,
     stop: StopCell,
     /// A failed entry left the state partially updated.
     is_broken: bool,
@@ -354,17 +357,17 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             return Err(io::Error::other("build snapshot: an entry could not be applied, so the state must not be kept"));
         }
         let (applied, snapshots) = (self.applied.clone(), self.snapshots.clone());
-        let membership = if planted::is_on(Bug::SnapshotWithoutMembership) { StoredMembership::default() } else { applied.membership };
+        let membership = if injected::is_on(Bug::SnapshotWithoutMembership) { StoredMembership::default() } else { applied.membership };
         let meta = SnapshotMeta { last_log_id: applied.last, last_membership: membership };
-        let said = codec::encode_meta(&meta).map_err(|e| self.stop.fail(&e))?;
+        let encoded_meta = codec::encode_meta(&meta).map_err(|e| self.stop.fail(&e))?;
         let at = applied.last.as_ref().map(position);
         let id = SnapshotId { index: at.map_or(0, |p| p.index), term: at.map_or(0, |p| p.term) };
-        let save = move || snapshots.save(id, &said, &applied.state.encode());
+        let save = move || snapshots.save(id, &encoded_meta, &applied.state.encode());
         let saved = executor::blocking(save).await.map_err(io::Error::other)?;
         let snapshot = saved.map_err(|e| self.stop.fail(&e))?;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         // A newer snapshot may have been installed from the leader in the meantime.
-        if current.as_ref().is_none_or(|(present, _)| present.last_log_id <= meta.last_log_id) {
+        if current.as_ref().is_none_or(|(existing, _)| existing.last_log_id <= meta.last_log_id) {
             *current = Some((meta.clone(), snapshot.clone()));
         }
         Ok(Snapshot { meta, snapshot })

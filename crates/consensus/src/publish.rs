@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_subscriber_gets_the_backlog_in_order_and_one_past_it_is_told() {
+    async fn backlog_is_delivered_in_order_and_overflow_reports_lag() {
         let (publisher, published) = channel(State::default());
         let (mut at_limit, mut past) = (published.events(), published.events());
         let backlog = EVENT_BACKLOG as u64;
@@ -134,7 +134,7 @@ mod tests {
         }
         publisher.publish(State::default(), Vec::new(), vec![event(backlog)]);
         assert_eq!(past.next().await.unwrap_err(), EventError::Lagged { missed: 1 });
-        assert_eq!(past.next().await.unwrap().index, 1, "it goes on after what was missed");
+        assert_eq!(past.next().await.unwrap().index, 1, "resumes after the missed event");
         drop(publisher);
         assert_eq!(at_limit.next().await.unwrap().index, backlog);
         assert_eq!(at_limit.next().await.unwrap_err(), EventError::Closed);

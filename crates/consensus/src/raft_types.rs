@@ -1,13 +1,13 @@
 //! Aliases for openraft's generic types, so that an openraft upgrade touches one file. Private to this crate.
 
-use crate::{ServerAddress, ServerId, executor::Runtime, machine::Machine, wish::Wish};
+use crate::{ServerAddress, ServerId, encoded_command::EncodedCommand, executor::Runtime, machine::Machine};
 use floe_store::Position;
 
 openraft::declare_raft_types!(
     /// The type parameters for openraft.
     pub(crate) TypeConfig:
-        D = Wish,
-        R = crate::machine::Answered,
+        D = EncodedCommand,
+        R = crate::machine::ApplyResult,
         NodeId = ServerId,
         Node = ServerAddress,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, ServerId>,
@@ -16,7 +16,7 @@ openraft::declare_raft_types!(
 
 pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
-pub(crate) type Payload = openraft::EntryPayload<Wish, ServerId, ServerAddress>;
+pub(crate) type Payload = openraft::EntryPayload<EncodedCommand, ServerId, ServerAddress>;
 pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<ServerId, ServerAddress>;
 pub(crate) type Precondition = openraft::raft::Precondition<TypeConfig>;

@@ -12,16 +12,16 @@
 use crate::{
     ClusterId, Member, OpenError, ServerAddress, ServerId, codec,
     consensus::restore,
-    log::awaited,
+    encoded_command::{EncodedCommand, PreparedCommand},
+    log::callback_channel,
     membership::members_of,
     raft_types::{Entry, Membership, Payload, StoredMembership, Vote, log_id},
-    wish::{Encoded, Wish},
 };
 use floe_state::{Command, Stamp};
 use floe_store::{
-    DataFolder, LogError, LogStore, Position, SnapshotId, SnapshotStore,
-    log::Succession,
-    planted::{self, Bug},
+    DataDir, LogError, LogStore, Position, SnapshotId, SnapshotStore,
+    injected::{self, Bug},
+    log::ClusterSwitch,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,7 @@ pub enum RecoverError {
     Empty,
     /// The server is already the sole voter, so no recovery is needed.
     #[error("recover: this server is the only voter of its cluster already; start its agent")]
-    Alone,
+    SoleVoter,
     /// A listed survivor is not a member.
     #[error("recover: {0} is not a member of this server's cluster; check the member list")]
     NotMember(ServerId),
@@ -53,7 +53,7 @@ pub enum RecoverError {
 
 /// Summary of the Raft state in a data directory.
 #[derive(Clone, Debug)]
-pub struct Survey {
+pub struct LogSummary {
     /// The server that owns the directory.
     pub id: ServerId,
     /// The cluster that the entries belong to.
@@ -70,23 +70,24 @@ pub struct Survey {
     pub snapshot: Option<SnapshotId>,
 }
 
-impl Survey {
+impl LogSummary {
     /// Inspects a stopped server's data directory. Blocks and reads the whole log.
     ///
     /// # Errors
     /// If the directory is unreadable or damaged, or holds no server data.
-    pub fn of(data: &DataFolder) -> Result<Self, RecoverError> {
+    pub fn read(data: &DataDir) -> Result<Self, RecoverError> {
         let store = LogStore::open(data)?;
-        let survey = SnapshotStore::open(data).map_err(OpenError::from).map_err(RecoverError::from).and_then(|s| Self::on(&store, &s));
+        let summary =
+            SnapshotStore::open(data).map_err(OpenError::from).map_err(RecoverError::from).and_then(|s| Self::from_stores(&store, &s));
         store.close();
-        survey
+        summary
     }
 
     /// Like [`LogSummary::read`], with stores that the caller opened.
     ///
     /// # Errors
     /// Same as [`LogSummary::read`].
-    pub fn on(store: &LogStore, snapshots: &SnapshotStore) -> Result<Self, RecoverError> {
+    pub fn from_stores(store: &LogStore, snapshots: &SnapshotStore) -> Result<Self, RecoverError> {
         let restored = restore(store, snapshots)?;
         let mut membership = restored.membership().clone();
         let bounds = store.bounds();
@@ -99,7 +100,7 @@ impl Survey {
                 match entry.payload {
                     Payload::Membership(found) => membership = StoredMembership::new(Some(entry.log_id), found),
                     // Never recover from a log that this build cannot decode.
-                    Payload::Normal(wish) => drop(wish.decode(record.index()).map_err(|e| unreadable(&e))?),
+                    Payload::Normal(encoded) => drop(encoded.decode(record.index()).map_err(|e| unreadable(&e))?),
                     Payload::Blank => {}
                 }
             }
@@ -122,7 +123,7 @@ impl Survey {
     ///
     /// # Errors
     /// If no recovery is needed or possible, or a survivor is not a member.
-    pub fn given_up(&self, survivors: &BTreeSet<ServerId>) -> Result<Vec<&Member>, RecoverError> {
+    pub fn lost_members(&self, survivors: &BTreeSet<ServerId>) -> Result<Vec<&Member>, RecoverError> {
         if self.members.is_empty() {
             return Err(RecoverError::Empty);
         }
@@ -131,7 +132,7 @@ impl Survey {
         }
         let voters: Vec<&Member> = self.members.iter().filter(|m| m.is_voter).collect();
         if voters.iter().all(|m| m.id == self.id) {
-            return Err(RecoverError::Alone);
+            return Err(RecoverError::SoleVoter);
         }
         Ok(self.members.iter().filter(|m| m.id != self.id && !survivors.contains(&m.id)).collect())
     }
@@ -140,27 +141,27 @@ impl Survey {
     ///
     /// # Errors
     /// Same as [`recover`].
-    pub async fn go_on(&self, store: &LogStore, survivors: &BTreeSet<ServerId>, stamp: Stamp) -> Result<(), RecoverError> {
-        let succession = self.succession(survivors, stamp)?;
-        let (done, told) = awaited();
-        store.go_on(succession, done).await?;
+    pub async fn force_new_cluster(&self, store: &LogStore, survivors: &BTreeSet<ServerId>, stamp: Stamp) -> Result<(), RecoverError> {
+        let batch = self.recovery_batch(survivors, stamp)?;
+        let (done, receiver) = callback_channel();
+        store.switch_cluster(batch, done).await?;
         // The writer exits without reporting a result only on power loss.
-        told.await.unwrap_or(Ok(()))?;
+        receiver.await.unwrap_or(Ok(()))?;
         Ok(())
     }
 
     /// Builds the entries, vote and cluster ID that start the new cluster.
-    fn succession(&self, survivors: &BTreeSet<ServerId>, stamp: Stamp) -> Result<Succession, RecoverError> {
-        let refused: Vec<ServerId> = self.given_up(survivors)?.into_iter().map(|m| m.id.clone()).collect();
+    fn recovery_batch(&self, survivors: &BTreeSet<ServerId>, stamp: Stamp) -> Result<ClusterSwitch, RecoverError> {
+        let refused: Vec<ServerId> = self.lost_members(survivors)?.into_iter().map(|m| m.id.clone()).collect();
         let address = self.members.iter().find(|m| m.id == self.id).map_or_else(ServerAddress::default, |m| m.address.clone());
         let term = self.term.max(self.last.term) + 1;
         let unwritable = |e: &dyn std::error::Error| RecoverError::Unreadable(e.to_string());
-        let alone = Membership::new(vec![BTreeSet::from([self.id.clone()])], BTreeMap::from([(self.id.clone(), address)]));
-        let mut payloads = vec![Payload::Membership(alone.map_err(|e| unwritable(&e))?)];
+        let membership = Membership::new(vec![BTreeSet::from([self.id.clone()])], BTreeMap::from([(self.id.clone(), address)]));
+        let mut payloads = vec![Payload::Membership(membership.map_err(|e| unwritable(&e))?)];
         for id in refused {
-            let command = Encoded::new(Command::RefuseAgent { id: id.as_str().to_owned() });
-            let wish = command.and_then(|command| Wish::new(stamp, &command));
-            payloads.push(Payload::Normal(wish.map_err(|e| unwritable(&e))?));
+            let command = PreparedCommand::new(Command::RefuseAgent { id: id.as_str().to_owned() });
+            let encoded = command.and_then(|command| EncodedCommand::new(stamp, &command));
+            payloads.push(Payload::Normal(encoded.map_err(|e| unwritable(&e))?));
         }
         let records = (self.last.index + 1..).zip(payloads).map(|(index, payload)| {
             let entry = Entry { log_id: log_id(Position { term, index }), payload };
@@ -169,10 +170,10 @@ impl Survey {
         let records = records.collect::<Result<_, _>>()?;
         let vote = codec::encode_vote(&Vote::new(term, self.id.clone())).map_err(|e| unwritable(&e))?;
         let old = self.cluster.clone().map(|c| ServerId::from(c.as_str().to_owned()));
-        let drawn = ServerId::from(format!("{:016x}{:016x}", stamp.seed.0, stamp.seed.1));
-        let cluster = ClusterId::of(old.iter().chain([&self.id, &drawn]));
-        let cluster = if planted::is_on(Bug::RecoveryKeepsCluster) { self.cluster.clone().unwrap_or(cluster) } else { cluster };
-        Ok(Succession { records, vote, cluster_id: cluster.as_str().to_owned() })
+        let nonce = ServerId::from(format!("{:016x}{:016x}", stamp.seed.0, stamp.seed.1));
+        let cluster = ClusterId::from_servers(old.iter().chain([&self.id, &nonce]));
+        let cluster = if injected::is_on(Bug::RecoveryKeepsCluster) { self.cluster.clone().unwrap_or(cluster) } else { cluster };
+        Ok(ClusterSwitch { records, vote, cluster_id: cluster.as_str().to_owned() })
     }
 }
 
@@ -182,16 +183,16 @@ impl Survey {
 ///
 /// # Errors
 /// If the directory cannot be read or written, or no recovery is needed or possible. Nothing is changed in that case.
-pub async fn recover(data: DataFolder, survivors: BTreeSet<ServerId>, stamp: Stamp) -> Result<Survey, RecoverError> {
-    let folder = data.clone();
+pub async fn recover(data: DataDir, survivors: BTreeSet<ServerId>, stamp: Stamp) -> Result<LogSummary, RecoverError> {
+    let dir = data.clone();
     let stopped = |e: tokio::task::JoinError| RecoverError::Unreadable(floe_errors::chain(&e));
-    let survey = tokio::task::spawn_blocking(move || Survey::of(&folder)).await.map_err(stopped)??;
-    let folder = data.clone();
-    let store = tokio::task::spawn_blocking(move || LogStore::open(&folder)).await.map_err(stopped)??;
-    let done = survey.go_on(&store, &survivors, stamp).await;
+    let summary = tokio::task::spawn_blocking(move || LogSummary::read(&dir)).await.map_err(stopped)??;
+    let dir = data.clone();
+    let store = tokio::task::spawn_blocking(move || LogStore::open(&dir)).await.map_err(stopped)??;
+    let done = summary.force_new_cluster(&store, &survivors, stamp).await;
     tokio::task::spawn_blocking(move || store.close()).await.map_err(stopped)?;
     done?;
-    tokio::task::spawn_blocking(move || Survey::of(&data)).await.map_err(stopped)?
+    tokio::task::spawn_blocking(move || LogSummary::read(&data)).await.map_err(stopped)?
 }
 
 #[cfg(test)]
@@ -203,9 +204,9 @@ mod tests {
         name.to_owned().into()
     }
 
-    fn survey(voters: &[&str], term: u64) -> Survey {
+    fn summary(voters: &[&str], term: u64) -> LogSummary {
         let member = |n: &&str| Member { id: id(n), address: ServerAddress::new((*n).to_owned(), format!("{n}:1")), is_voter: true };
-        Survey {
+        LogSummary {
             id: id("a"),
             cluster: Some(ClusterId::from("old".to_owned())),
             members: voters.iter().map(member).collect(),
@@ -217,33 +218,34 @@ mod tests {
     }
 
     #[test]
-    fn the_new_cluster_is_this_server_alone_after_all_that_was() {
+    fn new_cluster_has_only_this_server_in_a_higher_term() {
         for (voted, expected) in [(0, 4), (3, 4), (9, 10)] {
-            let survey = survey(&["a", "b", "c"], voted);
-            let succession = survey.succession(&BTreeSet::from([id("b")]), Stamp::default()).unwrap();
-            let entries: Vec<Entry> = succession.records.iter().map(|r| codec::decode_entry(r).unwrap()).collect();
-            let positions: Vec<Position> = succession.records.iter().map(|r| r.position).collect();
+            let summary = summary(&["a", "b", "c"], voted);
+            let batch = summary.recovery_batch(&BTreeSet::from([id("b")]), Stamp::default()).unwrap();
+            let entries: Vec<Entry> = batch.records.iter().map(|r| codec::decode_entry(r).unwrap()).collect();
+            let positions: Vec<Position> = batch.records.iter().map(|r| r.position).collect();
             assert_eq!(positions, [Position { term: expected, index: 42 }, Position { term: expected, index: 43 }]);
-            let Payload::Membership(alone) = &entries[0].payload else { panic!("no membership") };
-            assert_eq!(alone.voter_ids().collect::<Vec<_>>(), [id("a")]);
-            assert_eq!(alone.nodes().count(), 1);
-            let Payload::Normal(wish) = &entries[1].payload else { panic!("no refusal") };
-            assert_eq!(wish.decode(43).unwrap().command, Command::RefuseAgent { id: "c".to_owned() }, "b may come back");
-            assert_eq!(codec::decode_vote(&succession.vote).unwrap().leader_id.term, expected);
-            assert_ne!(succession.cluster_id, "old");
+            let Payload::Membership(membership) = &entries[0].payload else { panic!("no membership") };
+            assert_eq!(membership.voter_ids().collect::<Vec<_>>(), [id("a")]);
+            assert_eq!(membership.nodes().count(), 1);
+            let Payload::Normal(encoded) = &entries[1].payload else { panic!("no refusal") };
+            assert_eq!(encoded.decode(43).unwrap().command, Command::RefuseAgent { id: "c".to_owned() }, "b may come back");
+            assert_eq!(codec::decode_vote(&batch.vote).unwrap().leader_id.term, expected);
+            assert_ne!(batch.cluster_id, "old");
         }
     }
 
     #[test]
-    fn two_recoveries_make_two_clusters() {
-        let of = |seed| survey(&["a", "b", "c"], 3).succession(&BTreeSet::new(), Stamp { seed, ..Stamp::default() }).unwrap().cluster_id;
-        assert_ne!(of((1, 1)), of((1, 2)));
+    fn each_recovery_gets_a_distinct_cluster_id() {
+        let cluster_id =
+            |seed| summary(&["a", "b", "c"], 3).recovery_batch(&BTreeSet::new(), Stamp { seed, ..Stamp::default() }).unwrap().cluster_id;
+        assert_ne!(cluster_id((1, 1)), cluster_id((1, 2)));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
-        assert!(matches!(survey(&["a"], 1).given_up(&BTreeSet::new()), Err(RecoverError::Alone)));
-        assert!(matches!(survey(&[], 1).given_up(&BTreeSet::new()), Err(RecoverError::Empty)));
-        assert!(matches!(survey(&["a", "b"], 1).given_up(&BTreeSet::from([id("x")])), Err(RecoverError::NotMember(_))));
+    fn invalid_recoveries_are_rejected() {
+        assert!(matches!(summary(&["a"], 1).lost_members(&BTreeSet::new()), Err(RecoverError::SoleVoter)));
+        assert!(matches!(summary(&[], 1).lost_members(&BTreeSet::new()), Err(RecoverError::Empty)));
+        assert!(matches!(summary(&["a", "b"], 1).lost_members(&BTreeSet::from([id("x")])), Err(RecoverError::NotMember(_))));
     }
 }

@@ -1,7 +1,7 @@
 //! Server identity and address. The ID never changes; the address may change at any time.
 
 use floe_state::command::CLUSTER_VERSION;
-use floe_store::{DataFolder, LogError, LogStore};
+use floe_store::{DataDir, LogError, LogStore};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::{fmt, sync::Arc};
 
@@ -22,11 +22,11 @@ impl ServerId {
     ///
     /// # Errors
     /// If the log cannot be opened.
-    pub fn kept_in(data: &DataFolder) -> Result<Self, LogError> {
+    pub fn load_or_generate(data: &DataDir) -> Result<Self, LogError> {
         let log = LogStore::open(data)?;
-        let kept = log.server_id();
+        let stored = log.server_id();
         log.close();
-        Ok(kept.map_or_else(Self::random, Self::from))
+        Ok(stored.map_or_else(Self::random, Self::from))
     }
 
     /// The ID as a string.
@@ -72,7 +72,7 @@ pub struct ServerAddress {
 }
 
 /// The version assumed for builds that predate version reporting.
-const UNSAID: u32 = 1;
+const DEFAULT_VERSION: u32 = 1;
 
 impl ServerAddress {
     /// Creates an address with this build's version.
@@ -82,7 +82,7 @@ impl ServerAddress {
 
     /// The highest command version that the server supports.
     pub fn known_version(&self) -> u32 {
-        self.version.max(UNSAID)
+        self.version.max(DEFAULT_VERSION)
     }
 }
 

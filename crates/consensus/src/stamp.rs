@@ -42,13 +42,13 @@ impl Entropy for OsEntropy {
         let mut bits = [0; 16];
         getrandom::fill(&mut bits).expect("invariant: the kernel of every system that floe runs on has random numbers");
         let bits = u128::from_ne_bytes(bits);
-        #[allow(clippy::cast_possible_truncation, reason = "each half is taken")]
+        #[allow(clippy::cast_possible_truncation, reason = "splits the value into two halves")]
         ((bits >> 64) as u64, bits as u64)
     }
 }
 
 /// How far the clock may fall behind the last stamp before stamps follow it back.
-const MAX_HELD_NS: i64 = 1_000_000_000;
+const MAX_CLOCK_LAG_NS: i64 = 1_000_000_000;
 
 /// Creates stamps. Timestamps stay monotonic across small clock adjustments but follow a large backward step, since the clock may have been
 /// wrong before.
@@ -64,7 +64,7 @@ impl Stamper {
     }
 
     /// 128 random bits, for unique IDs.
-    pub(crate) fn draw(&self) -> (u64, u64) {
+    pub(crate) fn random(&self) -> (u64, u64) {
         self.entropy.seed()
     }
 
@@ -76,7 +76,7 @@ impl Stamper {
     pub(crate) fn stamp(&self) -> Stamp {
         let now = self.clock.now().0;
         let before = self.last.fetch_max(now, Ordering::Relaxed);
-        let is_step = before.saturating_sub(now) > MAX_HELD_NS;
+        let is_step = before.saturating_sub(now) > MAX_CLOCK_LAG_NS;
         if is_step {
             self.last.store(now, Ordering::Relaxed);
         }
@@ -90,16 +90,16 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    struct Scripted(Mutex<Vec<i64>>);
-    impl Clock for Scripted {
+    struct ScriptedClock(Mutex<Vec<i64>>);
+    impl Clock for ScriptedClock {
         fn now(&self) -> Timestamp {
             Timestamp(self.0.lock().unwrap().remove(0))
         }
     }
 
     #[test]
-    fn time_does_not_go_back_a_little_and_seeds_differ() {
-        let stamper = Stamper::new(Arc::new(Scripted(Mutex::new(vec![5, 3, 9]))), Arc::new(OsEntropy));
+    fn small_clock_regressions_are_ignored_and_seeds_differ() {
+        let stamper = Stamper::new(Arc::new(ScriptedClock(Mutex::new(vec![5, 3, 9]))), Arc::new(OsEntropy));
         let stamps = [stamper.stamp(), stamper.stamp(), stamper.stamp()];
         assert_eq!(stamps.map(|s| s.now.0), [5, 5, 9]);
         assert_ne!(stamps.first().unwrap().seed, stamps.last().unwrap().seed);
@@ -107,8 +107,8 @@ mod tests {
 
     #[test]
     fn time_follows_a_corrected_clock() {
-        let ahead = 10 + MAX_HELD_NS;
-        let stamper = Stamper::new(Arc::new(Scripted(Mutex::new(vec![ahead, 10, 9, 8, 11]))), Arc::new(OsEntropy));
+        let ahead = 10 + MAX_CLOCK_LAG_NS;
+        let stamper = Stamper::new(Arc::new(ScriptedClock(Mutex::new(vec![ahead, 10, 9, 8, 11]))), Arc::new(OsEntropy));
         assert_eq!([(); 5].map(|()| stamper.stamp().now.0), [ahead, ahead, 9, 9, 11]);
     }
 }

@@ -67,7 +67,7 @@ pub struct Status {
 }
 
 /// Status fields that do not come from openraft's metrics.
-pub(crate) struct Beside {
+pub(crate) struct Extras {
     pub(crate) leader: Option<Server>,
     pub(crate) applied_index: u64,
     pub(crate) log: LogStats,
@@ -75,22 +75,22 @@ pub(crate) struct Beside {
     pub(crate) stopped: Option<StopReason>,
 }
 
-pub(crate) fn status(metrics: &Metrics, beside: Beside) -> Status {
+pub(crate) fn status(metrics: &Metrics, extras: Extras) -> Status {
     let at = |id: &Option<LogId>| id.as_ref().map(position);
     Status {
         id: metrics.id.clone(),
         role: role(metrics.state),
         term: metrics.current_term,
-        leader: beside.leader,
+        leader: extras.leader,
         last_log_index: metrics.last_log_index,
         committed: at(&metrics.local_committed),
-        applied_index: beside.applied_index,
+        applied_index: extras.applied_index,
         snapshot: at(&metrics.snapshot),
         purged: at(&metrics.purged),
         peers: peers(metrics),
-        log: beside.log,
-        is_removed: beside.is_removed,
-        stopped: beside.stopped,
+        log: extras.log,
+        is_removed: extras.is_removed,
+        stopped: extras.stopped,
     }
 }
 

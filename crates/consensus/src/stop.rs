@@ -17,11 +17,11 @@ impl StopCell {
 
     /// Stores and logs the reason, unless one is already set.
     pub(crate) fn set(&self, reason: StopReason) {
-        let first = self.reason.send_if_modified(|present| {
-            let first = present.is_none();
+        let first = self.reason.send_if_modified(|current| {
+            let first = current.is_none();
             if first {
                 tracing::error!("stopping Raft on this server: {reason}");
-                *present = Some(reason);
+                *current = Some(reason);
             }
             first
         });
@@ -32,9 +32,9 @@ impl StopCell {
 
     /// Records a requested shutdown, unless a reason is already set.
     pub(crate) fn close(&self) {
-        self.reason.send_if_modified(|present| {
-            let first = present.is_none();
-            *present = present.take().or(Some(StopReason::Closed));
+        self.reason.send_if_modified(|current| {
+            let first = current.is_none();
+            *current = current.take().or(Some(StopReason::Closed));
             first
         });
     }

@@ -39,7 +39,7 @@ impl Timings {
 
     /// Multiplies all inter-server timings by `factor`, for slow networks and machines. `factor` must be at most [`Timings::MAX_FACTOR`].
     #[must_use]
-    pub fn times(mut self, factor: u8) -> Self {
+    pub fn scaled(mut self, factor: u8) -> Self {
         let factor = u32::from(factor);
         for span in [&mut self.heartbeat, &mut self.election_min, &mut self.election_max, &mut self.leader_wait] {
             *span *= factor;
@@ -49,12 +49,12 @@ impl Timings {
     }
 
     /// Time without a response after which a server counts as unreachable: long enough for two elections.
-    pub(crate) fn silence(&self) -> Duration {
+    pub(crate) fn contact_timeout(&self) -> Duration {
         2 * self.election_max
     }
 
     /// Rejects combinations that cannot work.
-    pub(crate) fn check(&self) -> Result<(), OpenError> {
+    pub(crate) fn validate(&self) -> Result<(), OpenError> {
         let refuse = |text: String| Err(OpenError::Config(text));
         if self.heartbeat < Duration::from_millis(1) {
             return refuse(format!("heartbeat is {:?}; make it at least 1 ms", self.heartbeat));
@@ -92,25 +92,25 @@ impl Timings {
 mod tests {
     use super::*;
 
-    fn refusal(change: impl FnOnce(&mut Timings)) -> String {
+    fn validation_error(change: impl FnOnce(&mut Timings)) -> String {
         let mut timings = Timings::default();
         change(&mut timings);
-        timings.check().err().map(|e| e.to_string()).unwrap_or_default()
+        timings.validate().err().map(|e| e.to_string()).unwrap_or_default()
     }
 
     #[test]
-    fn timings_that_cannot_work_are_refused_with_what_to_do() {
+    fn invalid_timings_are_rejected_with_advice() {
         let ms = Duration::from_millis;
-        assert_eq!(refusal(|_| {}), "");
-        assert!(refusal(|t| t.heartbeat = ms(0)).contains("at least 1 ms"));
-        assert!(refusal(|t| t.heartbeat = ms(200)).contains("make election_min more than twice heartbeat"));
-        assert_eq!(refusal(|t| t.heartbeat = ms(199)), "");
-        assert!(refusal(|t| t.election_max = ms(400)).contains("make election_max longer than election_min"));
-        assert!(refusal(|t| t.leader_wait = ms(700)).contains("make leader_wait longer than election_max"));
-        assert!(refusal(|t| t.deadline = ms(1999)).contains("make deadline at least as long as leader_wait"));
-        assert_eq!(refusal(|t| t.deadline = ms(2000)), "");
+        assert_eq!(validation_error(|_| {}), "");
+        assert!(validation_error(|t| t.heartbeat = ms(0)).contains("at least 1 ms"));
+        assert!(validation_error(|t| t.heartbeat = ms(200)).contains("make election_min more than twice heartbeat"));
+        assert_eq!(validation_error(|t| t.heartbeat = ms(199)), "");
+        assert!(validation_error(|t| t.election_max = ms(400)).contains("make election_max longer than election_min"));
+        assert!(validation_error(|t| t.leader_wait = ms(700)).contains("make leader_wait longer than election_max"));
+        assert!(validation_error(|t| t.deadline = ms(1999)).contains("make deadline at least as long as leader_wait"));
+        assert_eq!(validation_error(|t| t.deadline = ms(2000)), "");
         for factor in 1..=Timings::MAX_FACTOR {
-            assert_eq!(refusal(|t| *t = t.clone().times(factor)), "");
+            assert_eq!(validation_error(|t| *t = t.clone().scaled(factor)), "");
         }
     }
 }

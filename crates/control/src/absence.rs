@@ -2,7 +2,7 @@
 
 use crate::Heartbeats;
 use floe_model::{Nanos, Node, NodeId, NodeStatus, Timestamp};
-use floe_state::{State, command::NodeStatusUpdate, disconnect::absence};
+use floe_state::{State, command::NodeStatusUpdate, disconnect::downtime};
 
 /// The node event for a missed heartbeat.
 const MISSED: &str = "Node heartbeat missed";
@@ -16,7 +16,7 @@ pub fn missed(heartbeats: &mut Heartbeats, view: &State, now: Timestamp) -> Vec<
             continue;
         }
         // The write may fail, so the node is watched until the state shows it.
-        heartbeats.expect(&id, now);
+        heartbeats.watch(&id, now);
         updates.push(NodeStatusUpdate { status: view.status_after(&id, Nanos::ZERO), id, message: MISSED.to_owned() });
     }
     updates
@@ -25,7 +25,7 @@ pub fn missed(heartbeats: &mut Heartbeats, view: &State, now: Timestamp) -> Vec<
 /// The disconnected nodes on which a `lost_after` has passed, with the status that they get. `now` is wall-clock time.
 pub fn expired(view: &State, now: Timestamp) -> Vec<(NodeId, NodeStatus)> {
     let due = |node: &Node| {
-        let absence = absence(node, now);
+        let absence = downtime(node, now);
         let status = view.status_after(&node.id, absence);
         (status == NodeStatus::Down || !view.expired_allocs(&node.id, absence).is_empty()).then(|| (node.id.clone(), status))
     };
@@ -46,7 +46,7 @@ mod tests {
             state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command });
         }
         let mut heartbeats = Heartbeats::default();
-        heartbeats.expect(&"n".into(), at(0));
+        heartbeats.watch(&"n".into(), at(0));
         (0..500).filter(|s| !missed(&mut heartbeats, &state, at(*s)).is_empty()).take(2).collect()
     }
 

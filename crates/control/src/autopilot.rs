@@ -51,11 +51,11 @@ impl Default for Config {
 
 /// The leader's view of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen<Id> {
+pub struct ServerStats<Id> {
     /// The server ID.
     pub id: Id,
     /// The name and address, which are unique among live servers. A server that lost its disk returns with the same ones and a new ID.
-    pub place: (String, String),
+    pub endpoint: (String, String),
     /// Whether the server is a voter.
     pub is_voter: bool,
     /// Time since the last response. Zero for the leader itself; `None` if the server never responded to this leader.
@@ -74,7 +74,7 @@ pub struct Observation<Id> {
     /// The index of the leader's last entry.
     pub last_index: u64,
     /// The members, including the leader.
-    pub servers: Vec<Seen<Id>>,
+    pub servers: Vec<ServerStats<Id>>,
 }
 
 /// A membership change for the leader to make.
@@ -118,7 +118,7 @@ pub struct Health<Id> {
 
 /// Per-server state kept between observations.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct History {
     healthy: bool,
     stable_since: Timestamp,
     last_seen: Timestamp,
@@ -128,19 +128,19 @@ struct Known {
 #[derive(Clone, Debug)]
 pub struct Autopilot<Id> {
     config: Config,
-    known: BTreeMap<Id, Known>,
+    history: BTreeMap<Id, History>,
 }
 
 impl<Id: Clone + Ord> Autopilot<Id> {
     /// Creates an autopilot without any history.
     pub fn new(config: Config) -> Self {
-        Self { config, known: BTreeMap::new() }
+        Self { config, history: BTreeMap::new() }
     }
 
     /// Processes an observation, and returns the servers' health and the next action.
     pub fn observe(&mut self, observation: &Observation<Id>) -> (Health<Id>, Option<Action<Id>>) {
-        self.known.retain(|id, _| observation.servers.iter().any(|seen| seen.id == *id));
-        let mut servers: Vec<ServerHealth<Id>> = observation.servers.iter().map(|seen| self.look(seen, observation)).collect();
+        self.history.retain(|id, _| observation.servers.iter().any(|stats| stats.id == *id));
+        let mut servers: Vec<ServerHealth<Id>> = observation.servers.iter().map(|stats| self.update_health(stats, observation)).collect();
         servers.sort_by(|a, b| a.id.cmp(&b.id));
         let action = self.promotion(&servers, observation.now).or_else(|| self.removal(&servers, observation));
         let healthy = servers.iter().all(|server| server.healthy);
@@ -149,27 +149,27 @@ impl<Id: Clone + Ord> Autopilot<Id> {
         (Health { healthy, failure_tolerance, servers }, action)
     }
 
-    fn look(&mut self, seen: &Seen<Id>, observation: &Observation<Id>) -> ServerHealth<Id> {
+    fn update_health(&mut self, stats: &ServerStats<Id>, observation: &Observation<Id>) -> ServerHealth<Id> {
         let now = observation.now;
-        let is_leader = seen.id == observation.leader;
-        let is_near = seen.last_contact.is_some_and(|ago| ago <= self.config.last_contact_threshold);
-        let behind = seen.matched.map(|matched| observation.last_index.saturating_sub(matched));
-        let is_even = behind.is_some_and(|behind| behind <= self.config.max_trailing_logs);
-        let healthy = is_leader || (is_near && is_even);
-        let known = self.known.entry(seen.id.clone()).or_insert(Known { healthy, stable_since: now, last_seen: now });
-        if known.healthy != healthy {
-            (known.healthy, known.stable_since) = (healthy, now);
+        let is_leader = stats.id == observation.leader;
+        let is_in_contact = stats.last_contact.is_some_and(|ago| ago <= self.config.last_contact_threshold);
+        let behind = stats.matched.map(|matched| observation.last_index.saturating_sub(matched));
+        let is_caught_up = behind.is_some_and(|behind| behind <= self.config.max_trailing_logs);
+        let healthy = is_leader || (is_in_contact && is_caught_up);
+        let history = self.history.entry(stats.id.clone()).or_insert(History { healthy, stable_since: now, last_seen: now });
+        if history.healthy != healthy {
+            (history.healthy, history.stable_since) = (healthy, now);
         }
-        let last_seen = if is_leader { Some(now) } else { seen.last_contact.map(|ago| now.plus(Nanos(ago.0.saturating_neg()))) };
-        known.last_seen = known.last_seen.max(last_seen.unwrap_or(known.last_seen));
+        let last_seen = if is_leader { Some(now) } else { stats.last_contact.map(|ago| now.plus(Nanos(ago.0.saturating_neg()))) };
+        history.last_seen = history.last_seen.max(last_seen.unwrap_or(history.last_seen));
         ServerHealth {
-            id: seen.id.clone(),
-            is_voter: seen.is_voter,
+            id: stats.id.clone(),
+            is_voter: stats.is_voter,
             is_leader,
             healthy,
-            stable_since: known.stable_since,
-            last_contact: seen.last_contact,
-            last_index: seen.matched,
+            stable_since: history.stable_since,
+            last_contact: stats.last_contact,
+            last_index: stats.matched,
         }
     }
 
@@ -188,33 +188,34 @@ impl<Id: Clone + Ord> Autopilot<Id> {
         if !self.config.cleanup_dead_servers {
             return None;
         }
-        let places: BTreeMap<&Id, &(String, String)> = observation.servers.iter().map(|seen| (&seen.id, &seen.place)).collect();
+        let endpoints: BTreeMap<&Id, &(String, String)> = observation.servers.iter().map(|stats| (&stats.id, &stats.endpoint)).collect();
         let is_replaced = |server: &ServerHealth<Id>| {
             let mut others = servers.iter().filter(|other| other.healthy && other.id != server.id);
-            others.any(|other| places.get(&other.id) == places.get(&server.id))
+            others.any(|other| endpoints.get(&other.id) == endpoints.get(&server.id))
         };
         let is_dead = |server: &&ServerHealth<Id>| {
-            let patience = if is_replaced(server) { self.config.server_stabilization_time } else { self.config.dead_after };
-            !server.healthy && self.known.get(&server.id).is_some_and(|known| observation.now.since(known.last_seen) >= patience)
+            let timeout = if is_replaced(server) { self.config.server_stabilization_time } else { self.config.dead_after };
+            !server.healthy && self.history.get(&server.id).is_some_and(|history| observation.now.since(history.last_seen) >= timeout)
         };
         let dead: Vec<&ServerHealth<Id>> = servers.iter().filter(is_dead).collect();
         let voters = servers.iter().filter(|server| server.is_voter).count();
         let dead_voters = dead.iter().filter(|server| server.is_voter).count();
-        let left = voters.saturating_sub(1);
-        let may_lose_voter = dead_voters * 2 < voters && left >= self.config.min_quorum.max(1) && has_quorum(healthy_voters(servers), left);
+        let remaining = voters.saturating_sub(1);
+        let may_lose_voter =
+            dead_voters * 2 < voters && remaining >= self.config.min_quorum.max(1) && has_quorum(healthy_voters(servers), remaining);
         let learner = dead.iter().find(|server| !server.is_voter);
-        let gone = learner.or_else(|| dead.first().filter(|_| may_lose_voter));
-        gone.map(|server| Action::Remove(server.id.clone()))
+        let removed = learner.or_else(|| dead.first().filter(|_| may_lose_voter));
+        removed.map(|server| Action::Remove(server.id.clone()))
     }
 }
 
 /// Returns a warning if the number of voters is even.
-pub fn warn_of_even(voters: usize) -> Option<String> {
+pub fn even_voters_warning(voters: usize) -> Option<String> {
     if voters == 0 || !voters.is_multiple_of(2) {
         return None;
     }
-    let word = if voters == 2 { "tolerates no failure" } else { "tolerates no more failures than with one server fewer" };
-    Some(format!("{voters} voters: the cluster {word}; an odd number is better"))
+    let tolerance = if voters == 2 { "tolerates no failure" } else { "tolerates no more failures than with one server fewer" };
+    Some(format!("{voters} voters: the cluster {tolerance}; an odd number is better"))
 }
 
 fn quorum(voters: usize) -> usize {

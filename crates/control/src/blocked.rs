@@ -44,17 +44,17 @@ impl Blocked {
     }
 
     /// Stops tracking an evaluation that ended some other way.
-    pub fn forget(&mut self, id: &EvalId) {
+    pub fn untrack(&mut self, id: &EvalId) {
         if let Some(eval) = self.evals.remove(id) {
             self.by_job.remove(&(eval.job_key(), eval.node_id.clone()));
         }
     }
 
     /// Stops tracking the evaluations of a job that was stopped or registered again.
-    pub fn forget_job(&mut self, key: &JobKey) {
+    pub fn untrack_job(&mut self, key: &JobKey) {
         let ids: Vec<EvalId> = self.evals.values().filter(|e| e.job_key() == *key).map(|e| e.id.clone()).collect();
         for id in ids {
-            self.forget(&id);
+            self.untrack(&id);
         }
     }
 
@@ -68,9 +68,9 @@ impl Blocked {
     #[must_use]
     pub fn capacity_freed(&mut self, index: u64, may_fit: impl Fn(&Evaluation) -> bool) -> Vec<Arc<Evaluation>> {
         self.last_change = self.last_change.max(index);
-        let woken: Vec<_> = self.evals.values().filter(|eval| may_fit(eval)).cloned().collect();
-        woken.iter().for_each(|eval| self.forget(&eval.id));
-        woken
+        let unblocked: Vec<_> = self.evals.values().filter(|eval| may_fit(eval)).cloned().collect();
+        unblocked.iter().for_each(|eval| self.untrack(&eval.id));
+        unblocked
     }
 
     /// The number of blocked evaluations.
@@ -86,14 +86,14 @@ impl Blocked {
 /// `eval` with its new snapshot index, if `plan` only blocks it again for the same reasons. Such a plan need not be committed: a new leader
 /// retries every blocked evaluation anyway.
 pub fn still_blocked(eval: &Evaluation, plan: &Plan) -> Option<Evaluation> {
-    let [answer] = plan.on_commit.as_slice() else { return None };
+    let [updated] = plan.on_commit.as_slice() else { return None };
     if eval.status != EvalStatus::Blocked || !plan.is_empty() || !plan.evals.is_empty() {
         return None;
     }
-    let is_same = (answer.id == eval.id && answer.status == eval.status)
-        && answer.failed_tg_allocs == eval.failed_tg_allocs
-        && answer.queued_allocations == eval.queued_allocations;
-    is_same.then(|| Evaluation { snapshot_index: answer.snapshot_index, ..eval.clone() })
+    let is_same = (updated.id == eval.id && updated.status == eval.status)
+        && updated.failed_tg_allocs == eval.failed_tg_allocs
+        && updated.queued_allocations == eval.queued_allocations;
+    is_same.then(|| Evaluation { snapshot_index: updated.snapshot_index, ..eval.clone() })
 }
 
 #[cfg(test)]
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn capacity_wakes_what_is_blocked_once() {
+    fn capacity_change_unblocks_each_eval_once() {
         let mut b = Blocked::default();
         assert_eq!(b.block(eval("a", "x", 5)), None);
         assert_eq!(b.block(eval("b", "y", 5)), None);
@@ -129,12 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_one_replaces_the_older_of_its_job() {
+    fn newer_eval_replaces_older_one_of_same_job() {
         let mut b = Blocked::default();
         assert_eq!(b.block(eval("a", "x", 1)), None);
         assert_eq!(b.block(eval("b", "x", 2)), None);
         assert_eq!(b.len(), 1);
-        b.forget_job(&JobKey::new("", "x"));
+        b.untrack_job(&JobKey::new("", "x"));
         assert!(b.is_empty());
     }
 }

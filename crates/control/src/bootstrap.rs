@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of servers that can bootstrap a cluster together.
 pub const MAX_EXPECT: u16 = 7;
-const _: () = assert!(MAX_EXPECT as usize == floe_state::tokens::MAX_FOUNDERS);
+const _: () = assert!(MAX_EXPECT as usize == floe_state::tokens::MAX_INITIAL_SERVERS);
 
 /// The state of a server that is waiting to bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Founder<Id> {
+pub struct WaitingServer<Id> {
     /// The server ID.
     pub id: Id,
     /// The expected number of servers, including this one.
@@ -30,11 +30,11 @@ pub struct Founder<Id> {
 
 /// The result of polling an address in this round.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen<Id> {
+pub enum PeerStatus<Id> {
     /// No response, with the error.
-    Nothing(String),
+    Unreachable(String),
     /// A server that is also waiting.
-    Waiting(Founder<Id>),
+    Waiting(WaitingServer<Id>),
     /// A server that is in a cluster.
     Member,
 }
@@ -43,29 +43,29 @@ pub enum Seen<Id> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<Id> {
     /// Poll again later.
-    Wait(Vec<Obstacle<Id>>),
+    Wait(Vec<WaitReason<Id>>),
     /// Persist support for this server, then poll again.
     Support(Id),
     /// Bootstrap the cluster with these servers, which include this one.
-    Begin(BTreeSet<Id>),
+    Bootstrap(BTreeSet<Id>),
     /// Ask to join the server at this address.
     Join(String),
 }
 
 /// A reason why bootstrap cannot proceed yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle<Id> {
+pub enum WaitReason<Id> {
     /// An address does not respond.
-    #[error("{address} does not respond: {why}")]
-    Silent {
+    #[error("{address} does not respond: {error}")]
+    Unreachable {
         /// The address.
         address: String,
         /// The error.
-        why: String,
+        error: String,
     },
     /// A peer has a different `bootstrap_expect`.
     #[error("{address} has bootstrap_expect = {theirs}, but this server has {ours}: set the same value on all servers")]
-    OtherExpect {
+    ExpectMismatch {
         /// The peer's address.
         address: String,
         /// The peer's value.
@@ -94,83 +94,85 @@ pub enum Obstacle<Id> {
     },
     /// A server supports an initial server that no longer exists.
     #[error(
-        "{who} waits for server {first} to bootstrap the cluster, and none of the servers has that id: if it lost its disk, stop all waiting \
+        "{waiter} waits for server {initial} to bootstrap the cluster, and none of the servers has that id: if it lost its disk, stop all waiting \
          servers, run `floe operator reset -data-dir DIR -confirm` on each, and start them again"
     )]
-    Gone {
+    InitialServerMissing {
         /// The waiting server: an address, or "this server".
-        who: String,
+        waiter: String,
         /// The missing initial server.
-        first: Id,
+        initial: Id,
     },
     /// All servers are present, and bootstrap is imminent.
-    #[error("{first} will bootstrap the cluster")]
-    First {
+    #[error("{initial} will bootstrap the cluster")]
+    Imminent {
         /// The initial server.
-        first: Id,
+        initial: Id,
     },
 }
 
-impl<Id: Clone + Ord + std::fmt::Display> Founder<Id> {
+impl<Id: Clone + Ord + std::fmt::Display> WaitingServer<Id> {
     /// Chooses the next step from this round's poll results. One of the addresses may be this server's own.
-    pub fn step(&self, seen: &BTreeMap<String, Seen<Id>>) -> Step<Id> {
-        if let Some(address) = seen.iter().find_map(|(address, seen)| matches!(seen, Seen::Member).then_some(address)) {
+    pub fn step(&self, polled: &BTreeMap<String, PeerStatus<Id>>) -> Step<Id> {
+        if let Some(address) = polled.iter().find_map(|(address, polled)| matches!(polled, PeerStatus::Member).then_some(address)) {
             return Step::Join(address.clone());
         }
-        let obstacles = self.obstacles(seen);
-        if !obstacles.is_empty() {
-            return Step::Wait(obstacles);
+        let wait_reasons = self.wait_reasons(polled);
+        if !wait_reasons.is_empty() {
+            return Step::Wait(wait_reasons);
         }
-        let servers = self.servers(seen);
+        let servers = self.servers(polled);
         let lowest = servers.first().unwrap_or(&self.id).clone();
         match &self.supports {
             None => Step::Support(lowest),
-            Some(first) if *first != self.id => Step::Wait(vec![Obstacle::First { first: first.clone() }]),
-            Some(_) if waiting(seen).all(|(_, other)| other.supports.as_ref() == Some(&self.id)) => Step::Begin(servers),
-            Some(_) => Step::Wait(vec![Obstacle::First { first: self.id.clone() }]),
+            Some(initial) if *initial != self.id => Step::Wait(vec![WaitReason::Imminent { initial: initial.clone() }]),
+            Some(_) if waiting(polled).all(|(_, other)| other.supports.as_ref() == Some(&self.id)) => Step::Bootstrap(servers),
+            Some(_) => Step::Wait(vec![WaitReason::Imminent { initial: self.id.clone() }]),
         }
     }
 
     /// The IDs of the waiting servers, including this one.
-    fn servers(&self, seen: &BTreeMap<String, Seen<Id>>) -> BTreeSet<Id> {
-        waiting(seen).map(|(_, other)| other.id.clone()).chain([self.id.clone()]).collect()
+    fn servers(&self, polled: &BTreeMap<String, PeerStatus<Id>>) -> BTreeSet<Id> {
+        waiting(polled).map(|(_, other)| other.id.clone()).chain([self.id.clone()]).collect()
     }
 
     /// The reasons why no initial server can be chosen yet.
-    fn obstacles(&self, seen: &BTreeMap<String, Seen<Id>>) -> Vec<Obstacle<Id>> {
+    fn wait_reasons(&self, polled: &BTreeMap<String, PeerStatus<Id>>) -> Vec<WaitReason<Id>> {
         let ours = self.expect;
         let mut found = Vec::new();
-        for (address, seen) in seen {
+        for (address, polled) in polled {
             let address = address.clone();
-            match seen {
-                Seen::Nothing(why) => found.push(Obstacle::Silent { address, why: why.clone() }),
-                Seen::Waiting(other) if other.expect != ours => found.push(Obstacle::OtherExpect { address, theirs: other.expect, ours }),
+            match polled {
+                PeerStatus::Unreachable(error) => found.push(WaitReason::Unreachable { address, error: error.clone() }),
+                PeerStatus::Waiting(other) if other.expect != ours => {
+                    found.push(WaitReason::ExpectMismatch { address, theirs: other.expect, ours })
+                }
                 _ => {}
             }
         }
-        let servers = self.servers(seen);
+        let servers = self.servers(polled);
         if servers.len() > usize::from(ours) {
-            found.push(Obstacle::TooMany { found: servers.len(), expect: ours });
+            found.push(WaitReason::TooMany { found: servers.len(), expect: ours });
         }
         if !found.is_empty() {
             return found;
         }
         if servers.len() < usize::from(ours) {
-            return vec![Obstacle::TooFew { found: servers.len(), expect: ours }];
+            return vec![WaitReason::TooFew { found: servers.len(), expect: ours }];
         }
-        let others = waiting(seen).filter(|(_, other)| other.id != self.id);
+        let others = waiting(polled).filter(|(_, other)| other.id != self.id);
         let supports = others.map(|(address, other)| (address.clone(), &other.supports));
         supports
             .chain([("this server".to_owned(), &self.supports)])
-            .filter_map(|(who, first)| Some((who, first.clone().filter(|first| !servers.contains(first))?)))
-            .map(|(who, first)| Obstacle::Gone { who, first })
+            .filter_map(|(waiter, initial)| Some((waiter, initial.clone().filter(|initial| !servers.contains(initial))?)))
+            .map(|(waiter, initial)| WaitReason::InitialServerMissing { waiter, initial })
             .collect()
     }
 }
 
-fn waiting<Id>(seen: &BTreeMap<String, Seen<Id>>) -> impl Iterator<Item = (&String, &Founder<Id>)> {
-    seen.iter().filter_map(|(address, seen)| match seen {
-        Seen::Waiting(other) => Some((address, other)),
+fn waiting<Id>(polled: &BTreeMap<String, PeerStatus<Id>>) -> impl Iterator<Item = (&String, &WaitingServer<Id>)> {
+    polled.iter().filter_map(|(address, polled)| match polled {
+        PeerStatus::Waiting(other) => Some((address, other)),
         _ => None,
     })
 }

@@ -30,7 +30,7 @@ pub const FIRST_NACK_DELAY: Nanos = Nanos::from_secs(1);
 pub const NACK_DELAY: Nanos = Nanos::from_secs(20);
 /// Maximum number of evaluations in the broker. Further ones are dropped and counted. They stay pending in the state, and are enqueued
 /// again after a leader change or a resync.
-pub const MAX_HELD: usize = 100_000;
+pub const MAX_EVALS: usize = 100_000;
 
 /// An evaluation delivered to a worker.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,7 +43,7 @@ pub struct Delivery {
 
 /// An evaluation that the broker will not deliver. The server must record this in the state.
 #[derive(Clone, Debug, PartialEq)]
-pub enum GivenUp {
+pub enum Abandoned {
     /// It reached the delivery limit.
     Failed(Arc<Evaluation>),
     /// A newer evaluation of the same job replaces it.
@@ -58,7 +58,7 @@ pub enum GivenUp {
 /// Sort key of ready evaluations: highest priority first, then oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    urgency: i64,
+    negated_priority: i64,
     /// A burst of dispatches yields to other jobs of its priority.
     is_dispatched: bool,
     create_index: u64,
@@ -68,7 +68,7 @@ struct Rank {
 impl Rank {
     fn of(eval: &Evaluation) -> Self {
         Rank {
-            urgency: -eval.priority,
+            negated_priority: -eval.priority,
             is_dispatched: eval.job_id.as_str().contains(floe_model::child_job::DISPATCH_INFIX),
             create_index: eval.create_index,
             id: eval.id.clone(),
@@ -77,13 +77,13 @@ impl Rank {
 }
 
 #[derive(Debug)]
-struct Held {
+struct Tracked {
     eval: Arc<Evaluation>,
     deliveries: u32,
 }
 
 #[derive(Debug)]
-struct Out {
+struct Unacked {
     token: u64,
     deadline: Timestamp,
     job: JobKey,
@@ -92,16 +92,16 @@ struct Out {
 /// The evaluation broker; see the module documentation.
 #[derive(Debug, Default)]
 pub struct Broker {
-    held: BTreeMap<EvalId, Held>,
+    tracked: BTreeMap<EvalId, Tracked>,
     ready: BTreeSet<Rank>,
-    behind: BTreeMap<JobKey, BTreeSet<Rank>>,
+    pending: BTreeMap<JobKey, BTreeSet<Rank>>,
     waiting: BTreeSet<(Timestamp, EvalId)>,
     /// Evaluations backing off after a failure, by monotonic time.
-    resting: BTreeSet<(Timestamp, EvalId)>,
-    out: BTreeMap<EvalId, Out>,
+    backoff: BTreeSet<(Timestamp, EvalId)>,
+    unacked: BTreeMap<EvalId, Unacked>,
     /// The evaluation of each job that is ready or delivered.
     active: BTreeMap<JobKey, EvalId>,
-    given_up: Vec<GivenUp>,
+    abandoned: Vec<Abandoned>,
     next_token: u64,
     /// The number of evaluations dropped because of [`MAX_EVALS`].
     pub dropped: u64,
@@ -115,7 +115,7 @@ pub struct BrokerCounts {
     /// Held by workers.
     pub delivered: usize,
     /// Pending behind another evaluation of the same job.
-    pub behind: usize,
+    pub pending: usize,
     /// Waiting for their `wait_until`, or backing off after a failure.
     pub waiting: usize,
 }
@@ -123,20 +123,20 @@ pub struct BrokerCounts {
 impl Broker {
     /// Returns an empty broker that accepts none of the tokens that this one issued.
     #[must_use]
-    pub fn emptied(&self) -> Self {
+    pub fn cleared(&self) -> Self {
         Broker { next_token: self.next_token, ..Broker::default() }
     }
 
     /// Enqueues an evaluation. Duplicates are ignored.
     pub fn enqueue(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
-        if self.held.contains_key(&eval.id) || eval.is_terminal() {
+        if self.tracked.contains_key(&eval.id) || eval.is_terminal() {
             return;
         }
-        if self.held.len() >= MAX_HELD {
+        if self.tracked.len() >= MAX_EVALS {
             self.dropped += 1;
             return;
         }
-        self.held.insert(eval.id.clone(), Held { eval: eval.clone(), deliveries: 0 });
+        self.tracked.insert(eval.id.clone(), Tracked { eval: eval.clone(), deliveries: 0 });
         if eval.wait_until > now {
             self.waiting.insert((eval.wait_until, eval.id.clone()));
         } else {
@@ -145,10 +145,10 @@ impl Broker {
     }
 
     /// Drops a waiting evaluation whose time has changed, so that it can be enqueued again.
-    pub fn forget_if_moved(&mut self, eval: &Evaluation) {
-        let before = self.held.get(&eval.id).map(|held| held.eval.wait_until).filter(|before| *before != eval.wait_until);
+    pub fn remove_if_rescheduled(&mut self, eval: &Evaluation) {
+        let before = self.tracked.get(&eval.id).map(|tracked| tracked.eval.wait_until).filter(|before| *before != eval.wait_until);
         if before.is_some_and(|before| self.waiting.contains(&(before, eval.id.clone()))) {
-            self.forget(&eval.id);
+            self.remove(&eval.id);
         }
     }
 
@@ -164,28 +164,28 @@ impl Broker {
                 self.ready.insert(Rank::of(eval));
             }
             Some(_) => {
-                self.behind.entry(key).or_default().insert(Rank::of(eval));
+                self.pending.entry(key).or_default().insert(Rank::of(eval));
             }
         }
     }
 
     /// Delivers the next ready evaluation of one of the given job types.
-    pub fn dequeue(&mut self, types: &[JobType], steady: Timestamp) -> Option<Delivery> {
-        let rank = self.ready.iter().find(|r| self.held.get(&r.id).is_some_and(|h| types.contains(&h.eval.job_type)))?.clone();
+    pub fn dequeue(&mut self, types: &[JobType], monotonic: Timestamp) -> Option<Delivery> {
+        let rank = self.ready.iter().find(|r| self.tracked.get(&r.id).is_some_and(|h| types.contains(&h.eval.job_type)))?.clone();
         self.ready.remove(&rank);
-        let held = self.held.get_mut(&rank.id)?;
-        held.deliveries += 1;
+        let tracked = self.tracked.get_mut(&rank.id)?;
+        tracked.deliveries += 1;
         self.next_token += 1;
         let token = self.next_token;
-        let out = Out { token, deadline: steady.plus(NACK_TIMEOUT), job: held.eval.job_key() };
-        let eval = held.eval.clone();
-        self.out.insert(rank.id, out);
+        let unacked = Unacked { token, deadline: monotonic.plus(NACK_TIMEOUT), job: tracked.eval.job_key() };
+        let eval = tracked.eval.clone();
+        self.unacked.insert(rank.id, unacked);
         Some(Delivery { eval, token })
     }
 
     /// Whether the worker with `token` still holds the evaluation. Checked before a plan is proposed.
     pub fn is_outstanding(&self, id: &EvalId, token: u64) -> bool {
-        self.out.get(id).is_some_and(|o| o.token == token)
+        self.unacked.get(id).is_some_and(|o| o.token == token)
     }
 
     /// Acknowledges a finished evaluation. Returns false if the worker no longer holds it.
@@ -193,101 +193,101 @@ impl Broker {
         if !self.is_outstanding(id, token) {
             return false;
         }
-        let Some(out) = self.out.remove(id) else { return false };
-        self.held.remove(id);
-        self.release(&out.job);
+        let Some(unacked) = self.unacked.remove(id) else { return false };
+        self.tracked.remove(id);
+        self.release(&unacked.job);
         true
     }
 
     /// Reports a failed evaluation. Returns false if the worker no longer holds it.
-    pub fn nack(&mut self, id: &EvalId, token: u64, steady: Timestamp) -> bool {
+    pub fn nack(&mut self, id: &EvalId, token: u64, monotonic: Timestamp) -> bool {
         if !self.is_outstanding(id, token) {
             return false;
         }
-        self.take_back(id, steady);
+        self.retry_or_fail(id, monotonic);
         true
     }
 
-    fn take_back(&mut self, id: &EvalId, steady: Timestamp) {
-        let Some(out) = self.out.remove(id) else { return };
-        let Some(held) = self.held.get(id) else { return };
-        if held.deliveries >= DELIVERY_LIMIT {
-            if let Some(held) = self.held.remove(id) {
-                self.given_up.push(GivenUp::Failed(held.eval));
+    fn retry_or_fail(&mut self, id: &EvalId, monotonic: Timestamp) {
+        let Some(unacked) = self.unacked.remove(id) else { return };
+        let Some(tracked) = self.tracked.get(id) else { return };
+        if tracked.deliveries >= DELIVERY_LIMIT {
+            if let Some(tracked) = self.tracked.remove(id) {
+                self.abandoned.push(Abandoned::Failed(tracked.eval));
             }
-            self.release(&out.job);
+            self.release(&unacked.job);
         } else {
-            let delay = if held.deliveries <= 1 { FIRST_NACK_DELAY } else { NACK_DELAY };
-            self.resting.insert((steady.plus(delay), id.clone()));
+            let delay = if tracked.deliveries <= 1 { FIRST_NACK_DELAY } else { NACK_DELAY };
+            self.backoff.insert((monotonic.plus(delay), id.clone()));
         }
     }
 
     /// Releases the job: its newest pending evaluation becomes ready, and older ones are superseded.
     fn release(&mut self, job: &JobKey) {
         self.active.remove(job);
-        let Some(mut ranks) = self.behind.remove(job) else { return };
+        let Some(mut ranks) = self.pending.remove(job) else { return };
         let newest = ranks.iter().max_by_key(|r| r.create_index).cloned();
         let Some(newest) = newest else { return };
         ranks.remove(&newest);
         for rank in ranks {
-            if let Some(held) = self.held.remove(&rank.id) {
-                self.given_up.push(GivenUp::Superseded { eval: held.eval, by: newest.id.clone() });
+            if let Some(tracked) = self.tracked.remove(&rank.id) {
+                self.abandoned.push(Abandoned::Superseded { eval: tracked.eval, by: newest.id.clone() });
             }
         }
-        if let Some(eval) = self.held.get(&newest.id).map(|h| h.eval.clone()) {
+        if let Some(eval) = self.tracked.get(&newest.id).map(|h| h.eval.clone()) {
             self.admit(&eval);
         }
     }
 
     /// Removes an evaluation that ended some other way, such as being canceled by a user.
-    pub fn forget(&mut self, id: &EvalId) {
-        let Some(held) = self.held.remove(id) else { return };
-        let key = held.eval.job_key();
-        self.ready.remove(&Rank::of(&held.eval));
+    pub fn remove(&mut self, id: &EvalId) {
+        let Some(tracked) = self.tracked.remove(id) else { return };
+        let key = tracked.eval.job_key();
+        self.ready.remove(&Rank::of(&tracked.eval));
         self.waiting.retain(|(_, w)| w != id);
-        self.resting.retain(|(_, r)| r != id);
-        if let Some(ranks) = self.behind.get_mut(&key) {
-            ranks.remove(&Rank::of(&held.eval));
+        self.backoff.retain(|(_, r)| r != id);
+        if let Some(ranks) = self.pending.get_mut(&key) {
+            ranks.remove(&Rank::of(&tracked.eval));
         }
-        self.out.remove(id);
+        self.unacked.remove(id);
         if self.active.get(&key) == Some(id) {
             self.release(&key);
         }
     }
 
     /// Advances time: nacks timed-out deliveries, admits evaluations whose delay has passed, and returns the abandoned ones.
-    pub fn tick(&mut self, now: Timestamp, steady: Timestamp) -> Vec<GivenUp> {
-        let late: Vec<EvalId> = self.out.iter().filter(|(_, o)| o.deadline <= steady).map(|(id, _)| id.clone()).collect();
-        for id in late {
-            self.take_back(&id, steady);
+    pub fn tick(&mut self, now: Timestamp, monotonic: Timestamp) -> Vec<Abandoned> {
+        let timed_out: Vec<EvalId> = self.unacked.iter().filter(|(_, o)| o.deadline <= monotonic).map(|(id, _)| id.clone()).collect();
+        for id in timed_out {
+            self.retry_or_fail(&id, monotonic);
         }
-        let due: Vec<EvalId> = until(&mut self.waiting, now).chain(until(&mut self.resting, steady)).collect();
+        let due: Vec<EvalId> = pop_due(&mut self.waiting, now).chain(pop_due(&mut self.backoff, monotonic)).collect();
         for id in due {
-            if let Some(eval) = self.held.get(&id).map(|h| h.eval.clone()) {
+            if let Some(eval) = self.tracked.get(&id).map(|h| h.eval.clone()) {
                 self.admit(&eval);
             }
         }
-        std::mem::take(&mut self.given_up)
+        std::mem::take(&mut self.abandoned)
     }
 
     /// Counts for metrics.
     pub fn counts(&self) -> BrokerCounts {
         BrokerCounts {
             ready: self.ready.len(),
-            delivered: self.out.len(),
-            behind: self.behind.values().map(BTreeSet::len).sum(),
-            waiting: self.waiting.len() + self.resting.len(),
+            delivered: self.unacked.len(),
+            pending: self.pending.values().map(BTreeSet::len).sum(),
+            waiting: self.waiting.len() + self.backoff.len(),
         }
     }
 }
 
 /// Pops the timers that are due at or before `now`.
-fn until(moments: &mut BTreeSet<(Timestamp, EvalId)>, moment: Timestamp) -> impl Iterator<Item = EvalId> {
-    std::iter::from_fn(move || if moments.first()?.0 <= moment { moments.pop_first() } else { None }).map(|(_, id)| id)
+fn pop_due(timers: &mut BTreeSet<(Timestamp, EvalId)>, now: Timestamp) -> impl Iterator<Item = EvalId> {
+    std::iter::from_fn(move || if timers.first()?.0 <= now { timers.pop_first() } else { None }).map(|(_, id)| id)
 }
 
 /// Whether the evaluation belongs in the broker rather than in [`crate::Blocked`].
-pub fn wants(eval: &Evaluation) -> bool {
+pub fn should_enqueue(eval: &Evaluation) -> bool {
     eval.status == EvalStatus::Pending
 }
 
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_urgent_and_then_the_oldest_comes_first() {
+    fn dequeues_by_priority_then_age() {
         let mut b = Broker::default();
         for e in [eval("a", "1", 50, 3), eval("b", "2", 50, 2), eval("c", "3", 80, 9)] {
             b.enqueue(e, at(0));
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn one_evaluation_of_a_job_at_a_time_and_only_the_newest_after_it() {
+    fn one_eval_per_job_and_newest_supersedes_older() {
         let mut b = Broker::default();
         for (id, index) in [("a", 1), ("b", 2), ("c", 3)] {
             b.enqueue(eval(id, "job", 50, index), at(0));
@@ -329,12 +329,12 @@ mod tests {
         assert_eq!(first, "a");
         assert_eq!(next(&mut b, 0), None);
         assert!(b.ack(&"a".into(), token));
-        assert_eq!(b.tick(at(0), at(0)), vec![GivenUp::Superseded { eval: eval("b", "job", 50, 2), by: "c".into() }]);
+        assert_eq!(b.tick(at(0), at(0)), vec![Abandoned::Superseded { eval: eval("b", "job", 50, 2), by: "c".into() }]);
         assert_eq!(next(&mut b, 0).unwrap().0, "c");
     }
 
     #[test]
-    fn a_worker_that_is_too_slow_loses_its_evaluation() {
+    fn nack_timeout_redelivers() {
         let mut b = Broker::default();
         b.enqueue(eval("a", "job", 50, 1), at(0));
         let (_, old) = next(&mut b, 0).unwrap();
@@ -348,11 +348,11 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_from_before_everything_changed_holds_nothing() {
+    fn clearing_invalidates_old_tokens() {
         let mut b = Broker::default();
         b.enqueue(eval("a", "job", 50, 1), at(0));
         let (_, old) = next(&mut b, 0).unwrap();
-        let mut b = b.emptied();
+        let mut b = b.cleared();
         assert_eq!((b.counts(), next(&mut b, 0)), (BrokerCounts::default(), None));
         b.enqueue(eval("a", "job", 50, 1), at(0));
         let (_, new) = next(&mut b, 0).unwrap();
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn after_three_deliveries_it_is_given_up_and_the_job_goes_on() {
+    fn delivery_limit_fails_eval_and_releases_job() {
         let mut b = Broker::default();
         b.enqueue(eval("a", "job", 50, 1), at(0));
         b.enqueue(eval("b", "job", 50, 2), at(0));
@@ -372,29 +372,29 @@ mod tests {
             assert!(b.nack(&"a".into(), token, at(now)));
             now += 20;
         }
-        assert_eq!(b.tick(at(now), at(now)), vec![GivenUp::Failed(eval("a", "job", 50, 1))]);
+        assert_eq!(b.tick(at(now), at(now)), vec![Abandoned::Failed(eval("a", "job", 50, 1))]);
         assert_eq!(next(&mut b, now).unwrap().0, "b");
     }
 
     #[test]
-    fn who_sets_the_clock_back_or_ahead_holds_up_no_failed_evaluation_and_takes_none_away() {
+    fn wall_clock_steps_do_not_affect_timeouts_or_backoff() {
         let mut b = Broker::default();
         b.enqueue(eval("a", "job", 50, 1), at(7200));
         let (_, token) = next(&mut b, 0).unwrap();
         b.tick(at(10_800), at(1));
-        assert!(b.nack(&"a".into(), token, at(1)), "an hour ahead: the worker has had a second");
+        assert!(b.nack(&"a".into(), token, at(1)), "the wall clock is an hour ahead, but the worker has only had a second");
         b.tick(at(3600), at(2));
-        assert_eq!(next(&mut b, 2).unwrap().0, "a", "an hour back: it rested for a second");
+        assert_eq!(next(&mut b, 2).unwrap().0, "a", "the wall clock is an hour back, but the backoff has passed");
     }
 
     #[test]
-    fn an_evaluation_for_later_waits() {
+    fn wait_until_delays_delivery() {
         let mut b = Broker::default();
         let later = Evaluation { wait_until: at(30), ..(*eval("a", "job", 50, 1)).clone() };
         b.enqueue(Arc::new(later), at(0));
         assert_eq!(next(&mut b, 0), None);
         b.tick(at(29), at(99));
-        assert_eq!(next(&mut b, 0), None, "it names a moment of the wall clock");
+        assert_eq!(next(&mut b, 0), None, "wait_until is wall-clock time");
         b.tick(at(30), at(30));
         assert_eq!(next(&mut b, 30).unwrap().0, "a");
     }
@@ -409,12 +409,12 @@ mod tests {
     }
 
     #[test]
-    fn the_number_held_is_bounded() {
+    fn number_of_evals_is_bounded() {
         let mut b = Broker::default();
-        for i in 0..=MAX_HELD {
+        for i in 0..=MAX_EVALS {
             b.enqueue(eval(&format!("{i}"), &format!("{i}"), 50, 1), at(0));
         }
-        assert_eq!((b.counts().ready, b.dropped), (MAX_HELD, 1));
+        assert_eq!((b.counts().ready, b.dropped), (MAX_EVALS, 1));
     }
 
     proptest! {
@@ -423,41 +423,41 @@ mod tests {
         fn nothing_is_lost_and_nothing_runs_twice(steps in proptest::collection::vec((0u8..6, 0u8..4), 1..200)) {
             let mut b = Broker::default();
             let (mut now, mut index) = (0, 0);
-            let mut out: Vec<(Arc<Evaluation>, u64)> = Vec::new();
-            let (mut entered, mut ended) = (BTreeSet::new(), BTreeSet::new());
+            let mut unacked: Vec<(Arc<Evaluation>, u64)> = Vec::new();
+            let (mut enqueued, mut finished) = (BTreeSet::new(), BTreeSet::new());
             for (step, job) in steps {
                 match step {
                     0 | 1 => {
                         index += 1;
                         let e = eval(&format!("e{index}"), &format!("j{job}"), 50, index);
-                        entered.insert(e.id.clone());
+                        enqueued.insert(e.id.clone());
                         b.enqueue(e, at(now));
                     }
-                    2 => if let Some(d) = b.dequeue(ALL, at(now)) { out.push((d.eval, d.token)); },
-                    3 => if let Some((e, t)) = out.pop() && b.ack(&e.id, t) { prop_assert!(ended.insert(e.id.clone())); },
-                    4 => if let Some((e, t)) = out.pop() { b.nack(&e.id, t, at(now)); },
+                    2 => if let Some(d) = b.dequeue(ALL, at(now)) { unacked.push((d.eval, d.token)); },
+                    3 => if let Some((e, t)) = unacked.pop() && b.ack(&e.id, t) { prop_assert!(finished.insert(e.id.clone())); },
+                    4 => if let Some((e, t)) = unacked.pop() { b.nack(&e.id, t, at(now)); },
                     _ => now += 7,
                 }
                 for g in b.tick(at(now), at(now)) {
-                    let (GivenUp::Failed(e) | GivenUp::Superseded { eval: e, .. }) = g;
-                    prop_assert!(ended.insert(e.id.clone()));
+                    let (Abandoned::Failed(e) | Abandoned::Superseded { eval: e, .. }) = g;
+                    prop_assert!(finished.insert(e.id.clone()));
                 }
-                let jobs: Vec<_> = out.iter().filter(|(e, t)| b.is_outstanding(&e.id, *t)).map(|(e, _)| e.job_key()).collect();
+                let jobs: Vec<_> = unacked.iter().filter(|(e, t)| b.is_outstanding(&e.id, *t)).map(|(e, _)| e.job_key()).collect();
                 prop_assert_eq!(jobs.len(), jobs.iter().collect::<BTreeSet<_>>().len());
             }
             // Drain the broker with workers that ack everything.
             for _ in 0..2_000 {
                 now += 7;
                 for g in b.tick(at(now), at(now)) {
-                    let (GivenUp::Failed(e) | GivenUp::Superseded { eval: e, .. }) = g;
-                    ended.insert(e.id.clone());
+                    let (Abandoned::Failed(e) | Abandoned::Superseded { eval: e, .. }) = g;
+                    finished.insert(e.id.clone());
                 }
                 while let Some(d) = b.dequeue(ALL, at(now)) {
                     b.ack(&d.eval.id, d.token);
-                    ended.insert(d.eval.id.clone());
+                    finished.insert(d.eval.id.clone());
                 }
             }
-            prop_assert_eq!(entered, ended);
+            prop_assert_eq!(enqueued, finished);
             prop_assert_eq!(b.counts(), BrokerCounts::default());
         }
     }

@@ -1,6 +1,6 @@
 //! Garbage collection of finished child jobs, by age and by count.
 
-use crate::garbage::BATCH;
+use crate::garbage::BATCH_SIZE;
 use floe_model::{JobKey, JobStatus, Nanos, Timestamp};
 use floe_state::{Command, State};
 use std::collections::BTreeMap;
@@ -34,5 +34,5 @@ pub fn collect(view: &State, now: Timestamp, keep: Nanos) -> Vec<Command> {
         jobs: jobs.to_vec(),
         deployments: Vec::new(),
     };
-    expired.chunks(BATCH).map(command).collect()
+    expired.chunks(BATCH_SIZE).map(command).collect()
 }

@@ -10,13 +10,13 @@ use std::{
 };
 
 /// A digest of the job fields that affect a child's placement.
-type Shape = (u64, u64);
+type PlacementKey = (u64, u64);
 
 /// Blocked evaluations of children, by shape and age.
 #[derive(Debug, Default)]
 pub struct ChildQueues {
-    queues: BTreeMap<Shape, BTreeSet<(u64, EvalId)>>,
-    members: BTreeMap<EvalId, (Shape, u64)>,
+    queues: BTreeMap<PlacementKey, BTreeSet<(u64, EvalId)>>,
+    members: BTreeMap<EvalId, (PlacementKey, u64)>,
     /// The members that were handed to the leader.
     released: BTreeSet<EvalId>,
 }
@@ -28,18 +28,18 @@ impl ChildQueues {
         let left = self.leave(id);
         let eval = state.eval(id).filter(|eval| !eval.is_terminal());
         let mut ready = Vec::new();
-        if let Some((eval, shape)) = eval.and_then(|eval| Some((eval, shape_of(state, eval)?))) {
-            self.queues.entry(shape).or_default().insert((eval.create_index, id.clone()));
-            self.members.insert(id.clone(), (shape, eval.create_index));
+        if let Some((eval, placement)) = eval.and_then(|eval| Some((eval, placement_key(state, eval)?))) {
+            self.queues.entry(placement).or_default().insert((eval.create_index, id.clone()));
+            self.members.insert(id.clone(), (placement, eval.create_index));
             if was_released {
                 self.released.insert(id.clone());
                 ready.push(eval.clone());
             }
-            ready.extend(self.release_head(state, shape));
+            ready.extend(self.release_head(state, placement));
         } else {
             ready.extend(eval.cloned());
         }
-        ready.extend(left.and_then(|shape| self.release_head(state, shape)));
+        ready.extend(left.and_then(|placement| self.release_head(state, placement)));
         ready
     }
 
@@ -48,24 +48,24 @@ impl ChildQueues {
         self.members.len().saturating_sub(self.released.len())
     }
 
-    fn leave(&mut self, id: &EvalId) -> Option<Shape> {
-        let (shape, index) = self.members.remove(id)?;
-        let queue = self.queues.get_mut(&shape)?;
+    fn leave(&mut self, id: &EvalId) -> Option<PlacementKey> {
+        let (placement, index) = self.members.remove(id)?;
+        let queue = self.queues.get_mut(&placement)?;
         queue.remove(&(index, id.clone()));
         if queue.is_empty() {
-            self.queues.remove(&shape);
+            self.queues.remove(&placement);
         }
-        Some(shape)
+        Some(placement)
     }
 
-    fn release_head(&mut self, state: &State, shape: Shape) -> Option<Arc<Evaluation>> {
-        let (_, id) = self.queues.get(&shape)?.first()?;
+    fn release_head(&mut self, state: &State, placement: PlacementKey) -> Option<Arc<Evaluation>> {
+        let (_, id) = self.queues.get(&placement)?.first()?;
         state.eval(id).filter(|_| self.released.insert(id.clone())).cloned()
     }
 }
 
 /// `None` unless the evaluation is blocked and belongs to a batch child without allocations.
-fn shape_of(state: &State, eval: &Evaluation) -> Option<Shape> {
+fn placement_key(state: &State, eval: &Evaluation) -> Option<PlacementKey> {
     if eval.status != EvalStatus::Blocked || eval.job_type != JobType::Batch {
         return None;
     }

@@ -7,16 +7,16 @@ use floe_state::{
 };
 
 /// How long no deadline is enforced after a step forward, so that the adjustment can be committed first.
-const SETTLE: Nanos = Nanos::from_secs(5);
+const SETTLE_TIME: Nanos = Nanos::from_secs(5);
 /// How often the state is scanned for timers set by another leader's clock, or during a step too brief to be detected.
-const SEARCH_EVERY: Nanos = Nanos::from_secs(60);
+const SCAN_INTERVAL: Nanos = Nanos::from_secs(60);
 
 /// Compares the wall clock with the monotonic clock. A new instance scans the state on its first tick.
 #[derive(Debug, Default)]
 pub struct ClockWatch {
     /// The wall and the monotonic time of the last tick.
     last: Option<(Timestamp, Nanos)>,
-    search_at: Nanos,
+    next_scan: Nanos,
     settled_at: Nanos,
 }
 
@@ -46,21 +46,21 @@ impl ClockWatch {
         let expected = self.last.replace((now, elapsed)).map_or(now, |(wall, then)| wall.plus(Nanos(elapsed.0.saturating_sub(then.0))));
         let step = now.since(expected);
         if step > TOLERANCE {
-            self.settled_at = elapsed.saturating_add(SETTLE);
+            self.settled_at = elapsed.saturating_add(SETTLE_TIME);
         }
         if step.0.saturating_abs() > TOLERANCE.0 {
             return Some(ClockChange::Stepped(step));
         }
-        if elapsed < self.search_at {
+        if elapsed < self.next_scan {
             return None;
         }
-        self.search_at = elapsed.saturating_add(SEARCH_EVERY);
+        self.next_scan = elapsed.saturating_add(SCAN_INTERVAL);
         view.has_future_timers(now).then_some(ClockChange::Behind)
     }
 
     /// Schedules a scan for the next tick, because the state was replaced.
-    pub fn search_soon(&mut self) {
-        self.search_at = Nanos::ZERO;
+    pub fn request_scan(&mut self) {
+        self.next_scan = Nanos::ZERO;
     }
 
     /// Whether stored deadlines may be compared with the wall clock, as of the last tick.

@@ -13,15 +13,15 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
     view.deployments()
         .filter(|d| d.status == DeploymentStatus::Running)
         .filter_map(|d| {
-            let late = d
+            let overdue = d
                 .task_groups
                 .values()
                 .filter(|g| g.progress_deadline.0 > 0)
                 .any(|g| must_progress(view, g) && !g.require_progress_by.is_never() && g.require_progress_by <= now);
             // Without a deadline, the first unhealthy allocation fails the deployment.
             let unhealthy = d.task_groups.values().any(|g| g.progress_deadline.0 == 0 && g.unhealthy_allocs > 0);
-            let description = if late { NO_PROGRESS } else { UNHEALTHY };
-            (late || unhealthy).then(|| Command::UpdateDeployment {
+            let description = if overdue { NO_PROGRESS } else { UNHEALTHY };
+            (overdue || unhealthy).then(|| Command::UpdateDeployment {
                 id: d.id.clone(),
                 status: DeploymentStatus::Failed,
                 description: description.to_owned(),
@@ -36,7 +36,7 @@ fn must_progress(view: &State, group: &floe_model::deployment::DeploymentState) 
 }
 
 /// The earliest progress deadline, at which [`expired`] may next fail a deployment.
-pub fn next_moment(view: &State) -> Option<Timestamp> {
+pub fn next_deadline(view: &State) -> Option<Timestamp> {
     let active = view.deployments().filter(|d| d.status == DeploymentStatus::Running);
     active
         .flat_map(|d| d.task_groups.values())

@@ -13,23 +13,23 @@
 use floe_model::{AllocClientStatus, AllocId, Allocation, JobKey, JobType, Nanos, Timestamp, canonical::default_migrate, group::TaskGroup};
 use floe_state::{
     Command, State,
-    drain::{DrainChange, is_asked, is_due},
+    drain::{DrainChange, has_migration_eval, is_past_deadline},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
 /// The commands that advance all drains. Idempotent.
 pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
-    let (mut moves, mut empty, mut services) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
+    let (mut moves, mut drained, mut services) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
     for node in view.nodes().filter(|node| node.drain) {
         let Some(drain) = &node.drain_strategy else { continue };
-        let is_left = |a: &&Arc<Allocation>| !(a.client_status.is_terminal() || drain.ignore_system_jobs && is_system(a));
-        let left: Vec<&Arc<Allocation>> = view.allocs_of_node(&node.id).filter(is_left).collect();
-        if left.is_empty() {
-            empty.push(node.id.clone());
+        let is_remaining = |a: &&Arc<Allocation>| !(a.client_status.is_terminal() || drain.ignore_system_jobs && is_system(a));
+        let remaining: Vec<&Arc<Allocation>> = view.allocs_of_node(&node.id).filter(is_remaining).collect();
+        if remaining.is_empty() {
+            drained.push(node.id.clone());
         }
-        let others = left.iter().any(|a| !is_system(a));
-        for alloc in left.into_iter().filter(|a| !a.is_server_terminal() && !view.serves_csi_volumes(a)) {
-            if is_due(drain, now) || (is_system(alloc) && !others) {
+        let has_non_system = remaining.iter().any(|a| !is_system(a));
+        for alloc in remaining.into_iter().filter(|a| !a.is_server_terminal() && !view.serves_csi_volumes(a)) {
+            if is_past_deadline(drain, now) || (is_system(alloc) && !has_non_system) {
                 moves.insert(alloc.id.clone());
             } else if job_type(alloc) == JobType::Service {
                 moves.extend((is_marked(alloc) && view.has_healthy_replacement(alloc)).then(|| alloc.id.clone()));
@@ -38,16 +38,16 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
         }
     }
     for (key, group) in &services {
-        moves.extend(turns(view, key, group, now));
+        moves.extend(next_migrations(view, key, group, now));
     }
     // Allocations that are already marked wait for the scheduler, unless it has no evaluation left for them.
-    moves.retain(|id| view.alloc(id).is_some_and(|a| !is_marked(a) || !is_asked(view, a, now)));
+    moves.retain(|id| view.alloc(id).is_some_and(|a| !is_marked(a) || !has_migration_eval(view, a, now)));
     let mut commands = Vec::new();
     if !moves.is_empty() {
         commands.push(DrainChange::Move { allocs: moves.into_iter().collect() });
     }
-    if !empty.is_empty() {
-        commands.push(DrainChange::Complete { nodes: empty });
+    if !drained.is_empty() {
+        commands.push(DrainChange::Complete { nodes: drained });
     }
     commands.into_iter().map(|change| Command::Drain(Box::new(change))).collect()
 }
@@ -65,41 +65,42 @@ fn is_marked(alloc: &Allocation) -> bool {
 }
 
 /// The allocations of a service group that may migrate off their draining nodes now.
-fn turns(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Vec<AllocId> {
+fn next_migrations(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Vec<AllocId> {
     let Some(job) = view.job(key).filter(|job| !job.stop) else { return Vec::new() };
     let Some(group) = job.group(name) else { return Vec::new() };
     let migrate = group.migrate.clone().unwrap_or_else(default_migrate);
     let parallel = migrate.max_parallel.and_then(|n| usize::try_from(n).ok()).unwrap_or(1);
-    let patience = migrate.healthy_deadline.unwrap_or_default();
+    let healthy_deadline = migrate.healthy_deadline.unwrap_or_default();
     let live: Vec<&Arc<Allocation>> =
         view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !is_marked(a)).collect();
-    let serving = live.iter().filter(|a| !a.is_canary() && serves(a, patience, now)).map(|a| &a.name).collect::<BTreeSet<_>>().len();
+    let serving =
+        live.iter().filter(|a| !a.is_canary() && is_serving(a, healthy_deadline, now)).map(|a| &a.name).collect::<BTreeSet<_>>().len();
     // A lower count does not apply until its version's canaries are promoted.
-    let present = view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !a.is_canary());
-    let wanted = wanted(group).max(present.map(|a| &a.name).collect::<BTreeSet<_>>().len());
-    let mut room = serving.saturating_sub(wanted.saturating_sub(parallel));
-    let drains = |a: &&&Arc<Allocation>| view.node(&a.node_id).is_some_and(|node| node.drain);
-    let mut may_go = Vec::new();
-    for alloc in live.iter().filter(drains) {
+    let existing = view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !a.is_canary());
+    let desired = desired_count(group).max(existing.map(|a| &a.name).collect::<BTreeSet<_>>().len());
+    let mut budget = serving.saturating_sub(desired.saturating_sub(parallel));
+    let is_draining = |a: &&&Arc<Allocation>| view.node(&a.node_id).is_some_and(|node| node.drain);
+    let mut selected = Vec::new();
+    for alloc in live.iter().filter(is_draining) {
         // Moving an allocation that is not serving costs no availability.
         if alloc.is_unhealthy() || alloc.is_canary() || alloc.client_status == AllocClientStatus::Unknown {
-            may_go.push(alloc.id.clone());
-        } else if room > 0 {
-            room -= 1;
-            may_go.push(alloc.id.clone());
+            selected.push(alloc.id.clone());
+        } else if budget > 0 {
+            budget -= 1;
+            selected.push(alloc.id.clone());
         }
     }
-    may_go
+    selected
 }
 
-fn wanted(group: &TaskGroup) -> usize {
+fn desired_count(group: &TaskGroup) -> usize {
     usize::try_from(group.count()).unwrap_or(usize::MAX)
 }
 
 /// Whether an allocation is known to be healthy. Older clients report health only during a deployment, so otherwise it counts once it has
 /// run past `healthy_deadline`.
-fn serves(alloc: &Allocation, patience: Nanos, now: Timestamp) -> bool {
-    let is_old = alloc.deployment_id.is_empty() && Timestamp(alloc.create_time).plus(patience) <= now;
+fn is_serving(alloc: &Allocation, healthy_deadline: Nanos, now: Timestamp) -> bool {
+    let is_old = alloc.deployment_id.is_empty() && Timestamp(alloc.create_time).plus(healthy_deadline) <= now;
     let is_known = alloc.client_status != AllocClientStatus::Unknown;
     (is_known && alloc.is_healthy()) || (!alloc.is_unhealthy() && is_old && alloc.client_status == AllocClientStatus::Running)
 }

@@ -58,9 +58,9 @@ impl Health {
 
 /// Marks servers as impaired if their proxy does not respond to the leader, which shows long before a heartbeat times out. This applies
 /// only while another serving node responds; otherwise the cause may be a firewall, or the leader's own network.
-pub fn impair_silent(servers: &mut [(ServerId, Health)], silent: &BTreeSet<ServerId>) {
-    if servers.iter().any(|(id, health)| *health >= Health::Draining && !silent.contains(id)) {
-        for (_, health) in servers.iter_mut().filter(|(id, _)| silent.contains(id)) {
+pub fn impair_unresponsive(servers: &mut [(ServerId, Health)], unresponsive: &BTreeSet<ServerId>) {
+    if servers.iter().any(|(id, health)| *health >= Health::Draining && !unresponsive.contains(id)) {
+        for (_, health) in servers.iter_mut().filter(|(id, _)| unresponsive.contains(id)) {
             *health = Health::Impaired.min(*health);
         }
     }
@@ -121,13 +121,13 @@ impl Failover {
     }
 
     /// Records that the address has moved.
-    pub fn moved(&mut self, now: Timestamp) {
+    pub fn record_move(&mut self, now: Timestamp) {
         self.last_move = Some(now);
         self.failures.clear();
     }
 
     /// Records a failed assignment, so that the other servers are tried first.
-    pub fn failed(&mut self, server: ServerId, now: Timestamp) {
+    pub fn record_failure(&mut self, server: ServerId, now: Timestamp) {
         self.failures.insert(server, now);
     }
 }
@@ -178,7 +178,7 @@ mod tests {
             let servers = if second / 5 % 2 == 0 { [Impaired, Healthy] } else { [Healthy, Impaired] };
             if let Assign(server) = step(&mut failover, second, &servers, Some(holder)) {
                 holder = server;
-                failover.moved(at(second));
+                failover.record_move(at(second));
                 moves.push(second);
             }
         }
@@ -192,22 +192,22 @@ mod tests {
         step(&mut failover, 0, &[Down, Healthy, Healthy], Some(3));
         let servers = [Healthy, Healthy, Down];
         assert_eq!(step(&mut failover, 1, &servers, Some(3)), Assign(2));
-        failover.failed(2, at(1));
+        failover.record_failure(2, at(1));
         assert_eq!(step(&mut failover, 2, &servers, Some(3)), Assign(1));
-        failover.failed(1, at(2));
+        failover.record_failure(1, at(2));
         assert_eq!(step(&mut failover, 3, &servers, Some(3)), Assign(2));
     }
 
     #[test]
-    fn silence_counts_only_while_another_node_responds() {
-        for (before, silent, after) in [
+    fn unresponsive_counts_only_while_another_node_responds() {
+        for (before, unresponsive, after) in [
             ([Healthy, Healthy], &[1][..], [Impaired, Healthy]),
             ([Down, Draining], &[1], [Down, Draining]),
             ([Healthy, Healthy], &[1, 2], [Healthy, Healthy]),
             ([Healthy, Impaired], &[1], [Healthy, Impaired]),
         ] {
             let mut servers: Vec<_> = (1..).zip(before).collect();
-            impair_silent(&mut servers, &silent.iter().copied().collect());
+            impair_unresponsive(&mut servers, &unresponsive.iter().copied().collect());
             assert_eq!(servers, (1..).zip(after).collect::<Vec<_>>());
         }
     }

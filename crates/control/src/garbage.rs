@@ -5,7 +5,7 @@ use floe_state::{Command, State};
 use std::collections::BTreeSet;
 
 /// Maximum number of objects that one command deletes, to keep apply fast.
-pub const BATCH: usize = 1_000;
+pub const BATCH_SIZE: usize = 1_000;
 
 /// Retention periods of terminal objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Thresholds {
 
 impl Thresholds {
     /// Collects every terminal object immediately.
-    pub const NOTHING: Thresholds =
+    pub const ZERO: Thresholds =
         Thresholds { evals: Nanos::ZERO, batch_evals: Nanos::ZERO, jobs: Nanos::ZERO, nodes: Nanos::ZERO, deployments: Nanos::ZERO };
 }
 
@@ -43,31 +43,32 @@ impl Default for Thresholds {
 /// Commands that delete expired terminal objects, at most [`BATCH_SIZE`] of each kind per call.
 pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
     let mut commands = crate::child_gc::collect(view, now, keep.jobs);
-    let old = |modified: i64, keep: Nanos| Timestamp(modified).plus(keep) <= now;
+    let is_expired = |modified: i64, keep: Nanos| Timestamp(modified).plus(keep) <= now;
     let (evals, allocs) = evals_and_allocs(view, now, keep);
-    let gone: BTreeSet<&AllocId> = allocs.iter().collect();
-    let gone_evals: BTreeSet<&EvalId> = evals.iter().collect();
+    let collected_allocs: BTreeSet<&AllocId> = allocs.iter().collect();
+    let collected_evals: BTreeSet<&EvalId> = evals.iter().collect();
     let jobs: Vec<_> = view
         .jobs()
-        .filter(|j| j.status == JobStatus::Dead && old(j.submit_time, keep.jobs))
+        .filter(|j| j.status == JobStatus::Dead && is_expired(j.submit_time, keep.jobs))
         .filter(|j| view.job_versions(&j.key()).iter().all(|version| version.version_tag.is_none()))
         .filter(|j| {
-            view.allocs_of_job(&j.key()).all(|a| gone.contains(&a.id)) && view.evals_of_job(&j.key()).all(|e| gone_evals.contains(&e.id))
+            view.allocs_of_job(&j.key()).all(|a| collected_allocs.contains(&a.id))
+                && view.evals_of_job(&j.key()).all(|e| collected_evals.contains(&e.id))
         })
         .map(|j| j.key())
-        .take(BATCH)
+        .take(BATCH_SIZE)
         .collect();
-    let ended = view.deployments().filter(|d| !d.is_active() && old(d.modify_time, keep.deployments));
-    let deployments: Vec<_> = ended.filter(|d| !halts_rollout(view, d)).map(|d| d.id.clone()).take(BATCH).collect();
+    let terminal = view.deployments().filter(|d| !d.is_active() && is_expired(d.modify_time, keep.deployments));
+    let deployments: Vec<_> = terminal.filter(|d| !halts_rollout(view, d)).map(|d| d.id.clone()).take(BATCH_SIZE).collect();
     if !(evals.is_empty() && allocs.is_empty() && jobs.is_empty() && deployments.is_empty()) {
         commands.push(Command::Collect { evals, allocs, jobs, deployments });
     }
     let nodes: Vec<_> = view
         .nodes()
-        .filter(|n| n.status == NodeStatus::Down && old(n.status_updated_at.saturating_mul(1_000_000_000), keep.nodes))
+        .filter(|n| n.status == NodeStatus::Down && is_expired(n.status_updated_at.saturating_mul(1_000_000_000), keep.nodes))
         .filter(|n| view.allocs_of_node(&n.id).all(|a| a.is_terminal()))
         .map(|n| n.id.clone())
-        .take(BATCH)
+        .take(BATCH_SIZE)
         .collect();
     if !nodes.is_empty() {
         commands.push(Command::DeleteNodes { ids: nodes });
@@ -90,7 +91,7 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
     let (mut evals, mut allocs) = (Vec::new(), Vec::new());
     let required = view.required_jobs();
     for eval in view.evals().filter(|e| e.is_terminal()) {
-        if evals.len() >= BATCH || allocs.len() >= BATCH {
+        if evals.len() >= BATCH_SIZE || allocs.len() >= BATCH_SIZE {
             break;
         }
         let batch = eval.job_type.is_batch();
@@ -100,15 +101,17 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
         if needed || Timestamp(eval.modify_time).plus(threshold) > now {
             continue;
         }
-        let own: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
+        let eval_allocs: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
         // A returning node stops any allocation that the servers have deleted.
-        if own.iter().any(|a| now < Timestamp(a.modify_time).plus(keep.nodes) && view.would_adopt(a)) {
+        if eval_allocs.iter().any(|a| now < Timestamp(a.modify_time).plus(keep.nodes) && view.would_adopt(a)) {
             continue;
         }
-        if own.iter().all(|a| a.client_status.is_terminal() && Timestamp(a.modify_time).plus(threshold) <= now && !view.is_data_awaited(a))
+        if eval_allocs
+            .iter()
+            .all(|a| a.client_status.is_terminal() && Timestamp(a.modify_time).plus(threshold) <= now && !view.is_data_needed(a))
         {
             evals.push(eval.id.clone());
-            allocs.extend(own.iter().map(|a| a.id.clone()));
+            allocs.extend(eval_allocs.iter().map(|a| a.id.clone()));
         }
     }
     (evals, allocs)
@@ -146,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn young_things_are_kept_and_old_ones_forgotten() {
+    fn collects_only_objects_past_their_threshold() {
         let mut s = stopped_job();
         let keep = Thresholds::default();
         assert!(collect(&s, later(0), keep).is_empty());
@@ -203,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_down_is_forgotten_after_a_day() {
+    fn down_node_is_collected_after_a_day() {
         let mut s = State::default();
         run(&mut s, Command::RegisterNode { node: Box::new(Node { id: "n".into(), ..Node::default() }) });
         let update = NodeStatusUpdate { id: "n".into(), status: NodeStatus::Down, message: String::new() };

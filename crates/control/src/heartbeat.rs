@@ -61,19 +61,19 @@ impl Heartbeats {
     }
 
     /// Records a heartbeat. The node's next one is due within `ttl`.
-    pub fn heard(&mut self, node: &NodeId, ttl: Nanos, now: Timestamp) {
+    pub fn renew(&mut self, node: &NodeId, ttl: Nanos, now: Timestamp) {
         self.restarting.remove(node);
         self.set(node, now.plus(ttl).plus(self.timing.grace));
     }
 
     /// Gives a node the failover TTL, so that it has time to find a new leader.
-    pub fn expect(&mut self, node: &NodeId, now: Timestamp) {
+    pub fn watch(&mut self, node: &NodeId, now: Timestamp) {
         // A node sends its next heartbeat up to one base TTL after the last.
         self.set(node, now.plus(FAILOVER_TTL.max(self.timing.min_ttl.saturating_add(self.timing.grace))));
     }
 
     /// Whether the node has a deadline.
-    pub fn watches(&self, node: &NodeId) -> bool {
+    pub fn is_watched(&self, node: &NodeId) -> bool {
         self.deadlines.contains_key(node)
     }
 
@@ -87,9 +87,9 @@ impl Heartbeats {
     }
 
     /// Extends every deadline that is earlier than `until` to `until`.
-    pub fn postpone(&mut self, moment: Timestamp) {
-        while let Some((_, node)) = self.order.first().filter(|(deadline, _)| *deadline < moment).cloned() {
-            self.set(&node, moment);
+    pub fn postpone(&mut self, until: Timestamp) {
+        while let Some((_, node)) = self.order.first().filter(|(deadline, _)| *deadline < until).cloned() {
+            self.set(&node, until);
         }
     }
 
@@ -101,7 +101,7 @@ impl Heartbeats {
     }
 
     /// Stops watching a node.
-    pub fn forget(&mut self, node: &NodeId) {
+    pub fn unwatch(&mut self, node: &NodeId) {
         self.restarting.remove(node);
         if let Some(old) = self.deadlines.remove(node) {
             self.order.remove(&(old, node.clone()));
@@ -111,16 +111,16 @@ impl Heartbeats {
     /// Returns the nodes that missed their deadline, each only once.
     #[must_use]
     pub fn tick(&mut self, now: Timestamp) -> Vec<NodeId> {
-        let mut silent = Vec::new();
+        let mut expired = Vec::new();
         while let Some((deadline, node)) = self.order.first().cloned() {
             if deadline > now {
                 break;
             }
             self.order.pop_first();
             self.deadlines.remove(&node);
-            silent.push(node);
+            expired.push(node);
         }
-        silent
+        expired
     }
 
     /// The number of watched nodes.
@@ -132,7 +132,7 @@ impl Heartbeats {
         self.deadlines.is_empty()
     }
     /// The earliest deadline.
-    pub fn next_moment(&self) -> Option<Timestamp> {
+    pub fn next_deadline(&self) -> Option<Timestamp> {
         self.order.first().map(|(t, _)| *t)
     }
 }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_to_live_keeps_the_rate_below_its_bound() {
+    fn ttl_bounds_heartbeat_rate() {
         let h = Heartbeats::default();
         assert_eq!(h.ttl(1, 0), Nanos::from_secs(4));
         assert_eq!(h.ttl(10_000, 0), Nanos::from_secs(4));
@@ -156,23 +156,23 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_is_named_once_after_its_time_and_the_grace() {
+    fn node_expires_once_after_ttl_and_grace() {
         let mut h = Heartbeats::default();
-        h.heard(&"a".into(), Nanos::from_secs(10), at(0));
-        h.heard(&"b".into(), Nanos::from_secs(10), at(5));
+        h.renew(&"a".into(), Nanos::from_secs(10), at(0));
+        h.renew(&"b".into(), Nanos::from_secs(10), at(5));
         assert!(h.tick(at(14)).is_empty());
         assert_eq!(h.tick(at(15)), vec![NodeId::new("a")]);
-        h.heard(&"b".into(), Nanos::from_secs(10), at(16));
+        h.renew(&"b".into(), Nanos::from_secs(10), at(16));
         assert!(h.tick(at(30)).is_empty());
         assert_eq!(h.tick(at(31)), vec![NodeId::new("b")]);
-        assert!(h.is_empty() && h.next_moment().is_none());
+        assert!(h.is_empty() && h.next_deadline().is_none());
     }
 
     #[test]
-    fn a_clock_that_jumps_back_ends_nobody() {
+    fn backward_clock_step_expires_no_node() {
         let mut h = Heartbeats::default();
-        h.heard(&"a".into(), Nanos::from_secs(10), at(1000));
-        h.heard(&"a".into(), Nanos::from_secs(10), at(0));
+        h.renew(&"a".into(), Nanos::from_secs(10), at(1000));
+        h.renew(&"a".into(), Nanos::from_secs(10), at(0));
         assert!(h.tick(at(5)).is_empty());
         assert_eq!(h.tick(at(20)).len(), 1);
     }
@@ -180,17 +180,17 @@ mod tests {
     #[test]
     fn a_new_leader_respects_a_long_ttl_and_postponing_shortens_nothing() {
         let mut h = Heartbeats::new(Timing { min_ttl: Nanos::from_secs(60), ..Timing::default() });
-        h.expect(&"a".into(), at(0));
+        h.watch(&"a".into(), at(0));
         h.postpone(at(10));
-        assert_eq!(h.next_moment(), Some(at(65)));
+        assert_eq!(h.next_deadline(), Some(at(65)));
         h.postpone(at(70));
-        assert_eq!(h.next_moment(), Some(at(70)));
+        assert_eq!(h.next_deadline(), Some(at(70)));
     }
 
     #[test]
-    fn a_new_leader_waits_for_everyone() {
+    fn new_leader_grants_failover_ttl() {
         let mut h = Heartbeats::default();
-        h.expect(&"a".into(), at(0));
+        h.watch(&"a".into(), at(0));
         assert!(h.tick(at(12)).is_empty());
         assert_eq!(h.tick(at(13)).len(), 1);
     }

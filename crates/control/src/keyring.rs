@@ -37,55 +37,56 @@ impl Default for Config {
 
 /// The keys available on the leader.
 #[derive(Clone, Copy, Debug)]
-pub struct Holdings<'a> {
+pub struct LocalKeys<'a> {
     /// The IDs of the configured KEKs, if any.
     pub keks: &'a [String],
     /// The root keys that the leader has unwrapped.
-    pub opened: &'a BTreeSet<KeyId>,
+    pub unwrapped: &'a BTreeSet<KeyId>,
     /// The DER certificates of the CAs whose private keys the leader has, starting with the initial CA.
-    pub authorities: &'a [Vec<u8>],
+    pub cas: &'a [Vec<u8>],
 }
 
 /// A keyring maintenance action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Create a key.
-    Make(Activation),
+    Create(Activation),
     /// Activate a prepublished key.
     Publish(KeyId),
     /// Add the wraps that a key lacks.
     Rewrap(KeyId),
     /// Encrypt the private key of the CA with this certificate.
-    Seal(Vec<u8>),
+    EncryptCa(Vec<u8>),
     /// Re-encrypt this key's variables with the active key.
-    Reseal(KeyId),
+    Reencrypt(KeyId),
     /// Delete a key.
-    Forget(KeyId),
+    Delete(KeyId),
 }
 
 /// Returns the steps that are due, in execution order. A step that is not executed is reconsidered on the next call.
-pub fn steps(state: &State, has: &Holdings<'_>, now: Timestamp, config: Config) -> Vec<Step> {
+pub fn steps(state: &State, local: &LocalKeys<'_>, now: Timestamp, config: Config) -> Vec<Step> {
     let mut steps = Vec::new();
     let Some(active) = state.active_root_key() else {
-        return if has.keks.is_empty() { steps } else { vec![Step::Make(Activation::Now)] };
+        return if local.keks.is_empty() { steps } else { vec![Step::Create(Activation::Now)] };
     };
     let prepublished = || state.root_keys().filter_map(|key| publish_time(key).map(|at| (at, &key.id)));
     if let Some((_, id)) = prepublished().filter(|(at, _)| *at <= now).min() {
         steps.push(Step::Publish(id.clone()));
-    } else if !has.keks.is_empty() && prepublished().next().is_none() {
+    } else if !local.keks.is_empty() && prepublished().next().is_none() {
         let next = active.since.plus(config.rotation_threshold);
         if active.since.plus(Nanos(config.rotation_threshold.0 / 2)) <= now {
-            steps.push(Step::Make(Activation::At(next.max(now))));
+            steps.push(Step::Create(Activation::At(next.max(now))));
         }
     }
-    steps.extend(state.root_keys().filter(|key| lacks_wrap(state, key, has)).map(|key| Step::Rewrap(key.id.clone())));
-    if has.opened.contains(&active.id) {
-        steps.extend(to_seal(state, has).map(Step::Seal));
-        steps.extend(to_reseal(state, has).map(Step::Reseal));
+    steps.extend(state.root_keys().filter(|key| lacks_wrap(state, key, local)).map(|key| Step::Rewrap(key.id.clone())));
+    if local.unwrapped.contains(&active.id) {
+        steps.extend(cas_to_encrypt(state, local).map(Step::EncryptCa));
+        steps.extend(keys_to_reencrypt(state, local).map(Step::Reencrypt));
     }
-    let is_over = |key: &WrappedKey| key.state == KeyState::Inactive && key.since.plus(config.gc_threshold) <= now;
-    let over = state.root_keys().filter(|key| is_over(key) && state.sealed_with(&key.id) == 0 && state.token_holder(key).is_none());
-    steps.extend(over.map(|key| Step::Forget(key.id.clone())));
+    let is_expired = |key: &WrappedKey| key.state == KeyState::Inactive && key.since.plus(config.gc_threshold) <= now;
+    let expired =
+        state.root_keys().filter(|key| is_expired(key) && state.count_encrypted_with(&key.id) == 0 && state.token_holder(key).is_none());
+    steps.extend(expired.map(|key| Step::Delete(key.id.clone())));
     steps
 }
 
@@ -101,30 +102,30 @@ fn publish_time(key: &WrappedKey) -> Option<Timestamp> {
 }
 
 /// Whether the leader can and should add a wrap. Servers with other KEKs add their own, and wraps are never removed, so this converges.
-fn lacks_wrap(state: &State, key: &WrappedKey, has: &Holdings<'_>) -> bool {
-    let missing = has.keks.iter().filter(|kek| !key.is_wrapped_by(kek)).count();
-    let is_of_use = key.state != KeyState::Inactive || state.sealed_with(&key.id) > 0;
-    missing > 0 && key.wraps.len() + missing <= MAX_WRAPS && is_of_use && has.opened.contains(&key.id)
+fn lacks_wrap(state: &State, key: &WrappedKey, local: &LocalKeys<'_>) -> bool {
+    let missing = local.keks.iter().filter(|kek| !key.is_wrapped_by(kek)).count();
+    let is_in_use = key.state != KeyState::Inactive || state.count_encrypted_with(&key.id) > 0;
+    missing > 0 && key.wraps.len() + missing <= MAX_WRAPS && is_in_use && local.unwrapped.contains(&key.id)
 }
 
 /// The trusted CAs whose private keys are available locally and need to be encrypted with the active key.
-fn to_seal<'a>(state: &'a State, has: &'a Holdings<'_>) -> impl Iterator<Item = Vec<u8>> {
-    let counts = move |place: usize, certificate: &[u8]| match state.authorities() {
-        None => place == 0,
+fn cas_to_encrypt<'a>(state: &'a State, local: &'a LocalKeys<'_>) -> impl Iterator<Item = Vec<u8>> {
+    let is_trusted = move |position: usize, certificate: &[u8]| match state.ca_state() {
+        None => position == 0,
         Some(known) => known.trusted().contains(&certificate),
     };
-    let is_due = move |certificate: &[u8]| match state.sealed_authority(certificate) {
+    let is_due = move |certificate: &[u8]| match state.encrypted_ca(certificate) {
         None => true,
-        Some(sealed) => state.root_key(&sealed.key.key).is_none_or(|key| key.state == KeyState::Rekeying),
+        Some(encrypted) => state.root_key(&encrypted.key.key).is_none_or(|key| key.state == KeyState::Rekeying),
     };
-    let due = has.authorities.iter().enumerate().filter(move |(place, own)| counts(*place, own) && is_due(own));
+    let due = local.cas.iter().enumerate().filter(move |(position, der)| is_trusted(*position, der) && is_due(der));
     due.map(|(_, certificate)| certificate.clone())
 }
 
 /// The rekeying keys that are unwrapped locally and still encrypt variables.
-fn to_reseal<'a>(state: &'a State, has: &'a Holdings<'_>) -> impl Iterator<Item = KeyId> {
-    let rekeying = state.root_keys().filter(|key| key.state == KeyState::Rekeying && has.opened.contains(&key.id));
-    rekeying.filter(|key| state.variables_sealed_with(&key.id) > 0).map(|key| key.id.clone())
+fn keys_to_reencrypt<'a>(state: &'a State, local: &'a LocalKeys<'_>) -> impl Iterator<Item = KeyId> {
+    let rekeying = state.root_keys().filter(|key| key.state == KeyState::Rekeying && local.unwrapped.contains(&key.id));
+    rekeying.filter(|key| state.variables_encrypted_with(&key.id) > 0).map(|key| key.id.clone())
 }
 
 #[cfg(test)]
@@ -137,8 +138,8 @@ mod tests {
     };
     use floe_state::{
         Command, Entry, Outcome, Stamp,
-        keyring::{KeyringChange, NewKey, SealedAuthority},
-        variables::{Resealed, VariableChange},
+        keyring::{EncryptedCa, KeyringChange, NewKey},
+        variables::{Reencrypted, VariableChange},
     };
 
     const HOUR: i64 = 3_600_000_000_000;
@@ -159,18 +160,18 @@ mod tests {
     struct Cluster {
         state: State,
         now: Timestamp,
-        made: usize,
-        opened: BTreeSet<KeyId>,
+        created: usize,
+        unwrapped: BTreeSet<KeyId>,
         config: Config,
     }
 
     impl Cluster {
         fn new() -> Self {
-            Self { state: State::default(), now: Timestamp(1), made: 0, opened: BTreeSet::new(), config: Config::default() }
+            Self { state: State::default(), now: Timestamp(1), created: 0, unwrapped: BTreeSet::new(), config: Config::default() }
         }
 
         fn run(&mut self, change: KeyringChange) {
-            assert_eq!(self.apply(Command::Keyring(Box::new(change))), Outcome::Done, "what it does is possible");
+            assert_eq!(self.apply(Command::Keyring(Box::new(change))), Outcome::Done, "the state accepts every step");
         }
 
         fn apply(&mut self, command: Command) -> Outcome {
@@ -184,58 +185,58 @@ mod tests {
             self.apply(Command::Variable(Box::new(VariableChange::Put { key, items, check_index: None })));
         }
 
-        fn reseal(&mut self, old: &KeyId) {
+        fn reencrypt(&mut self, old: &KeyId) {
             let (state, key) = (self.state.clone(), self.active());
-            let sealed = |v: &floe_model::Variable| Resealed {
+            let encrypted = |v: &floe_model::Variable| Reencrypted {
                 key: v.key.clone(),
                 modify_index: v.modify_index,
                 items: Sealed { key: key.clone(), nonce: vec![], bytes: vec![2] },
             };
-            let all = state.variables().filter(|v| v.items.key == *old).map(|v| sealed(v)).collect();
+            let all = state.variables().filter(|v| v.items.key == *old).map(|v| encrypted(v)).collect();
             self.apply(Command::Variable(Box::new(VariableChange::Reseal(all))));
         }
 
-        fn steps(&self, keks: &[String], authorities: &[Vec<u8>]) -> Vec<Step> {
-            let has = Holdings { keks, opened: &self.opened, authorities };
-            steps(&self.state, &has, self.now, self.config)
+        fn steps(&self, keks: &[String], cas: &[Vec<u8>]) -> Vec<Step> {
+            let local = LocalKeys { keks, unwrapped: &self.unwrapped, cas };
+            steps(&self.state, &local, self.now, self.config)
         }
 
-        fn make(&mut self, keks: &[String], activation: Activation) {
-            self.made += 1;
-            let (id, after) = (id(self.made), self.state.active_root_key().map(|key| key.id.clone()));
+        fn create(&mut self, keks: &[String], activation: Activation) {
+            self.created += 1;
+            let (id, after) = (id(self.created), self.state.active_root_key().map(|key| key.id.clone()));
             let wraps = keks.iter().map(|kek| Wrapped { kek: kek.clone(), bytes: vec![1] }).collect();
             self.run(KeyringChange::Put(NewKey { id: id.clone(), wraps, after, activation }));
-            self.opened.insert(id);
+            self.unwrapped.insert(id);
         }
 
         /// Executes steps until none remain, and returns them.
-        fn settle(&mut self, keks: &[String], authorities: &[Vec<u8>]) -> Vec<Step> {
+        fn settle(&mut self, keks: &[String], cas: &[Vec<u8>]) -> Vec<Step> {
             let mut done = Vec::new();
             loop {
-                let steps = self.steps(keks, authorities);
+                let steps = self.steps(keks, cas);
                 if steps.is_empty() {
                     return done;
                 }
                 for step in &steps {
                     match step.clone() {
-                        Step::Make(activation) => self.make(keks, activation),
+                        Step::Create(activation) => self.create(keks, activation),
                         Step::Publish(id) => self.run(KeyringChange::Publish { id }),
                         Step::Rewrap(id) => {
                             let modify_index = self.state.root_key(&id).unwrap().modify_index;
                             let wraps = keks.iter().map(|kek| Wrapped { kek: kek.clone(), bytes: vec![1] }).collect();
                             self.run(KeyringChange::Rewrap { id, modify_index, wraps });
                         }
-                        Step::Seal(certificate) => {
+                        Step::EncryptCa(certificate) => {
                             let key = self.state.active_root_key().unwrap().id.clone();
                             let key = Sealed { key, nonce: vec![1], bytes: vec![1] };
-                            self.run(KeyringChange::SealAuthority(SealedAuthority { certificate, key }));
+                            self.run(KeyringChange::SealAuthority(EncryptedCa { certificate, key }));
                         }
-                        Step::Reseal(id) => self.reseal(&id),
-                        Step::Forget(id) => self.run(KeyringChange::Delete { id, force: false }),
+                        Step::Reencrypt(id) => self.reencrypt(&id),
+                        Step::Delete(id) => self.run(KeyringChange::Delete { id, force: false }),
                     }
                 }
                 done.extend(steps);
-                assert!(done.len() < 50, "it comes to an end: {done:?}");
+                assert!(done.len() < 50, "the steps converge: {done:?}");
             }
         }
 
@@ -245,26 +246,26 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_with_a_kek_gets_a_key_and_seals_its_authority() {
+    fn cluster_with_kek_creates_key_and_encrypts_ca() {
         let mut c = Cluster::new();
         let ca = vec![b"ca".to_vec(), b"other".to_vec()];
-        assert_eq!(c.settle(&[], &ca), [], "without one nothing is made");
-        assert_eq!(c.settle(&keks(&["a"]), &ca), [Step::Make(Activation::Now), Step::Seal(b"ca".to_vec())]);
-        assert_eq!(c.settle(&[], &ca), [], "nor is anything undone");
+        assert_eq!(c.settle(&[], &ca), [], "no key is created without a KEK");
+        assert_eq!(c.settle(&keks(&["a"]), &ca), [Step::Create(Activation::Now), Step::EncryptCa(b"ca".to_vec())]);
+        assert_eq!(c.settle(&[], &ca), [], "removing the KEK undoes nothing");
     }
 
     #[test]
-    fn keys_are_replaced_in_time_and_the_next_one_is_there_before() {
+    fn keys_are_prepublished_and_rotated_on_schedule() {
         let mut c = Cluster::new();
         let (keks, ca) = (keks(&["a"]), vec![b"ca".to_vec()]);
         c.settle(&keks, &ca);
-        let begun = c.now;
-        c.now = begun.plus(Nanos(359 * HOUR));
+        let start = c.now;
+        c.now = start.plus(Nanos(359 * HOUR));
         assert_eq!(c.settle(&keks, &ca), []);
-        c.now = begun.plus(Nanos(360 * HOUR));
-        let publish = begun.plus(Nanos(720 * HOUR));
-        assert_eq!(c.steps(&[], &ca), [], "a leader without a KEK makes none");
-        assert_eq!(c.settle(&keks, &ca), [Step::Make(Activation::At(publish))]);
+        c.now = start.plus(Nanos(360 * HOUR));
+        let publish = start.plus(Nanos(720 * HOUR));
+        assert_eq!(c.steps(&[], &ca), [], "a leader without a KEK creates no key");
+        assert_eq!(c.settle(&keks, &ca), [Step::Create(Activation::At(publish))]);
         c.now = Timestamp(publish.0 - 1);
         assert_eq!((c.settle(&keks, &ca), c.active()), (vec![], id(1)));
         c.now = publish;
@@ -272,14 +273,14 @@ mod tests {
         // The first key is kept as long as it encrypts the CA key.
         c.now = publish.plus(Nanos(24 * HOUR));
         assert_eq!(c.settle(&keks, &ca), []);
-        c.make(&keks, Activation::Full);
-        assert_eq!(c.settle(&keks, &ca), [Step::Seal(b"ca".to_vec())]);
+        c.create(&keks, Activation::Full);
+        assert_eq!(c.settle(&keks, &ca), [Step::EncryptCa(b"ca".to_vec())]);
         c.now = c.now.plus(Nanos(HOUR));
-        assert_eq!(c.settle(&keks, &ca), [Step::Forget(id(1)), Step::Forget(id(2))]);
+        assert_eq!(c.settle(&keks, &ca), [Step::Delete(id(1)), Step::Delete(id(2))]);
     }
 
     #[test]
-    fn servers_with_other_keks_add_theirs_and_take_none_away() {
+    fn other_keks_add_wraps_and_remove_none() {
         let mut c = Cluster::new();
         let (a, b, both) = (keks(&["a"]), keks(&["b"]), keks(&["a", "b"]));
         c.settle(&a, &[]);
@@ -288,39 +289,39 @@ mod tests {
             assert_eq!(c.settle(keks, &[]), [], "no ping-pong");
         }
         assert!(["a", "b"].iter().all(|kek| c.state.root_key(&id(1)).unwrap().is_wrapped_by(kek)));
-        let c_too = keks(&["c"]);
-        c.opened.clear();
-        assert_eq!(c.settle(&c_too, &[]), [], "what it cannot open it cannot wrap");
+        let only_c = keks(&["c"]);
+        c.unwrapped.clear();
+        assert_eq!(c.settle(&only_c, &[]), [], "a key that cannot be unwrapped cannot be rewrapped");
         // A KEK that is no longer configured does not wrap new keys.
-        c.make(&b, Activation::Full);
+        c.create(&b, Activation::Full);
         c.settle(&b, &[]);
         assert!(!c.state.root_key(&id(2)).unwrap().is_wrapped_by("a"));
     }
 
     #[test]
-    fn variables_are_sealed_anew_after_a_full_rotation_and_only_then() {
+    fn only_full_rotation_reencrypts_variables() {
         let mut c = Cluster::new();
         let keks = keks(&["a"]);
         c.settle(&keks, &[]);
         c.put("x", &id(1));
-        c.make(&keks, Activation::Now);
-        assert_eq!(c.settle(&keks, &[]), [], "what the first key sealed stays as it is");
+        c.create(&keks, Activation::Now);
+        assert_eq!(c.settle(&keks, &[]), [], "a plain rotation re-encrypts nothing");
         c.put("y", &id(2));
-        c.make(&keks, Activation::Full);
-        c.opened.remove(&id(2));
-        assert_eq!(c.settle(&keks, &[]), [Step::Reseal(id(1))], "what does not open here waits");
-        c.opened.insert(id(2));
-        assert_eq!(c.settle(&keks, &[]), [Step::Reseal(id(2))]);
+        c.create(&keks, Activation::Full);
+        c.unwrapped.remove(&id(2));
+        assert_eq!(c.settle(&keks, &[]), [Step::Reencrypt(id(1))], "a key that cannot be unwrapped is skipped");
+        c.unwrapped.insert(id(2));
+        assert_eq!(c.settle(&keks, &[]), [Step::Reencrypt(id(2))]);
         assert!(c.state.variables().all(|v| v.items.key == id(3)));
         // A lagging server encrypts with a key that has become inactive.
         c.put("z", &id(1));
-        assert_eq!(c.settle(&keks, &[]), [Step::Reseal(id(1))]);
+        assert_eq!(c.settle(&keks, &[]), [Step::Reencrypt(id(1))]);
         c.now = c.now.plus(Nanos(HOUR));
-        assert_eq!(c.settle(&keks, &[]), [Step::Forget(id(1)), Step::Forget(id(2))]);
+        assert_eq!(c.settle(&keks, &[]), [Step::Delete(id(1)), Step::Delete(id(2))]);
     }
 
     #[test]
-    fn more_keks_than_a_key_takes_are_left_out() {
+    fn keks_beyond_wrap_limit_are_skipped() {
         let mut c = Cluster::new();
         c.settle(&keks(&["a"]), &[]);
         let many: Vec<String> = (0..=MAX_WRAPS).map(|n| n.to_string()).collect();
@@ -328,18 +329,18 @@ mod tests {
     }
 
     #[test]
-    fn all_authorities_that_count_are_sealed_and_no_others() {
+    fn only_trusted_cas_are_encrypted() {
         let mut c = Cluster::new();
-        let (keks, own) = (keks(&["a"]), vec![b"old".to_vec(), b"new".to_vec(), b"foreign".to_vec()]);
-        c.settle(&keks, &own);
+        let (keks, cas) = (keks(&["a"]), vec![b"old".to_vec(), b"new".to_vec(), b"foreign".to_vec()]);
+        c.settle(&keks, &cas);
         let begin = Command::BeginRotation { present: b"old".to_vec(), next: b"new".to_vec() };
         c.state.apply(c.state.log_index() + 1, &Entry { stamp: Stamp::default(), command: begin });
-        assert_eq!(c.settle(&keks, &own), [Step::Seal(b"new".to_vec())]);
-        c.opened.clear();
-        c.make(&keks, Activation::Full);
-        c.opened.clear();
-        assert_eq!(c.settle(&keks, &own), [], "it cannot seal with a key that it cannot open");
-        c.opened.insert(c.active());
-        assert_eq!(c.settle(&keks, &own), [Step::Seal(b"old".to_vec()), Step::Seal(b"new".to_vec())]);
+        assert_eq!(c.settle(&keks, &cas), [Step::EncryptCa(b"new".to_vec())]);
+        c.unwrapped.clear();
+        c.create(&keks, Activation::Full);
+        c.unwrapped.clear();
+        assert_eq!(c.settle(&keks, &cas), [], "a key that cannot be unwrapped cannot encrypt");
+        c.unwrapped.insert(c.active());
+        assert_eq!(c.settle(&keks, &cas), [Step::EncryptCa(b"old".to_vec()), Step::EncryptCa(b"new".to_vec())]);
     }
 }

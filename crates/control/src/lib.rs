@@ -10,11 +10,11 @@
 //! | [`blocked::Blocked`] | blocked evaluations, capacity changes | evaluations to retry |
 //! | [`heartbeat::Heartbeats`] | heartbeats, time | nodes that missed their deadline |
 //! | [`absence`] | heartbeat deadlines, state, time | nodes that are disconnected or down |
-//! | [`stall::ListeningClock`] | monotonic time | elapsed time, excluding the leader's own stalls |
+//! | [`stall::StallAwareClock`] | monotonic time | elapsed time, excluding the leader's own stalls |
 //! | [`clock::ClockWatch`] | state, wall and monotonic time | clock steps, by which timers are shifted |
 //! | [`deadline::expired`] | state, time | deployments past their progress deadline |
 //! | [`drain::steps`] | state, time | allocations to migrate next, and completed drains |
-//! | [`rolling::Rolling`] | allocations waiting to apply a change, time | which of them get a slot |
+//! | [`rolling::UpdateSlots`] | allocations waiting to apply a change, time | which of them get a slot |
 //! | [`autoscaler::Autoscaler`] | state, check results, time | policies to evaluate, new group counts |
 //! | [`floating_ip::Failover`] | ingress node health, the holder, time | the next holder of the floating IP |
 //! | [`periodic::Launcher`] | periodic jobs, time | the launches that are due |
@@ -23,7 +23,7 @@
 //! | [`autopilot::Autopilot`] | server statistics, time | server health, promotions, dead server removals |
 //! | [`rotation::pending`] | state, the servers | agents that have not completed the current CA rotation step |
 //! | [`keyring::steps`] | state, the leader's usable keys, time | root keys to create, publish, wrap or remove; data to re-encrypt |
-//! | [`bootstrap::Founder`] | peer responses before a cluster exists | which initial server to support, and when to bootstrap |
+//! | [`bootstrap::WaitingServer`] | peer responses before a cluster exists | which initial server to support, and when to bootstrap |
 //! | [`snapshots::Schedule`] | backup names, time | when the next is due, and which to prune |
 #![forbid(unsafe_code)]
 
@@ -56,4 +56,4 @@ pub use autoscaler::Autoscaler;
 pub use blocked::Blocked;
 pub use broker::{Broker, Delivery};
 pub use heartbeat::Heartbeats;
-pub use rolling::Rolling;
+pub use rolling::UpdateSlots;

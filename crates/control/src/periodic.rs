@@ -11,7 +11,7 @@ use floe_state::{
 use std::collections::BTreeMap;
 
 /// The wait before a launch that was not applied is proposed again.
-const RETRY: Nanos = Nanos::from_secs(5);
+const RETRY_DELAY: Nanos = Nanos::from_secs(5);
 /// How many launches one tick proposes, which leaves capacity for the leader's other commands.
 const LAUNCHES_PER_TICK: usize = 64;
 
@@ -60,12 +60,12 @@ impl Launcher {
     }
 
     /// The launches to propose, the most overdue first. Of several missed times, only the latest is launched.
-    pub fn due(&mut self, now: Timestamp, steady: Timestamp) -> Vec<Command> {
+    pub fn due(&mut self, now: Timestamp, monotonic: Timestamp) -> Vec<Command> {
         let mut due: Vec<_> =
-            self.jobs.iter_mut().filter(|(_, job)| job.next <= now && job.retry_at.is_none_or(|at| at <= steady)).collect();
+            self.jobs.iter_mut().filter(|(_, job)| job.next <= now && job.retry_at.is_none_or(|at| at <= monotonic)).collect();
         due.sort_by_key(|(_, job)| job.next);
         let launch = |(key, job): (&JobKey, &mut Tracked)| {
-            job.retry_at = Some(steady.plus(RETRY));
+            job.retry_at = Some(monotonic.plus(RETRY_DELAY));
             let time = job.schedule.latest_until(now).map_or(job.next, |latest| latest.max(job.next));
             let cause = LaunchCause::Schedule { time, job_modify_index: job.job_modify_index };
             Command::LaunchChild(Box::new(LaunchChild { parent: key.clone(), cause }))

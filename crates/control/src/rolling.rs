@@ -16,88 +16,89 @@ use std::{
 };
 
 /// How long a holder may go without reporting before its slot expires. If it has failed, the state shows that.
-pub const LAPSES_AFTER: Nanos = Nanos::from_secs(20);
+pub const SLOT_TIMEOUT: Nanos = Nanos::from_secs(20);
 /// How long a new leader collects reports before it grants a slot.
-pub const LISTENS: Nanos = Nanos::from_secs(6);
+pub const FAILOVER_WAIT: Nanos = Nanos::from_secs(6);
 
 /// The slots of all groups; see the module documentation.
 #[derive(Debug)]
-pub struct Rolling {
-    begun: Timestamp,
-    acting: BTreeMap<AllocId, Acting>,
+pub struct UpdateSlots {
+    started: Timestamp,
+    slots: BTreeMap<AllocId, Slot>,
 }
 
 /// The slot that an allocation holds.
 #[derive(Debug)]
-struct Acting {
+struct Slot {
     group: (JobKey, String),
-    heard: Timestamp,
-    well_since: Option<Timestamp>,
+    last_report: Timestamp,
+    healthy_since: Option<Timestamp>,
 }
 
-impl Rolling {
+impl UpdateSlots {
     /// Creates the state of a leader that takes over at `now`.
     pub fn new(now: Timestamp) -> Self {
-        Rolling { begun: now, acting: BTreeMap::new() }
+        UpdateSlots { started: now, slots: BTreeMap::new() }
     }
 
     /// Requests a slot for an allocation. `now` is monotonic; `wall` is compared with stored times.
     ///
     /// # Errors
     /// The reason why the allocation must wait; empty if the wait is only brief.
-    pub fn take(&mut self, view: &State, id: &AllocId, now: Timestamp, wall: Timestamp) -> Result<(), String> {
-        self.forget_silent(now);
-        let Some((alloc, update)) = rules(view, id) else { return Ok(()) };
-        let most = usize::try_from(update.max_parallel.unwrap_or(1)).unwrap_or(1);
+    pub fn acquire(&mut self, view: &State, id: &AllocId, now: Timestamp, wall: Timestamp) -> Result<(), String> {
+        self.expire_slots(now);
+        let Some((alloc, update)) = update_strategy(view, id) else { return Ok(()) };
+        let max = usize::try_from(update.max_parallel.unwrap_or(1)).unwrap_or(1);
         let group = (alloc.job_key(), alloc.task_group.clone());
-        if most == 0 || self.acting.contains_key(id) {
+        if max == 0 || self.slots.contains_key(id) {
             return Ok(());
         }
-        if now < self.begun.plus(LISTENS) {
+        if now < self.started.plus(FAILOVER_WAIT) {
             return Err(String::new());
         }
-        let acting = self.acting.iter().filter(|(_, acting)| acting.group == group).map(|(id, _)| id);
-        let missed = view.allocs_of_job(&group.0).filter(|a| a.task_group == group.1 && is_missed(a, alloc, update, wall)).map(|a| &a.id);
-        let busy: BTreeSet<&AllocId> = acting.chain(missed).filter(|busy| *busy != id).collect();
-        if let Some(first) = busy.first().filter(|_| busy.len() >= most) {
+        let holder = self.slots.iter().filter(|(_, holder)| holder.group == group).map(|(id, _)| id);
+        let unavailable =
+            view.allocs_of_job(&group.0).filter(|a| a.task_group == group.1 && is_unavailable(a, alloc, update, wall)).map(|a| &a.id);
+        let busy: BTreeSet<&AllocId> = holder.chain(unavailable).filter(|busy| *busy != id).collect();
+        if let Some(first) = busy.first().filter(|_| busy.len() >= max) {
             return Err(format!(
-                "{} other allocations in the group are applying a change or unavailable, including {first}; update.max_parallel is {most}",
+                "{} other allocations in the group are applying a change or unavailable, including {first}; update.max_parallel is {max}",
                 busy.len()
             ));
         }
-        self.acting.insert(id.clone(), Acting { group, heard: now, well_since: None });
+        self.slots.insert(id.clone(), Slot { group, last_report: now, healthy_since: None });
         Ok(())
     }
 
     /// Records a slot holder's current health. Returns false once the slot is released.
-    pub fn acts(&mut self, view: &State, id: &AllocId, is_well: bool, now: Timestamp) -> bool {
-        self.forget_silent(now);
-        let Some((alloc, update)) = rules(view, id) else { return false };
+    pub fn report_health(&mut self, view: &State, id: &AllocId, is_healthy: bool, now: Timestamp) -> bool {
+        self.expire_slots(now);
+        let Some((alloc, update)) = update_strategy(view, id) else { return false };
         let group = || (alloc.job_key(), alloc.task_group.clone());
-        let acting = self.acting.entry(id.clone()).or_insert_with(|| Acting { group: group(), heard: now, well_since: None });
-        acting.heard = now;
-        acting.well_since = acting.well_since.filter(|_| is_well).or(is_well.then_some(now));
-        let is_over = acting.well_since.is_some_and(|since| since.plus(update.min_healthy_time.unwrap_or_default()) <= now);
-        if is_over {
-            self.acting.remove(id);
+        let slot = self.slots.entry(id.clone()).or_insert_with(|| Slot { group: group(), last_report: now, healthy_since: None });
+        slot.last_report = now;
+        slot.healthy_since = slot.healthy_since.filter(|_| is_healthy).or(is_healthy.then_some(now));
+        let is_done = slot.healthy_since.is_some_and(|since| since.plus(update.min_healthy_time.unwrap_or_default()) <= now);
+        if is_done {
+            self.slots.remove(id);
         }
-        !is_over
+        !is_done
     }
 
-    fn forget_silent(&mut self, now: Timestamp) {
-        self.acting.retain(|_, acting| now < acting.heard.plus(LAPSES_AFTER));
+    fn expire_slots(&mut self, now: Timestamp) {
+        self.slots.retain(|_, slot| now < slot.last_report.plus(SLOT_TIMEOUT));
     }
 }
 
 /// Looks up an allocation and its group's update strategy in the current job.
-fn rules<'a>(view: &'a State, id: &AllocId) -> Option<(&'a Arc<Allocation>, &'a UpdateStrategy)> {
+fn update_strategy<'a>(view: &'a State, id: &AllocId) -> Option<(&'a Arc<Allocation>, &'a UpdateStrategy)> {
     let alloc = view.alloc(id).filter(|alloc| !alloc.is_terminal())?;
     let job = view.job(&alloc.job_key())?;
     Some((alloc, job.group(&alloc.task_group)?.update.as_ref()?))
 }
 
 /// Whether `alloc` should be serving alongside `requester` but is not, as far as the servers know.
-fn is_missed(alloc: &Allocation, beside: &Allocation, update: &UpdateStrategy, now: Timestamp) -> bool {
+fn is_unavailable(alloc: &Allocation, requester: &Allocation, update: &UpdateStrategy, now: Timestamp) -> bool {
     if alloc.is_server_terminal() {
         return false;
     }
@@ -105,7 +106,7 @@ fn is_missed(alloc: &Allocation, beside: &Allocation, update: &UpdateStrategy, n
         AllocClientStatus::Complete => false,
         // It counts until it is replaced, unless it belongs to an earlier job version.
         AllocClientStatus::Failed | AllocClientStatus::Lost => {
-            alloc.next_allocation.is_empty() && alloc.job_version() >= beside.job_version()
+            alloc.next_allocation.is_empty() && alloc.job_version() >= requester.job_version()
         }
         AllocClientStatus::Unknown => alloc.next_allocation.is_empty(),
         AllocClientStatus::Pending => true,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 /// The IDs of the servers and live nodes that the current step waits for; `None` if no rotation is in progress. Down nodes are skipped:
 /// they learn of the step when they return, or they rejoin.
 pub fn pending<'a>(state: &State, servers: impl IntoIterator<Item = &'a str>) -> Option<BTreeSet<String>> {
-    let rotation = state.authorities()?.rotation.as_ref()?;
+    let rotation = state.ca_state()?.rotation.as_ref()?;
     let nodes = state.nodes().filter(|node| node.status != NodeStatus::Down).map(|node| node.id.to_string());
     let all = servers.into_iter().map(str::to_owned).chain(nodes);
     Some(all.filter(|id| !rotation.done.contains(id)).collect())
@@ -28,7 +28,7 @@ mod tests {
         run(state, Command::RegisterNode { node: Box::new(Node { id: id.into(), name: id.to_owned(), ..Node::default() }) });
     }
 
-    fn waits_for(state: &State) -> Option<Vec<String>> {
+    fn pending_ids(state: &State) -> Option<Vec<String>> {
         pending(state, ["s1", "s2"]).map(|ids| ids.into_iter().collect())
     }
 
@@ -37,19 +37,19 @@ mod tests {
         let mut state = State::default();
         register(&mut state, "n1");
         register(&mut state, "n2");
-        assert_eq!(waits_for(&state), None);
+        assert_eq!(pending_ids(&state), None);
         run(&mut state, Command::BeginRotation { present: vec![1], next: vec![2] });
-        assert_eq!(waits_for(&state).unwrap(), ["n1", "n2", "s1", "s2"]);
+        assert_eq!(pending_ids(&state).unwrap(), ["n1", "n2", "s1", "s2"]);
         let down = NodeStatusUpdate { id: "n2".into(), status: NodeStatus::Down, message: String::new() };
         run(&mut state, Command::UpdateNodeStatus { updates: vec![down] });
-        for round in [state.authorities().unwrap().round; 3].into_iter().zip(["n1", "s1", "s2"]) {
+        for round in [state.ca_state().unwrap().round; 3].into_iter().zip(["n1", "s1", "s2"]) {
             run(&mut state, Command::NoteRotation { round: round.0, id: round.1.to_owned() });
         }
-        assert!(waits_for(&state).unwrap().is_empty(), "a node that is down is not waited for");
+        assert!(pending_ids(&state).unwrap().is_empty(), "a node that is down is not waited for");
         register(&mut state, "n2");
-        assert_eq!(waits_for(&state).unwrap(), ["n2"], "but when it comes back it is");
-        let round = state.authorities().unwrap().round;
+        assert_eq!(pending_ids(&state).unwrap(), ["n2"], "a node that returns is waited for again");
+        let round = state.ca_state().unwrap().round;
         run(&mut state, Command::AdvanceRotation { round });
-        assert_eq!(waits_for(&state).unwrap(), ["n1", "n2", "s1", "s2"]);
+        assert_eq!(pending_ids(&state).unwrap(), ["n1", "n2", "s1", "s2"]);
     }
 }

@@ -37,7 +37,7 @@ impl Default for Schedule {
 
 /// A backup, as parsed from its file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Kept {
+pub struct Backup {
     /// The creation time, to the second.
     pub created: Timestamp,
     /// The index of the last change that it contains.
@@ -54,53 +54,53 @@ impl Schedule {
 
     /// The file name of a backup.
     pub fn name(&self, cluster_id: &str, created: Timestamp, index: u64) -> String {
-        format!("{}{}-{index}{SUFFIX}", self.stem(cluster_id), compact(created))
+        format!("{}{}-{index}{SUFFIX}", self.stem(cluster_id), format_time(created))
     }
 
     /// Parses a file name. Returns `None` for any name that [`Schedule::name`] would not produce.
-    pub fn parse(&self, cluster_id: &str, name: &str) -> Option<Kept> {
+    pub fn parse(&self, cluster_id: &str, name: &str) -> Option<Backup> {
         let mut parts = name.strip_suffix(SUFFIX)?.rsplitn(3, '-');
-        let (index, created) = (parts.next()?.parse().ok()?, expand(parts.next()?)?);
-        (self.name(cluster_id, created, index) == name).then(|| Kept { created, index, name: name.to_owned() })
+        let (index, created) = (parts.next()?.parse().ok()?, parse_time(parts.next()?)?);
+        (self.name(cluster_id, created, index) == name).then(|| Backup { created, index, name: name.to_owned() })
     }
 
     /// The cluster's backups among `names`, oldest first.
-    pub fn kept<'a>(&self, cluster_id: &str, names: impl Iterator<Item = &'a str>) -> Vec<Kept> {
-        let mut kept: Vec<Kept> = names.filter_map(|name| self.parse(cluster_id, name)).collect();
-        kept.sort();
-        kept
+    pub fn backups<'a>(&self, cluster_id: &str, names: impl Iterator<Item = &'a str>) -> Vec<Backup> {
+        let mut backups: Vec<Backup> = names.filter_map(|name| self.parse(cluster_id, name)).collect();
+        backups.sort();
+        backups
     }
 
     /// When the next backup is due. A backup more than an interval in the future predates a backward clock step, and is ignored.
-    pub fn due(&self, kept: &[Kept], now: Timestamp) -> Timestamp {
-        let last = kept.iter().map(|k| k.created).filter(|created| !self.is_ahead(*created, now)).max();
+    pub fn due(&self, backups: &[Backup], now: Timestamp) -> Timestamp {
+        let last = backups.iter().map(|k| k.created).filter(|created| !self.is_in_future(*created, now)).max();
         last.map_or(now, |last| last.plus(self.interval))
     }
 
     /// The backups to delete: all but the newest [`Schedule::retain`]. Backups that predate a backward clock step are deleted first, or new
     /// ones would never be among the newest.
-    pub fn surplus(&self, kept: &[Kept], now: Timestamp) -> Vec<Kept> {
-        let mut order = kept.to_vec();
-        order.sort_by_key(|k| (!self.is_ahead(k.created, now), k.created));
-        order.truncate(kept.len().saturating_sub(self.retain));
+    pub fn to_prune(&self, backups: &[Backup], now: Timestamp) -> Vec<Backup> {
+        let mut order = backups.to_vec();
+        order.sort_by_key(|k| (!self.is_in_future(k.created, now), k.created));
+        order.truncate(backups.len().saturating_sub(self.retain));
         order
     }
 
-    fn is_ahead(&self, created: Timestamp, now: Timestamp) -> bool {
+    fn is_in_future(&self, created: Timestamp, now: Timestamp) -> bool {
         created > now.plus(self.interval)
     }
 }
 
 /// Formats a time to the second, without characters that are unsuitable for file names.
-fn compact(moment: Timestamp) -> String {
-    let seconds = Timestamp(moment.0.div_euclid(1_000_000_000) * 1_000_000_000);
+fn format_time(time: Timestamp) -> String {
+    let seconds = Timestamp(time.0.div_euclid(1_000_000_000) * 1_000_000_000);
     seconds.to_string().replace(['-', ':'], "")
 }
 
 /// Parses the output of [`format_time`].
-fn expand(text: &str) -> Option<Timestamp> {
-    let moment: jiff::Timestamp = text.parse().ok()?;
-    i64::try_from(moment.as_nanosecond()).ok().map(Timestamp)
+fn parse_time(text: &str) -> Option<Timestamp> {
+    let time: jiff::Timestamp = text.parse().ok()?;
+    i64::try_from(time.as_nanosecond()).ok().map(Timestamp)
 }
 
 #[cfg(test)]
@@ -113,19 +113,19 @@ mod tests {
         Timestamp(1_700_000_000_000_000_000).plus(Nanos::from_secs(s))
     }
 
-    fn names(schedule: &Schedule, moments: &[i64]) -> Vec<Kept> {
-        let names: Vec<String> = moments.iter().map(|s| schedule.name(CLUSTER, at(*s), 7)).collect();
-        schedule.kept(CLUSTER, names.iter().map(String::as_str))
+    fn backups_at(schedule: &Schedule, times: &[i64]) -> Vec<Backup> {
+        let backups_at: Vec<String> = times.iter().map(|s| schedule.name(CLUSTER, at(*s), 7)).collect();
+        schedule.backups(CLUSTER, backups_at.iter().map(String::as_str))
     }
 
     #[test]
-    fn a_name_is_read_as_it_was_made_and_others_are_not() {
+    fn parse_accepts_only_generated_names() {
         let schedule = Schedule { prefix: "my-prod".to_owned(), ..Schedule::default() };
         let name = schedule.name(CLUSTER, at(0).plus(Nanos(999_999_999)), 4711);
         assert_eq!(name, "my-prod-0123456789ab-20231114T221320Z-4711.snap");
-        assert_eq!(schedule.parse(CLUSTER, &name), Some(Kept { created: at(0), index: 4711, name: name.clone() }));
-        assert_eq!(schedule.parse("other-cluster-x", &name), None, "another cluster's");
-        assert_eq!(Schedule::default().parse(CLUSTER, &name), None, "of another prefix");
+        assert_eq!(schedule.parse(CLUSTER, &name), Some(Backup { created: at(0), index: 4711, name: name.clone() }));
+        assert_eq!(schedule.parse("other-cluster-x", &name), None, "another cluster's backup");
+        assert_eq!(Schedule::default().parse(CLUSTER, &name), None, "another prefix");
         for other in [
             "my-prod-0123456789ab-20231114T221320Z-04711.snap",
             "my-prod-0123456789ab-20231114T221320Z-+4711.snap",
@@ -147,18 +147,18 @@ mod tests {
     fn the_next_is_due_an_interval_after_the_last() {
         let schedule = Schedule { interval: Nanos::from_secs(60), ..Schedule::default() };
         assert_eq!(schedule.due(&[], at(5)), at(5));
-        assert_eq!(schedule.due(&names(&schedule, &[0, -60, -120]), at(5)), at(60));
-        assert_eq!(schedule.due(&names(&schedule, &[65, 0]), at(5)), at(125), "a clock that differs a little");
-        assert_eq!(schedule.due(&names(&schedule, &[66, 0]), at(5)), at(60), "one that was set back");
-        assert_eq!(schedule.due(&names(&schedule, &[66]), at(5)), at(5));
+        assert_eq!(schedule.due(&backups_at(&schedule, &[0, -60, -120]), at(5)), at(60));
+        assert_eq!(schedule.due(&backups_at(&schedule, &[65, 0]), at(5)), at(125), "small clock skew");
+        assert_eq!(schedule.due(&backups_at(&schedule, &[66, 0]), at(5)), at(60), "backward clock step");
+        assert_eq!(schedule.due(&backups_at(&schedule, &[66]), at(5)), at(5));
     }
 
     #[test]
-    fn the_oldest_go_when_there_are_too_many() {
+    fn oldest_backups_are_pruned() {
         let schedule = Schedule { retain: 2, interval: Nanos::from_secs(60), ..Schedule::default() };
-        let gone = |moments: &[i64]| schedule.surplus(&names(&schedule, moments), at(5)).iter().map(|k| k.created).collect::<Vec<_>>();
-        assert!(gone(&[]).is_empty() && gone(&[3, 1]).is_empty());
-        assert_eq!(gone(&[3, 1, 2]), [at(1)]);
-        assert_eq!(gone(&[100, 3, 200, 1]), [at(100), at(200)], "the clock was set back");
+        let pruned = |times: &[i64]| schedule.to_prune(&backups_at(&schedule, times), at(5)).iter().map(|k| k.created).collect::<Vec<_>>();
+        assert!(pruned(&[]).is_empty() && pruned(&[3, 1]).is_empty());
+        assert_eq!(pruned(&[3, 1, 2]), [at(1)]);
+        assert_eq!(pruned(&[100, 3, 200, 1]), [at(100), at(200)], "the clock was set back");
     }
 }

@@ -8,19 +8,19 @@ use floe_state::{Command, State};
 use std::collections::BTreeMap;
 
 /// A longer gap between two readings is a stall.
-pub const STALL: Nanos = Nanos::from_secs(1);
+pub const STALL_THRESHOLD: Nanos = Nanos::from_secs(1);
 
 /// Monotonic time that excludes stalls.
 #[derive(Debug)]
-pub struct ListeningClock {
+pub struct StallAwareClock {
     now: Timestamp,
     elapsed: Nanos,
 }
 
-impl ListeningClock {
+impl StallAwareClock {
     /// Creates a clock that starts at `now`.
     pub fn new(now: Timestamp) -> Self {
-        ListeningClock { now, elapsed: Nanos::ZERO }
+        StallAwareClock { now, elapsed: Nanos::ZERO }
     }
 
     /// The time at the last reading.
@@ -33,7 +33,7 @@ impl ListeningClock {
     pub fn advance(&mut self, elapsed: Nanos) -> Option<Nanos> {
         let gap = Nanos(elapsed.0.saturating_sub(self.elapsed.0));
         self.elapsed = elapsed;
-        if gap > STALL {
+        if gap > STALL_THRESHOLD {
             return Some(gap);
         }
         self.now = self.now.plus(gap);
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_stall_is_reported_and_does_not_count() {
-        let mut clock = ListeningClock::new(at(0));
+        let mut clock = StallAwareClock::new(at(0));
         let stalls = [1, 26, 27].map(|seconds| clock.advance(Nanos::from_secs(seconds)));
         assert_eq!((stalls, clock.now()), ([None, Some(Nanos::from_secs(25)), None], at(2)));
     }

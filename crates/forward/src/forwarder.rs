@@ -2,10 +2,11 @@
 //! are counted when they happen and lines keep the time at which they were written.
 
 use crate::{
-    Batch, Config, count,
+    Batch, Config,
     forwarders::{Progress, Status},
-    sink::{Answer, Sink},
-    table::Table,
+    line_count,
+    sink::{SendResult, Sink},
+    table::LogTable,
     timestamp,
 };
 use std::{
@@ -21,14 +22,14 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 /// How often the log files are scanned.
-const LOOK: Duration = Duration::from_millis(500);
+const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an in-flight batch may take once the forwarder is stopped.
-const LAST_BATCH: Duration = Duration::from_secs(3);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 /// Delay before the first retry of a batch; doubles with each further retry.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Minimum interval between warnings about lost output.
-const TELL: Duration = Duration::from_secs(60);
+const LOSS_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Forwarder {
     watcher: Watcher,
@@ -37,16 +38,16 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    pub(crate) fn new(name: String, config: Config, table: Table, progress: watch::Sender<Progress>, stop: CancellationToken) -> Self {
-        let watcher = Watcher { name, table: Arc::new(Mutex::new(table)), progress, stop, told: (0, None) };
+    pub(crate) fn new(name: String, config: Config, table: LogTable, progress: watch::Sender<Progress>, stop: CancellationToken) -> Self {
+        let watcher = Watcher { name, table: Arc::new(Mutex::new(table)), progress, stop, reported_loss: (0, None) };
         Self { watcher, sink: Sink::new(&config.sink), labels: config.labels }
     }
 
     /// Forwards logs until stopped.
     pub(crate) async fn run(mut self) {
-        let (max_bytes, wait) = self.sink.pace();
+        let (max_bytes, wait) = self.sink.batch_limits();
         while !self.watcher.stop.is_cancelled() {
-            self.watcher.look().await;
+            self.watcher.scan().await;
             let gathered = self.watcher.with_table(move |table| table.gather(max_bytes, timestamp(SystemTime::now()))).await;
             let batch = gathered.unwrap_or_default();
             if !batch.is_empty() {
@@ -55,43 +56,43 @@ impl Forwarder {
             // A forwarder with a backlog continues immediately.
             let is_behind = self.watcher.progress.borrow().status.behind_bytes >= max_bytes as u64;
             if batch.is_empty() || !is_behind {
-                self.watcher.rest(wait.max(LOOK)).await;
+                self.watcher.wait(wait.max(SCAN_INTERVAL)).await;
             }
         }
     }
 
     /// Retries a batch until the sink accepts or permanently rejects it, or the forwarder is stopped.
     async fn deliver(&mut self, batch: &Batch) {
-        let (all, mut pause) = (count(batch), FIRST_PAUSE);
+        let (total, mut backoff) = (line_count(batch), MIN_BACKOFF);
         while !self.watcher.stop.is_cancelled() {
             match self.send(batch).await {
                 None => return,
-                Some(Answer::Taken) => return self.watcher.settle(all, 0).await,
-                Some(Answer::Refused(lines, why)) => {
+                Some(SendResult::Accepted) => return self.watcher.commit(total, 0).await,
+                Some(SendResult::Rejected(lines, why)) => {
                     tracing::warn!(forwarder = self.watcher.name, lines, why, "log lines were rejected and dropped");
-                    return self.watcher.settle(all.saturating_sub(lines), lines).await;
+                    return self.watcher.commit(total.saturating_sub(lines), lines).await;
                 }
-                Some(Answer::Away(why)) => self.watcher.say_away(why),
+                Some(SendResult::Unavailable(why)) => self.watcher.report_failure(why),
             }
-            pause = self.sink.retry_after().map_or(pause, |asked| asked.max(FIRST_PAUSE));
-            self.watcher.rest(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            backoff = self.sink.retry_after().map_or(backoff, |requested| requested.max(MIN_BACKOFF));
+            self.watcher.wait(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
     /// Sends a batch once. Returns `None` if the forwarder is stopped before the sink responds.
-    async fn send(&mut self, batch: &Batch) -> Option<Answer> {
+    async fn send(&mut self, batch: &Batch) -> Option<SendResult> {
         let stop = self.watcher.stop.clone();
-        let too_late = async move {
+        let grace_expired = async move {
             stop.cancelled().await;
-            sleep(LAST_BATCH).await;
+            sleep(SHUTDOWN_GRACE).await;
         };
-        let (mut sending, mut too_late) = (pin!(self.sink.send(batch, &self.labels)), pin!(too_late));
+        let (mut sending, mut grace_expired) = (pin!(self.sink.send(batch, &self.labels)), pin!(grace_expired));
         loop {
             tokio::select! {
-                answer = &mut sending => return Some(answer),
-                () = &mut too_late => return None,
-                () = sleep(LOOK) => self.watcher.look().await,
+                result = &mut sending => return Some(result),
+                () = &mut grace_expired => return None,
+                () = sleep(SCAN_INTERVAL) => self.watcher.scan().await,
             }
         }
     }
@@ -101,42 +102,42 @@ impl Forwarder {
 struct Watcher {
     name: String,
     /// Never contended; the mutex lets the table be used on blocking threads.
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<LogTable>>,
     progress: watch::Sender<Progress>,
     stop: CancellationToken,
     /// Lost bytes as of the last warning, and the time of that warning.
-    told: (u64, Option<Instant>),
+    reported_loss: (u64, Option<Instant>),
 }
 
 impl Watcher {
-    async fn look(&mut self) {
-        let looked = self.with_table(|table| {
-            table.look();
-            (table.behind(), table.lost_bytes, table.over.clone())
+    async fn scan(&mut self) {
+        let scanned = self.with_table(|table| {
+            table.scan();
+            (table.backlog(), table.lost_bytes, table.finished.clone())
         });
-        let Some((behind_bytes, lost_bytes, over)) = looked.await else { return };
+        let Some((behind_bytes, lost_bytes, finished)) = scanned.await else { return };
         self.progress.send_modify(|progress| {
             let status = Status { behind_bytes, lost_bytes, ..progress.status.clone() };
-            *progress = Progress { status, over };
+            *progress = Progress { status, finished };
         });
-        let (told, at) = self.told;
-        if lost_bytes > told && at.is_none_or(|at| at.elapsed() >= TELL) {
-            tracing::warn!(forwarder = self.name, bytes = lost_bytes - told, "logs were removed before they were forwarded");
-            self.told = (lost_bytes, Some(Instant::now()));
+        let (reported, at) = self.reported_loss;
+        if lost_bytes > reported && at.is_none_or(|at| at.elapsed() >= LOSS_WARNING_INTERVAL) {
+            tracing::warn!(forwarder = self.name, bytes = lost_bytes - reported, "logs were removed before they were forwarded");
+            self.reported_loss = (lost_bytes, Some(Instant::now()));
         }
     }
 
     /// Sleeps for `duration` while continuing to scan.
-    async fn rest(&mut self, time: Duration) {
-        let end = Instant::now() + time;
-        while self.stop.run_until_cancelled(sleep_until(end.min(Instant::now() + LOOK))).await.is_some() && Instant::now() < end {
-            self.look().await;
+    async fn wait(&mut self, duration: Duration) {
+        let end = Instant::now() + duration;
+        while self.stop.run_until_cancelled(sleep_until(end.min(Instant::now() + SCAN_INTERVAL))).await.is_some() && Instant::now() < end {
+            self.scan().await;
         }
     }
 
     /// Commits the in-flight batch and updates the counters.
-    async fn settle(&self, sent: u64, refused: u64) {
-        self.with_table(Table::settle).await;
+    async fn commit(&self, sent: u64, refused: u64) {
+        self.with_table(LogTable::commit).await;
         if self.progress.borrow().status.problem.is_some() {
             tracing::info!(forwarder = self.name, "log forwarding resumed");
         }
@@ -147,7 +148,7 @@ impl Watcher {
         });
     }
 
-    fn say_away(&self, why: String) {
+    fn report_failure(&self, why: String) {
         if self.progress.borrow().status.problem.is_none() {
             tracing::warn!(forwarder = self.name, why, "log forwarding is failing; logs rotated out before it resumes will be lost");
         }
@@ -155,9 +156,9 @@ impl Watcher {
     }
 
     /// Runs `operation`, which does file I/O, on a blocking thread. Returns `None` if it panicked.
-    async fn with_table<T: Send + 'static>(&self, act: impl FnOnce(&mut Table) -> T + Send + 'static) -> Option<T> {
+    async fn with_table<T: Send + 'static>(&self, operation: impl FnOnce(&mut LogTable) -> T + Send + 'static) -> Option<T> {
         let table = self.table.clone();
         // Every scan starts from the current state of the files, so it repairs whatever a panic left incomplete.
-        tokio::task::spawn_blocking(move || act(&mut table.lock().unwrap_or_else(PoisonError::into_inner))).await.ok()
+        tokio::task::spawn_blocking(move || operation(&mut table.lock().unwrap_or_else(PoisonError::into_inner))).await.ok()
     }
 }

@@ -1,6 +1,6 @@
 //! Starts, reconfigures and stops a node's forwarders to match the configuration.
 
-use crate::{About, Config, forwarder::Forwarder, table::Table};
+use crate::{Config, LogSource, forwarder::Forwarder, table::LogTable};
 use floe_model::AllocId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ pub struct Outputs {
     /// The allocation directory, which only the agent can modify.
     pub root: PathBuf,
     /// The log directory, relative to `root`.
-    pub folder: PathBuf,
+    pub log_dir: PathBuf,
     /// The tasks that log there.
     pub tasks: Vec<TaskOutput>,
 }
@@ -39,7 +39,7 @@ pub struct TaskOutput {
     /// Size at which a file is rotated.
     pub max_file_bytes: u64,
     /// Identifies the task.
-    pub about: Arc<About>,
+    pub source: Arc<LogSource>,
 }
 
 /// A forwarder's counters and state since the agent started or its configuration changed.
@@ -64,7 +64,7 @@ pub struct Status {
 pub(crate) struct Progress {
     pub(crate) status: Status,
     /// Terminal allocations whose logs have been sent completely.
-    pub(crate) over: BTreeSet<AllocId>,
+    pub(crate) finished: BTreeSet<AllocId>,
 }
 
 struct Running {
@@ -78,14 +78,14 @@ struct Running {
 #[derive(Clone)]
 pub struct Forwarders {
     allocations: Arc<dyn Allocations>,
-    folder: PathBuf,
+    checkpoint_dir: PathBuf,
     running: Arc<Mutex<BTreeMap<String, Running>>>,
 }
 
 impl Forwarders {
     /// Creates an empty set. Checkpoints are stored in `checkpoint_dir`.
-    pub fn new(allocations: Arc<dyn Allocations>, folder: PathBuf) -> Self {
-        Self { allocations, folder, running: Arc::default() }
+    pub fn new(allocations: Arc<dyn Allocations>, checkpoint_dir: PathBuf) -> Self {
+        Self { allocations, checkpoint_dir, running: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
@@ -95,30 +95,30 @@ impl Forwarders {
 
     /// Replaces the set of forwarders, keyed by name. A forwarder whose configuration changed resumes from its checkpoint.
     pub fn configure(&self, wanted: &BTreeMap<String, Config>) {
-        self.forget_all_but(wanted);
+        self.remove_stale_checkpoints(wanted);
         let mut running = self.lock();
         running.retain(|name, forwarder| {
-            let stays = wanted.contains_key(name);
-            if !stays {
+            let keep = wanted.contains_key(name);
+            if !keep {
                 forwarder.stop.cancel();
             }
-            stays
+            keep
         });
         for (name, config) in wanted {
             if running.get(name).is_some_and(|forwarder| forwarder.config == *config) {
                 continue;
             }
-            let before = running.remove(name).map(|forwarder| {
+            let previous = running.remove(name).map(|forwarder| {
                 forwarder.stop.cancel();
                 forwarder.task
             });
-            running.insert(name.clone(), self.start(name, config, before));
+            running.insert(name.clone(), self.start(name, config, previous));
         }
     }
 
     /// Removes the checkpoints of forwarders that are no longer configured, so that they start fresh if they are added again.
-    fn forget_all_but(&self, wanted: &BTreeMap<String, Config>) {
-        for file in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
+    fn remove_stale_checkpoints(&self, wanted: &BTreeMap<String, Config>) {
+        for file in fs::read_dir(&self.checkpoint_dir).into_iter().flatten().flatten() {
             if !file.path().file_stem().and_then(|name| name.to_str()).is_some_and(|name| wanted.contains_key(name)) {
                 // A leftover file is only a few bytes, and removal is retried at the next change.
                 let _ = fs::remove_file(file.path());
@@ -126,18 +126,19 @@ impl Forwarders {
         }
     }
 
-    fn start(&self, name: &str, config: &Config, before: Option<JoinHandle<()>>) -> Running {
+    fn start(&self, name: &str, config: &Config, previous: Option<JoinHandle<()>>) -> Running {
         let status = Status { name: name.to_owned(), ..Status::default() };
-        let (progress_in, progress) = watch::channel(Progress { status, over: BTreeSet::new() });
-        let (allocations, path, stop) = (self.allocations.clone(), self.folder.join(format!("{name}.json")), CancellationToken::new());
+        let (progress_tx, progress) = watch::channel(Progress { status, finished: BTreeSet::new() });
+        let (allocations, path, stop) =
+            (self.allocations.clone(), self.checkpoint_dir.join(format!("{name}.json")), CancellationToken::new());
         let (name, owned, stopped) = (name.to_owned(), config.clone(), stop.clone());
         let task = tokio::spawn(async move {
             // Two concurrent instances would write the same checkpoint file.
-            if let Some(before) = before {
-                let _ = before.await;
+            if let Some(previous) = previous {
+                let _ = previous.await;
             }
-            if let Ok(table) = tokio::task::spawn_blocking(move || Table::open(allocations, path)).await {
-                Forwarder::new(name, owned, table, progress_in, stopped).run().await;
+            if let Ok(table) = tokio::task::spawn_blocking(move || LogTable::open(allocations, path)).await {
+                Forwarder::new(name, owned, table, progress_tx, stopped).run().await;
             }
         });
         Running { config: config.clone(), progress, stop, task }
@@ -154,7 +155,7 @@ impl Forwarders {
         let sent = async {
             for mut progress in all {
                 // A stopped forwarder sends nothing more, so there is nothing to wait for.
-                let _ = progress.wait_for(|progress| allocs.iter().all(|id| progress.over.contains(id))).await;
+                let _ = progress.wait_for(|progress| allocs.iter().all(|id| progress.finished.contains(id))).await;
             }
         };
         timeout(limit, sent).await.is_ok()

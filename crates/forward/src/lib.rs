@@ -11,19 +11,19 @@
 #![forbid(unsafe_code)]
 
 mod config;
-mod folder;
 mod forwarder;
 mod forwarders;
+mod history;
 mod lines;
 mod log;
-mod seen;
+mod log_dir;
 mod sink;
 mod table;
 
 pub use config::{Config, Credentials, Http, Sink};
-pub use folder::Folder;
 pub use forwarders::{Allocations, Forwarders, Outputs, Status, TaskOutput};
 pub use lines::MAX_LINE_BYTES;
+pub use log_dir::LogDir;
 
 use floe_model::{AllocId, Timestamp};
 use std::{
@@ -34,7 +34,7 @@ use std::{
 
 /// Identifies the task that wrote a log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct About {
+pub struct LogSource {
     /// Node name.
     pub node: String,
     /// Job namespace.
@@ -51,7 +51,7 @@ pub struct About {
     pub labels: BTreeMap<String, String>,
 }
 
-impl About {
+impl LogSource {
     /// The identifying fields, under the names that the sinks share.
     fn fields(&self) -> [(&'static str, &str); 6] {
         [
@@ -66,9 +66,9 @@ impl About {
 
     /// Container labels for sinks that allow only letters, digits and `_` in names. Each name gets the prefix `label_`, and other
     /// characters become `_`.
-    fn plain_labels(&self) -> impl Iterator<Item = (String, &str)> {
-        let plain = |name: &str| name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect::<String>();
-        self.labels.iter().map(move |(name, value)| (format!("label_{}", plain(name)), value.as_str()))
+    fn sanitized_labels(&self) -> impl Iterator<Item = (String, &str)> {
+        let sanitize = |name: &str| name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect::<String>();
+        self.labels.iter().map(move |(name, value)| (format!("label_{}", sanitize(name)), value.as_str()))
     }
 }
 
@@ -102,7 +102,7 @@ struct Line {
 /// The lines of a batch that come from one stream of one task.
 #[derive(Clone, Debug)]
 struct Part {
-    about: Arc<About>,
+    source: Arc<LogSource>,
     stream: Stream,
     lines: Vec<Line>,
 }
@@ -110,7 +110,7 @@ struct Part {
 /// Lines that are sent together.
 type Batch = Vec<Part>;
 
-fn count(batch: &Batch) -> u64 {
+fn line_count(batch: &Batch) -> u64 {
     batch.iter().map(|part| part.lines.len() as u64).sum()
 }
 

@@ -2,10 +2,10 @@
 
 use crate::{
     Batch, Part, Stream,
-    folder::Folder,
     forwarders::{Allocations, Outputs},
     lines::{MAX_LINE_BYTES, Position},
-    log::{Log, numbers},
+    log::{Log, file_numbers},
+    log_dir::LogDir,
 };
 use floe_model::{AllocId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub(crate) const MIN_SHARE_BYTES: usize = 2 * MAX_LINE_BYTES;
 
 /// Contents of the checkpoint file.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Saved {
+struct Checkpoint {
     /// Finished allocations, which have nothing left to send.
     over: BTreeSet<AllocId>,
     /// Committed position of each log of the other allocations.
@@ -31,13 +31,13 @@ struct Saved {
 }
 
 /// Read state of all logs on the node.
-pub(crate) struct Table {
+pub(crate) struct LogTable {
     allocations: Arc<dyn Allocations>,
     logs: BTreeMap<(AllocId, String), Log>,
     /// Allocations with nothing left to send.
-    pub(crate) over: BTreeSet<AllocId>,
+    pub(crate) finished: BTreeSet<AllocId>,
     path: PathBuf,
-    saved: Saved,
+    checkpoint: Checkpoint,
     /// There was no checkpoint, and no scan has run yet.
     is_new: bool,
     /// The log to read first in the next batch, so that no log starves the others.
@@ -45,55 +45,55 @@ pub(crate) struct Table {
     /// Bytes removed before they were read.
     pub(crate) lost_bytes: u64,
     /// A failure to write the checkpoint has been logged.
-    told_of_file: bool,
+    save_error_logged: bool,
 }
 
-impl Table {
+impl LogTable {
     /// Opens the table, resuming from the checkpoint at `path` if there is one.
     pub(crate) fn open(allocations: Arc<dyn Allocations>, path: PathBuf) -> Self {
-        if let Some(folder) = path.parent()
-            && let Err(error) = fs::create_dir_all(folder)
+        if let Some(dir) = path.parent()
+            && let Err(error) = fs::create_dir_all(dir)
         {
-            tracing::warn!(path = %folder.display(), %error, "failed to create the log forwarding checkpoint directory");
+            tracing::warn!(path = %dir.display(), %error, "failed to create the log forwarding checkpoint directory");
         }
-        let saved = fs::read(&path).and_then(|bytes| serde_json::from_slice::<Saved>(&bytes).map_err(io::Error::from));
-        let is_new = saved.is_err();
-        if let Err(error) = &saved
+        let checkpoint = fs::read(&path).and_then(|bytes| serde_json::from_slice::<Checkpoint>(&bytes).map_err(io::Error::from));
+        let is_new = checkpoint.is_err();
+        if let Err(error) = &checkpoint
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(path = %path.display(), %error, "cannot read the log forwarding checkpoint; resending the logs of running \
                 allocations");
         }
-        let saved = saved.unwrap_or_default();
+        let checkpoint = checkpoint.unwrap_or_default();
         Self {
             allocations,
             logs: BTreeMap::new(),
-            over: saved.over.clone(),
+            finished: checkpoint.over.clone(),
             path,
-            saved,
+            checkpoint,
             is_new,
             next: None,
             lost_bytes: 0,
-            told_of_file: false,
+            save_error_logged: false,
         }
     }
 
     /// Scans all log files.
-    pub(crate) fn look(&mut self) {
+    pub(crate) fn scan(&mut self) {
         let all = self.allocations.all();
-        self.forget_all_but(&all);
+        self.prune(&all);
         if std::mem::take(&mut self.is_new) {
             // A new forwarder sends the existing and future output of running allocations, but skips terminal ones.
-            self.over.extend(all.iter().filter(|(_, has_ended)| **has_ended).map(|(id, _)| id.clone()));
-            self.begin_at_what_is_there(&all);
+            self.finished.extend(all.iter().filter(|(_, has_ended)| **has_ended).map(|(id, _)| id.clone()));
+            self.start_at_oldest_files(&all);
         }
         for (id, has_ended) in all {
-            if self.over.contains(&id) {
+            if self.finished.contains(&id) {
                 continue;
             }
             match self.allocations.outputs(&id) {
-                Some(outputs) => self.look_at(&id, &outputs, has_ended),
-                None if has_ended => drop(self.over.insert(id)),
+                Some(outputs) => self.scan_alloc(&id, &outputs, has_ended),
+                None if has_ended => drop(self.finished.insert(id)),
                 None => {}
             }
         }
@@ -101,48 +101,48 @@ impl Table {
     }
 
     /// Starts each log at its oldest file, so that output rotated out before the forwarder existed does not count as lost.
-    fn begin_at_what_is_there(&mut self, all: &BTreeMap<AllocId, bool>) {
-        for id in all.keys().filter(|id| !self.over.contains(*id)) {
+    fn start_at_oldest_files(&mut self, all: &BTreeMap<AllocId, bool>) {
+        for id in all.keys().filter(|id| !self.finished.contains(*id)) {
             let Some(outputs) = self.allocations.outputs(id) else { continue };
-            let names = open(&outputs).ok().flatten().map(|(_, names)| names).unwrap_or_default();
+            let names = list_log_dir(&outputs).ok().flatten().map(|(_, names)| names).unwrap_or_default();
             let stems = outputs.tasks.iter().flat_map(|task| [Stream::Stdout, Stream::Stderr].map(|stream| stem(&task.stem, stream)));
-            let begin = stems.filter_map(|stem| {
-                let file = numbers(&names, &stem).min()?;
+            let start = stems.filter_map(|stem| {
+                let file = file_numbers(&names, &stem).min()?;
                 Some((stem, Position { file, offset: 0 }))
             });
-            self.saved.logs.insert(id.clone(), begin.collect());
+            self.checkpoint.logs.insert(id.clone(), start.collect());
         }
     }
 
-    fn look_at(&mut self, id: &AllocId, outputs: &Outputs, has_ended: bool) {
-        let found = match open(outputs) {
+    fn scan_alloc(&mut self, id: &AllocId, outputs: &Outputs, has_ended: bool) {
+        let found = match list_log_dir(outputs) {
             Ok(found) => found,
             Err(error) => return tracing::debug!(alloc = %id, %error, "failed to scan the log directory; retrying later"),
         };
-        let mut is_over = has_ended;
+        let mut is_finished = has_ended;
         for (task, stream) in outputs.tasks.iter().flat_map(|task| [(task, Stream::Stdout), (task, Stream::Stderr)]) {
             let stem = stem(&task.stem, stream);
-            let begin = self.saved.logs.get(id).and_then(|logs| logs.get(&stem)).copied().unwrap_or_default();
-            let new = || Log::new(task.about.clone(), stream, &stem, task.max_file_bytes, begin);
+            let start = self.checkpoint.logs.get(id).and_then(|logs| logs.get(&stem)).copied().unwrap_or_default();
+            let new = || Log::new(task.source.clone(), stream, &stem, task.max_file_bytes, start);
             let log = self.logs.entry((id.clone(), stem.clone())).or_insert_with(new);
             log.has_ended = has_ended;
             let lost = match &found {
-                Some((folder, names)) => log.look(folder, names),
+                Some((dir, names)) => log.scan(dir, names),
                 None => log.skip_all(),
             };
             self.lost_bytes = self.lost_bytes.saturating_add(lost);
-            is_over &= log.is_over();
+            is_finished &= log.is_finished();
         }
-        if is_over {
+        if is_finished {
             self.logs.retain(|(alloc, _), _| alloc != id);
-            self.over.insert(id.clone());
+            self.finished.insert(id.clone());
         }
     }
 
     /// Drops allocations that the node no longer knows; their files are gone too.
-    fn forget_all_but(&mut self, all: &BTreeMap<AllocId, bool>) {
-        self.over.retain(|id| all.contains_key(id));
-        self.saved.logs.retain(|id, _| all.contains_key(id));
+    fn prune(&mut self, all: &BTreeMap<AllocId, bool>) {
+        self.finished.retain(|id| all.contains_key(id));
+        self.checkpoint.logs.retain(|id, _| all.contains_key(id));
         let lost = &mut self.lost_bytes;
         self.logs.retain(|(id, _), log| {
             let is_known = all.contains_key(id);
@@ -154,13 +154,13 @@ impl Table {
     }
 
     /// Number of bytes left to send, excluding those in flight.
-    pub(crate) fn behind(&self) -> u64 {
+    pub(crate) fn backlog(&self) -> u64 {
         self.logs.values().map(Log::unread).sum()
     }
 
     /// Gathers the next batch of at most `max_bytes`. Its lines are in flight until [`LogTable::commit`].
     pub(crate) fn gather(&mut self, max_bytes: usize, now: Timestamp) -> Batch {
-        let mut keys: Vec<_> = self.logs.iter().filter(|(_, log)| log.has_news(now)).map(|(key, _)| key.clone()).collect();
+        let mut keys: Vec<_> = self.logs.iter().filter(|(_, log)| log.has_new_lines(now)).map(|(key, _)| key.clone()).collect();
         let first = keys.partition_point(|key| self.next.as_ref().is_some_and(|next| key < next));
         keys.rotate_left(first);
         let (mut bytes, mut lines, mut batch) = (max_bytes, MAX_LINES, Batch::new());
@@ -170,20 +170,20 @@ impl Table {
                 return batch;
             }
             let outputs = self.allocations.outputs(&key.0);
-            let folder = outputs.and_then(|outputs| Folder::open(&outputs.root, &outputs.folder).ok().flatten());
+            let dir = outputs.and_then(|outputs| LogDir::open(&outputs.root, &outputs.log_dir).ok().flatten());
             // The next scan accounts for anything that has disappeared.
-            let (Some(folder), Some(log)) = (folder, self.logs.get_mut(&key)) else { continue };
+            let (Some(dir), Some(log)) = (dir, self.logs.get_mut(&key)) else { continue };
             let share = (max_bytes / 4).max(MIN_SHARE_BYTES).min(bytes);
             // The read is retried with the next batch. Until then the output counts as backlog, or as lost if it is removed first.
-            let found = log.read(&folder, share, lines, now).unwrap_or_else(|error| {
+            let found = log.read(&dir, share, lines, now).unwrap_or_else(|error| {
                 tracing::debug!(alloc = %key.0, log = key.1, %error, "a log cannot be read");
                 Vec::new()
             });
             if !found.is_empty() {
-                log.is_under_way = true;
+                log.is_in_flight = true;
                 bytes = bytes.saturating_sub(found.iter().map(|line| line.text.len()).sum());
                 lines = lines.saturating_sub(found.len());
-                batch.push(Part { about: log.about.clone(), stream: log.stream, lines: found });
+                batch.push(Part { source: log.source.clone(), stream: log.stream, lines: found });
             }
         }
         self.next = None;
@@ -191,33 +191,33 @@ impl Table {
     }
 
     /// Marks the in-flight lines as delivered or permanently rejected.
-    pub(crate) fn settle(&mut self) {
-        self.logs.values_mut().filter(|log| log.is_under_way).for_each(Log::settle);
+    pub(crate) fn commit(&mut self) {
+        self.logs.values_mut().filter(|log| log.is_in_flight).for_each(Log::commit);
         self.save();
     }
 
     /// Writes the checkpoint if it changed. There is no fsync: an agent exit loses nothing, and a power loss only causes some lines to be
     /// resent.
     fn save(&mut self) {
-        let mut saved = Saved { over: self.over.clone(), logs: self.saved.logs.clone() };
-        saved.logs.retain(|id, _| !self.over.contains(id));
+        let mut checkpoint = Checkpoint { over: self.finished.clone(), logs: self.checkpoint.logs.clone() };
+        checkpoint.logs.retain(|id, _| !self.finished.contains(id));
         for ((id, stem), log) in &self.logs {
-            saved.logs.entry(id.clone()).or_default().insert(stem.clone(), log.done);
+            checkpoint.logs.entry(id.clone()).or_default().insert(stem.clone(), log.committed);
         }
-        if saved == self.saved && self.path.exists() {
+        if checkpoint == self.checkpoint && self.path.exists() {
             return;
         }
         let new = self.path.with_extension("new");
-        let written = serde_json::to_vec(&saved).map_err(io::Error::from).and_then(|bytes| fs::write(&new, bytes));
+        let written = serde_json::to_vec(&checkpoint).map_err(io::Error::from).and_then(|bytes| fs::write(&new, bytes));
         let written = written.and_then(|()| fs::rename(&new, &self.path));
         if let Err(error) = &written
-            && !self.told_of_file
+            && !self.save_error_logged
         {
             tracing::warn!(path = %self.path.display(), %error, "failed to save the log forwarding checkpoint; a restart will repeat \
                 lines");
         }
-        self.told_of_file = written.is_err();
-        self.saved = saved;
+        self.save_error_logged = written.is_err();
+        self.checkpoint = checkpoint;
     }
 }
 
@@ -226,10 +226,10 @@ fn stem(task: &str, stream: Stream) -> String {
 }
 
 /// Opens and lists an allocation's log directory. Returns `None` if it does not exist.
-fn open(outputs: &Outputs) -> io::Result<Option<(Folder, Vec<String>)>> {
-    let Some(folder) = Folder::open(&outputs.root, &outputs.folder)? else { return Ok(None) };
-    let names = folder.names()?;
-    Ok(Some((folder, names)))
+fn list_log_dir(outputs: &Outputs) -> io::Result<Option<(LogDir, Vec<String>)>> {
+    let Some(dir) = LogDir::open(&outputs.root, &outputs.log_dir)? else { return Ok(None) };
+    let names = dir.names()?;
+    Ok(Some((dir, names)))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The search for a linearization.
 
-use crate::{Answer, History, Model, Operation};
+use crate::{Completion, History, Model, Operation};
 use std::{
     collections::{BTreeMap, HashSet},
     fmt,
@@ -9,7 +9,7 @@ use std::{
 type OperationOf<M> = Operation<<M as Model>::Input, <M as Model>::Output>;
 
 /// The default step limit of a search, which takes a few seconds to reach.
-pub const STEPS: u64 = 20_000_000;
+pub const DEFAULT_STEPS: u64 = 20_000_000;
 
 /// The result of a search. Operations are identified by their index in the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,18 +35,18 @@ impl Violation {
     /// Formats the violation, given the operations that were passed to [`check`].
     pub fn describe<I: fmt::Debug, O: fmt::Debug>(&self, operations: &[&Operation<I, O>]) -> String {
         const TAIL: usize = 8;
-        let say = |n: &usize| operations.get(*n).map_or_else(|| format!("operation {n}"), |o| words(o));
-        let shown: Vec<String> = self.order.iter().rev().take(TAIL).rev().map(say).collect();
+        let describe = |n: &usize| operations.get(*n).map_or_else(|| format!("operation {n}"), |o| describe_operation(o));
+        let shown: Vec<String> = self.order.iter().rev().take(TAIL).rev().map(describe).collect();
         let hidden = self.order.len().saturating_sub(TAIL);
-        format!("after {hidden} operations and then\n  {}\nnothing explains\n  {}", shown.join("\n  "), say(&self.stuck))
+        format!("after {hidden} operations and then\n  {}\nnothing explains\n  {}", shown.join("\n  "), describe(&self.stuck))
     }
 }
 
-fn words<I: fmt::Debug, O: fmt::Debug>(o: &Operation<I, O>) -> String {
+fn describe_operation<I: fmt::Debug, O: fmt::Debug>(o: &Operation<I, O>) -> String {
     let (client, called, input) = (o.client, o.called, &o.input);
-    match &o.answer {
-        Answer::Unknown => format!("client {client} [{called}..]: {input:?} -> nobody knows"),
-        Answer::Is { at, output } => format!("client {client} [{called}..{at}]: {input:?} -> {output:?}"),
+    match &o.completion {
+        Completion::Unknown => format!("client {client} [{called}..]: {input:?} -> nobody knows"),
+        Completion::Returned { at, output } => format!("client {client} [{called}..{at}]: {input:?} -> {output:?}"),
     }
 }
 
@@ -69,8 +69,13 @@ where
     let mut keys: BTreeMap<&K, Vec<OperationOf<M>>> = BTreeMap::new();
     for operation in history.operations() {
         let (key, input) = &operation.input;
-        let own = Operation { client: operation.client, input: input.clone(), called: operation.called, answer: operation.answer.clone() };
-        keys.entry(key).or_default().push(own);
+        let unkeyed = Operation {
+            client: operation.client,
+            input: input.clone(),
+            called: operation.called,
+            completion: operation.completion.clone(),
+        };
+        keys.entry(key).or_default().push(unkeyed);
     }
     for (key, operations) in keys {
         let operations: Vec<_> = operations.iter().collect();
@@ -90,45 +95,45 @@ struct Events {
     next: Vec<usize>,
     previous: Vec<usize>,
     /// The positions of each operation's call and return. An operation without a response has only a call.
-    places: Vec<(usize, Option<usize>)>,
+    positions: Vec<(usize, Option<usize>)>,
 }
 
 #[derive(Clone, Copy)]
 enum Kind {
     Head,
     Call(usize),
-    Answer,
+    Return,
 }
 
 const HEAD: usize = 0;
 
 impl Events {
-    fn new<I, O>(operations: &[&Operation<I, O>], counts: impl Fn(&Operation<I, O>) -> bool) -> Self {
-        let mut row: Vec<(u64, bool, usize)> = Vec::new();
-        for (n, operation) in operations.iter().enumerate().filter(|(_, o)| counts(o)) {
-            row.push((operation.called, false, n));
-            if let Answer::Is { at, .. } = operation.answer {
-                row.push((at, true, n));
+    fn new<I, O>(operations: &[&Operation<I, O>], is_relevant: impl Fn(&Operation<I, O>) -> bool) -> Self {
+        let mut sorted: Vec<(u64, bool, usize)> = Vec::new();
+        for (n, operation) in operations.iter().enumerate().filter(|(_, o)| is_relevant(o)) {
+            sorted.push((operation.called, false, n));
+            if let Completion::Returned { at, .. } = operation.completion {
+                sorted.push((at, true, n));
             }
         }
         // On equal timestamps the call sorts first, so the operations overlap, which is more permissive.
-        row.sort_unstable();
+        sorted.sort_unstable();
         let mut events = Self {
             kinds: vec![Kind::Head],
-            next: (1..=row.len()).chain([HEAD]).collect(),
-            previous: [row.len()].into_iter().chain(0..row.len()).collect(),
-            places: vec![(HEAD, None); operations.len()],
+            next: (1..=sorted.len()).chain([HEAD]).collect(),
+            previous: [sorted.len()].into_iter().chain(0..sorted.len()).collect(),
+            positions: vec![(HEAD, None); operations.len()],
         };
-        for (place, (_, is_answer, n)) in (1..).zip(row) {
-            events.kinds.push(if is_answer { Kind::Answer } else { Kind::Call(n) });
-            let Some(places) = events.places.get_mut(n) else { continue };
-            *places = if is_answer { (places.0, Some(place)) } else { (place, None) };
+        for (position, (_, is_return, n)) in (1..).zip(sorted) {
+            events.kinds.push(if is_return { Kind::Return } else { Kind::Call(n) });
+            let Some(positions) = events.positions.get_mut(n) else { continue };
+            *positions = if is_return { (positions.0, Some(position)) } else { (position, None) };
         }
         events
     }
 
-    fn after(&self, place: usize) -> usize {
-        self.next.get(place).copied().unwrap_or(HEAD)
+    fn after(&self, position: usize) -> usize {
+        self.next.get(position).copied().unwrap_or(HEAD)
     }
 
     fn link(&mut self, before: usize, after: usize) {
@@ -140,38 +145,38 @@ impl Events {
         }
     }
 
-    fn around(&self, place: usize) -> (usize, usize) {
-        (self.previous.get(place).copied().unwrap_or(HEAD), self.after(place))
+    fn neighbors(&self, position: usize) -> (usize, usize) {
+        (self.previous.get(position).copied().unwrap_or(HEAD), self.after(position))
     }
 
-    fn of(&self, operation: usize) -> (usize, Option<usize>) {
-        self.places.get(operation).copied().unwrap_or((HEAD, None))
+    fn positions_of(&self, operation: usize) -> (usize, Option<usize>) {
+        self.positions.get(operation).copied().unwrap_or((HEAD, None))
     }
 
-    fn take_out(&mut self, operation: usize) {
-        let (call, answer) = self.of(operation);
-        for place in [Some(call), answer].into_iter().flatten() {
-            let (before, after) = self.around(place);
+    fn unlink(&mut self, operation: usize) {
+        let (call, response) = self.positions_of(operation);
+        for position in [Some(call), response].into_iter().flatten() {
+            let (before, after) = self.neighbors(position);
             self.link(before, after);
         }
     }
 
     /// Undoes the most recent [`Events::unlink`] that is still in effect.
-    fn put_back(&mut self, operation: usize) {
-        let (call, answer) = self.of(operation);
-        for place in [answer, Some(call)].into_iter().flatten() {
-            let (before, after) = self.around(place);
-            self.link(before, place);
-            self.link(place, after);
+    fn relink(&mut self, operation: usize) {
+        let (call, response) = self.positions_of(operation);
+        for position in [response, Some(call)].into_iter().flatten() {
+            let (before, after) = self.neighbors(position);
+            self.link(before, position);
+            self.link(position, after);
         }
     }
 }
 
 /// A bit set of the linearized operations.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Set(Box<[u64]>);
+struct BitSet(Box<[u64]>);
 
-impl Set {
+impl BitSet {
     fn flip(&mut self, n: usize) {
         if let Some(word) = self.0.get_mut(n / 64) {
             *word ^= 1 << (n % 64);
@@ -181,8 +186,8 @@ impl Set {
 
 /// Which operations are being tried. Completed ones come first, because most of the others never took effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Turn {
-    Answered,
+enum Pass {
+    Completed,
     Unknown,
 }
 
@@ -190,14 +195,14 @@ struct Search<'a, M: Model> {
     model: &'a M,
     operations: &'a [&'a OperationOf<M>],
     events: Events,
-    taken: Set,
+    linearized: BitSet,
     state: M::State,
     /// The linearization so far, with the state before each operation.
     order: Vec<(usize, M::State)>,
     /// Visited configurations. Reaching the same state with the same operations in another order leads to the same result.
-    tried: HashSet<(Set, M::State)>,
+    visited: HashSet<(BitSet, M::State)>,
     /// The number of completed operations not yet linearized.
-    open: usize,
+    remaining: usize,
     best: Vec<usize>,
     stuck: usize,
 }
@@ -209,32 +214,32 @@ impl<'a, M: Model> Search<'a, M> {
             model,
             operations,
             events,
-            taken: Set(vec![0; operations.len().div_ceil(64)].into()),
+            linearized: BitSet(vec![0; operations.len().div_ceil(64)].into()),
             state: model.initial(),
             order: Vec::new(),
-            tried: HashSet::new(),
-            open: operations.iter().filter(|o| o.output().is_some()).count(),
+            visited: HashSet::new(),
+            remaining: operations.iter().filter(|o| o.output().is_some()).count(),
             best: Vec::new(),
             stuck: 0,
         }
     }
 
     fn run(mut self, steps: u64) -> Verdict {
-        let mut at = (self.events.after(HEAD), Turn::Answered);
+        let mut at = (self.events.after(HEAD), Pass::Completed);
         for _ in 0..steps {
-            if self.open == 0 {
+            if self.remaining == 0 {
                 return Verdict::Linearizable(self.order.into_iter().map(|(n, _)| n).collect());
             }
-            let (place, turn) = at;
-            at = match self.events.kinds.get(place).copied() {
-                Some(Kind::Call(n)) if turn == self.turn_of(n) && self.take(n) => (self.events.after(HEAD), Turn::Answered),
-                Some(Kind::Call(_)) => (self.events.after(place), turn),
-                _ if turn == Turn::Answered => (self.events.after(HEAD), Turn::Unknown),
+            let (position, pass) = at;
+            at = match self.events.kinds.get(position).copied() {
+                Some(Kind::Call(n)) if pass == self.pass_of(n) && self.try_linearize(n) => (self.events.after(HEAD), Pass::Completed),
+                Some(Kind::Call(_)) => (self.events.after(position), pass),
+                _ if pass == Pass::Completed => (self.events.after(HEAD), Pass::Unknown),
                 // An operation returned without being linearized, so an earlier choice was wrong.
                 _ => {
-                    self.note(place);
-                    match self.give_back() {
-                        Some(n) => (self.events.after(self.events.of(n).0), self.turn_of(n)),
+                    self.record_best(position);
+                    match self.backtrack() {
+                        Some(n) => (self.events.after(self.events.positions_of(n).0), self.pass_of(n)),
                         None => return Verdict::Violation(Violation { order: self.best, stuck: self.stuck }),
                     }
                 }
@@ -243,42 +248,42 @@ impl<'a, M: Model> Search<'a, M> {
         Verdict::GaveUp
     }
 
-    fn turn_of(&self, n: usize) -> Turn {
-        let is_answered = self.operations.get(n).is_some_and(|o| o.output().is_some());
-        if is_answered { Turn::Answered } else { Turn::Unknown }
+    fn pass_of(&self, n: usize) -> Pass {
+        let is_completed = self.operations.get(n).is_some_and(|o| o.output().is_some());
+        if is_completed { Pass::Completed } else { Pass::Unknown }
     }
 
     /// Appends an operation to the linearization, if the model accepts its output and the configuration is new.
-    fn take(&mut self, n: usize) -> bool {
+    fn try_linearize(&mut self, n: usize) -> bool {
         let Some(operation) = self.operations.get(n) else { return false };
         let Some(after) = self.model.step(&self.state, &operation.input, operation.output()) else { return false };
-        self.taken.flip(n);
-        if !self.tried.insert((self.taken.clone(), after.clone())) {
-            self.taken.flip(n);
+        self.linearized.flip(n);
+        if !self.visited.insert((self.linearized.clone(), after.clone())) {
+            self.linearized.flip(n);
             return false;
         }
-        self.events.take_out(n);
+        self.events.unlink(n);
         self.order.push((n, std::mem::replace(&mut self.state, after)));
-        self.open -= usize::from(self.turn_of(n) == Turn::Answered);
+        self.remaining -= usize::from(self.pass_of(n) == Pass::Completed);
         true
     }
 
     /// Removes the last operation from the linearization.
-    fn give_back(&mut self) -> Option<usize> {
+    fn backtrack(&mut self) -> Option<usize> {
         let (n, before) = self.order.pop()?;
         self.state = before;
-        self.taken.flip(n);
-        self.events.put_back(n);
-        self.open += usize::from(self.turn_of(n) == Turn::Answered);
+        self.linearized.flip(n);
+        self.events.relink(n);
+        self.remaining += usize::from(self.pass_of(n) == Pass::Completed);
         Some(n)
     }
 
     /// Records the longest linearization so far, and the operation that it could not include.
-    fn note(&mut self, place: usize) {
+    fn record_best(&mut self, position: usize) {
         if self.best.is_empty() || self.order.len() > self.best.len() {
             self.best = self.order.iter().map(|(n, _)| *n).collect();
-            let is_it = |places: &(usize, Option<usize>)| places.1 == Some(place);
-            self.stuck = self.events.places.iter().position(is_it).unwrap_or(0);
+            let returns_here = |positions: &(usize, Option<usize>)| positions.1 == Some(position);
+            self.stuck = self.events.positions.iter().position(returns_here).unwrap_or(0);
         }
     }
 }

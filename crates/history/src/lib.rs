@@ -25,7 +25,7 @@ pub mod model;
 pub mod operation;
 pub mod register;
 
-pub use check::{STEPS, Verdict, Violation, check, check_each};
+pub use check::{DEFAULT_STEPS, Verdict, Violation, check, check_each};
 pub use model::Model;
-pub use operation::{Answer, Call, History, Operation};
+pub use operation::{Call, Completion, History, Operation};
 pub use register::{Register, RegisterInput, RegisterOutput};

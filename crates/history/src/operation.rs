@@ -10,16 +10,16 @@ pub struct Operation<I, O> {
     /// The logical time of the call.
     pub called: u64,
     /// The response and its time. Without a response, the operation may have taken effect at any time after the call, or not at all.
-    pub answer: Answer<O>,
+    pub completion: Completion<O>,
 }
 
 /// How an operation ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer<O> {
+pub enum Completion<O> {
     /// No response was received.
     Unknown,
     /// The operation returned.
-    Is {
+    Returned {
         /// The logical time of the response.
         at: u64,
         /// The operation's output.
@@ -30,9 +30,9 @@ pub enum Answer<O> {
 impl<I, O> Operation<I, O> {
     /// The output, if the operation returned.
     pub fn output(&self) -> Option<&O> {
-        match &self.answer {
-            Answer::Unknown => None,
-            Answer::Is { output, .. } => Some(output),
+        match &self.completion {
+            Completion::Unknown => None,
+            Completion::Returned { output, .. } => Some(output),
         }
     }
 }
@@ -70,20 +70,20 @@ impl<I, O> History<I, O> {
     /// Records a call that a client is about to send.
     pub fn call(&mut self, client: u64, input: I) -> Call {
         let called = self.tick();
-        self.operations.push(Some(Operation { client, input, called, answer: Answer::Unknown }));
+        self.operations.push(Some(Operation { client, input, called, completion: Completion::Unknown }));
         Call(self.operations.len() - 1)
     }
 
     /// Records a call's response.
-    pub fn answer(&mut self, call: Call, output: O) {
+    pub fn complete(&mut self, call: Call, output: O) {
         let at = self.tick();
         if let Some(Some(operation)) = self.operations.get_mut(call.0) {
-            operation.answer = Answer::Is { at, output };
+            operation.completion = Completion::Returned { at, output };
         }
     }
 
     /// Removes a call that definitely did not take effect and never will.
-    pub fn refuse(&mut self, call: Call) {
+    pub fn discard(&mut self, call: Call) {
         if let Some(operation) = self.operations.get_mut(call.0) {
             *operation = None;
         }
@@ -95,7 +95,7 @@ impl<I, O> History<I, O> {
     }
 
     /// The number of operations that returned.
-    pub fn answered(&self) -> usize {
+    pub fn completed(&self) -> usize {
         self.operations.iter().flatten().filter(|o| o.output().is_some()).count()
     }
 }

@@ -50,13 +50,13 @@ impl<V: Clone + Eq + Hash> Model for Register<V> {
     }
 
     fn step(&self, state: &Option<V>, input: &RegisterInput<V>, output: Option<&RegisterOutput<V>>) -> Option<Option<V>> {
-        let (would_answer, after) = match input {
+        let (model_output, after) = match input {
             RegisterInput::Read => (RegisterOutput::Read(state.clone()), state.clone()),
             RegisterInput::Write(value) => (RegisterOutput::Written, value.clone()),
             RegisterInput::Swap { expected, new } if state == expected => (RegisterOutput::Swapped(true), new.clone()),
             RegisterInput::Swap { .. } => (RegisterOutput::Swapped(false), state.clone()),
         };
-        output.is_none_or(|output| *output == would_answer).then_some(after)
+        output.is_none_or(|output| *output == model_output).then_some(after)
     }
 
     fn may_change(&self, input: &RegisterInput<V>) -> bool {

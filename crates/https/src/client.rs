@@ -23,10 +23,10 @@ struct Shared {
 
 impl Client {
     pub(crate) fn new(settings: Settings<'_>, options: &TlsOptions) -> Result<Self, TrustError> {
-        Self::with_trust(crate::trust(settings.ca_cert)?, settings, options)
+        Self::with_tls_config(crate::client_config(settings.ca_cert)?, settings, options)
     }
 
-    pub(crate) fn with_trust(mut tls: rustls::ClientConfig, settings: Settings<'_>, options: &TlsOptions) -> Result<Self, TrustError> {
+    pub(crate) fn with_tls_config(mut tls: rustls::ClientConfig, settings: Settings<'_>, options: &TlsOptions) -> Result<Self, TrustError> {
         if let Some(identity) = &options.identity {
             identity.load().map_err(TrustError::Identity)?;
             tls.client_auth_cert_resolver = identity.clone();
@@ -36,9 +36,9 @@ impl Client {
             https = https.with_server_name_resolver(FixedServerNameResolver::new(name.clone()));
         }
         let proxies = Proxies::from_env();
-        let connector = https.enable_http1().wrap_connector(Connector::new(proxies.clone(), settings.connect_deadline));
+        let connector = https.enable_http1().wrap_connector(Connector::new(proxies.clone(), settings.connect_timeout));
         let mut pool = legacy::Client::builder(TokioExecutor::new());
-        if !settings.keeps_connections {
+        if !settings.keep_alive {
             pool.pool_max_idle_per_host(0);
         }
         Ok(Self(Arc::new(Shared { pool: pool.build(connector), proxies })))

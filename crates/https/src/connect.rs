@@ -31,23 +31,23 @@ type Socket = MaybeHttpsStream<TokioIo<TcpStream>>;
 pub(crate) struct Connector {
     tcp: HttpConnector,
     proxies: Proxies,
-    deadline: Duration,
+    timeout: Duration,
 }
 
 impl Connector {
-    pub(crate) fn new(proxies: Proxies, deadline: Duration) -> Self {
+    pub(crate) fn new(proxies: Proxies, timeout: Duration) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(deadline));
-        Self { tcp, proxies, deadline }
+        tcp.set_connect_timeout(Some(timeout));
+        Self { tcp, proxies, timeout }
     }
 
     async fn connect(self, target: Uri) -> Result<Stream, BoxError> {
         let Some(proxy) = self.proxies.select(&target)? else {
             return Ok(Stream { socket: Socket::Http(self.tcp.oneshot(target).await?), is_forwarded: false });
         };
-        let stream = tokio::time::timeout(self.deadline, through(self.tcp, &proxy, target)).await;
+        let stream = tokio::time::timeout(self.timeout, connect_via_proxy(self.tcp, &proxy, target)).await;
         let stream = stream.unwrap_or_else(|_| Err("timed out".into()));
         stream.map_err(|error| {
             format!("proxy {} (list the host in NO_PROXY to bypass it): {}", proxy.uri(), floe_errors::chain(&*error)).into()
@@ -55,7 +55,7 @@ impl Connector {
     }
 }
 
-async fn through(tcp: HttpConnector, proxy: &Intercept, target: Uri) -> Result<Stream, BoxError> {
+async fn connect_via_proxy(tcp: HttpConnector, proxy: &Intercept, target: Uri) -> Result<Stream, BoxError> {
     let address = proxy.uri().clone();
     if matches!(address.scheme_str(), Some("socks5" | "socks5h")) {
         let mut socks = SocksV5::new(with_port(&address)?, tcp);
@@ -67,7 +67,7 @@ async fn through(tcp: HttpConnector, proxy: &Intercept, target: Uri) -> Result<S
     }
     let socket = if is_https(&address) {
         // The target's CA file and client certificate are not for the proxy.
-        let tls = tokio::task::spawn_blocking(|| crate::trust(None)).await??;
+        let tls = tokio::task::spawn_blocking(|| crate::client_config(None)).await??;
         HttpsConnector::from((tcp, tls)).call(address.clone()).await?
     } else {
         Socket::Http(tcp.oneshot(address.clone()).await?)
@@ -75,7 +75,7 @@ async fn through(tcp: HttpConnector, proxy: &Intercept, target: Uri) -> Result<S
     if !is_https(&target) {
         return Ok(Stream { socket, is_forwarded: true });
     }
-    let mut tunnel = Tunnel::new(address, Opened(Some(socket)));
+    let mut tunnel = Tunnel::new(address, OpenSocket(Some(socket)));
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }
@@ -101,9 +101,9 @@ impl Service<Uri> for Connector {
 }
 
 /// Hands an open socket to [`Tunnel`], which expects a connector.
-struct Opened(Option<Socket>);
+struct OpenSocket(Option<Socket>);
 
-impl Service<Uri> for Opened {
+impl Service<Uri> for OpenSocket {
     type Response = Socket;
     type Error = io::Error;
     type Future = std::future::Ready<io::Result<Socket>>;

@@ -51,14 +51,15 @@ impl Identity {
     pub(crate) fn load(&self) -> Result<CertifiedKey, String> {
         let (certificate, key) = (self.certificate.display(), self.key.display());
         let chain: Vec<CertificateDer<'static>> =
-            crate::certificates(&self.certificate).map_err(|why| format!("cert_file {certificate}: {why}"))?;
+            crate::read_certificates(&self.certificate).map_err(|reason| format!("cert_file {certificate}: {reason}"))?;
         if chain.is_empty() {
             return Err(format!("cert_file {certificate} holds no PEM certificate"));
         }
-        let pem = secret_file::read(&self.key, Readers::Group, MAX_KEY_BYTES).map_err(|why| format!("key_file {key}: {why}"))?;
-        let secret = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| format!("key_file {key} holds no unencrypted PEM private key"))?;
-        CertifiedKey::from_der(chain, secret, &crate::provider())
-            .map_err(|why| format!("cert_file {certificate} and key_file {key}: {why}"))
+        let pem = secret_file::read(&self.key, Readers::Group, MAX_KEY_BYTES).map_err(|reason| format!("key_file {key}: {reason}"))?;
+        let private_key =
+            PrivateKeyDer::from_pem_slice(&pem).map_err(|_| format!("key_file {key} holds no unencrypted PEM private key"))?;
+        CertifiedKey::from_der(chain, private_key, &crate::provider())
+            .map_err(|reason| format!("cert_file {certificate} and key_file {key}: {reason}"))
     }
 }
 

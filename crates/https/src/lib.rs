@@ -35,12 +35,12 @@ const MAX_CA_BYTES: u64 = 4 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     /// The configured CA file is unusable.
-    #[error("ca_cert {path}: {why}")]
-    Named {
+    #[error("ca_cert {path}: {reason}")]
+    CaFile {
         /// Path of the CA file.
         path: String,
         /// The cause.
-        why: String,
+        reason: String,
     },
     /// The system trust store is unusable.
     #[error("the system's certificates: {0}; install them (ca-certificates), or set ca_cert to the server's CA")]
@@ -59,9 +59,9 @@ pub struct Settings<'a> {
     /// PEM file with the only CAs to trust. `None` uses the system trust store.
     pub ca_cert: Option<&'a Path>,
     /// Timeout for establishing a connection.
-    pub connect_deadline: Duration,
+    pub connect_timeout: Duration,
     /// Whether idle connections are pooled. Not worthwhile when calls are rare.
-    pub keeps_connections: bool,
+    pub keep_alive: bool,
 }
 
 /// Builds a client. `http://` is not rejected here: only the caller knows whether its data may be sent in plaintext.
@@ -76,27 +76,28 @@ pub fn client(settings: Settings<'_>) -> Result<Client, TrustError> {
 ///
 /// # Errors
 /// When the text has no usable certificate.
-pub fn client_trusting(pem: &str, settings: Settings<'_>) -> Result<Client, TrustError> {
+pub fn client_with_ca_pem(pem: &str, settings: Settings<'_>) -> Result<Client, TrustError> {
     if pem.is_empty() {
         return client(settings);
     }
     let listed =
         CertificateDer::pem_slice_iter(secret_file::without_bom(pem.as_bytes())).collect::<Result<_, _>>().map_err(|e| e.to_string());
-    let verifier = listed.and_then(verify::CaFileVerifier::new).map_err(|why| TrustError::Named { path: "(inline)".to_owned(), why })?;
+    let verifier =
+        listed.and_then(verify::CaFileVerifier::new).map_err(|reason| TrustError::CaFile { path: "(inline)".to_owned(), reason })?;
     let tls = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let tls = tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
-    Client::with_trust(tls, settings, &TlsOptions::default())
+    Client::with_tls_config(tls, settings, &TlsOptions::default())
 }
 
 /// Builds a TLS client configuration that trusts the CAs in a PEM file, or the system trust store.
 ///
 /// # Errors
 /// As [`client`].
-pub fn trust(ca_cert: Option<&Path>) -> Result<ClientConfig, TrustError> {
+pub fn client_config(ca_cert: Option<&Path>) -> Result<ClientConfig, TrustError> {
     let tls = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    let Some(path) = ca_cert else { return Ok(tls.with_root_certificates(system()?).with_no_client_auth()) };
-    let verifier = certificates(path).and_then(verify::CaFileVerifier::new);
-    let verifier = verifier.map_err(|why| TrustError::Named { path: path.display().to_string(), why })?;
+    let Some(path) = ca_cert else { return Ok(tls.with_root_certificates(system_roots()?).with_no_client_auth()) };
+    let verifier = read_certificates(path).and_then(verify::CaFileVerifier::new);
+    let verifier = verifier.map_err(|reason| TrustError::CaFile { path: path.display().to_string(), reason })?;
     Ok(tls.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
@@ -104,16 +105,16 @@ pub fn trust(ca_cert: Option<&Path>) -> Result<ClientConfig, TrustError> {
 ///
 /// # Errors
 /// If either file cannot be read, or the key does not match the certificate.
-pub fn serve(certificate: &Path, key: &Path) -> Result<ServerConfig, String> {
-    let fail = |path: &Path, why: String| format!("{}: {why}", path.display());
-    let chain = certificates(certificate).map_err(|why| fail(certificate, why))?;
+pub fn server_config(certificate: &Path, key: &Path) -> Result<ServerConfig, String> {
+    let fail = |path: &Path, reason: String| format!("{}: {reason}", path.display());
+    let chain = read_certificates(certificate).map_err(|reason| fail(certificate, reason))?;
     if chain.is_empty() {
         return Err(fail(certificate, "contains no certificate in PEM".to_owned()));
     }
     let pem = zeroize::Zeroizing::new(std::fs::read(key).map_err(|e| fail(key, e.to_string()))?);
-    let secret = PrivateKeyDer::from_pem_slice(secret_file::without_bom(&pem)).map_err(|e| fail(key, e.to_string()))?;
+    let private_key = PrivateKeyDer::from_pem_slice(secret_file::without_bom(&pem)).map_err(|e| fail(key, e.to_string()))?;
     let tls = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
-    let mut tls = tls.with_no_client_auth().with_single_cert(chain, secret).map_err(|e| fail(certificate, e.to_string()))?;
+    let mut tls = tls.with_no_client_auth().with_single_cert(chain, private_key).map_err(|e| fail(certificate, e.to_string()))?;
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(tls)
 }
@@ -123,9 +124,9 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Reads the certificates in a PEM file.
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let about = path.metadata().map_err(|e| e.to_string())?;
-    if !about.is_file() || about.len() > MAX_CA_BYTES {
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let metadata = path.metadata().map_err(|e| e.to_string())?;
+    if !metadata.is_file() || metadata.len() > MAX_CA_BYTES {
         return Err("is no PEM file of certificates".to_owned());
     }
     let pem = std::fs::read(path).map_err(|e| e.to_string())?;
@@ -138,7 +139,7 @@ pub fn is_loopback(host: &str) -> bool {
 }
 
 /// Loads the system trust store, skipping certificates that cannot be read.
-fn system() -> Result<RootCertStore, TrustError> {
+fn system_roots() -> Result<RootCertStore, TrustError> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
@@ -149,7 +150,7 @@ fn system() -> Result<RootCertStore, TrustError> {
 }
 
 /// Formats an error with its source chain, because the outermost message is rarely informative.
-pub fn causes(error: &dyn Error) -> String {
+pub fn error_chain(error: &dyn Error) -> String {
     let mut text = floe_errors::chain(error);
     if text.contains("invalid peer certificate") {
         text.push_str(
@@ -164,26 +165,26 @@ mod tests {
     use super::*;
     use std::fs;
 
-    fn refusal(ca_cert: &Path) -> String {
-        client(Settings { ca_cert: Some(ca_cert), connect_deadline: Duration::from_secs(1), keeps_connections: true })
+    fn client_error(ca_cert: &Path) -> String {
+        client(Settings { ca_cert: Some(ca_cert), connect_timeout: Duration::from_secs(1), keep_alive: true })
             .err()
             .map_or_else(String::new, |e| e.to_string())
     }
 
     #[test]
-    fn a_file_that_holds_no_authority_is_refused() -> std::io::Result<()> {
-        let folder = tempfile::tempdir()?;
-        let file = folder.path().join("ca.pem");
-        assert!(refusal(&file).starts_with(&format!("ca_cert {}: No such file", file.display())));
-        assert!(refusal(folder.path()).contains("no PEM file"));
+    fn ca_file_without_certificates_is_rejected() -> std::io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let file = dir.path().join("ca.pem");
+        assert!(client_error(&file).starts_with(&format!("ca_cert {}: No such file", file.display())));
+        assert!(client_error(dir.path()).contains("no PEM file"));
         fs::write(&file, "")?;
-        assert!(refusal(&file).contains("holds no certificate"));
+        assert!(client_error(&file).contains("holds no certificate"));
         fs::write(&file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")?;
-        assert!(refusal(&file).contains("certificate"));
+        assert!(client_error(&file).contains("certificate"));
         fs::File::create(&file)?.set_len(MAX_CA_BYTES + 1)?;
-        assert!(refusal(&file).contains("no PEM file"));
+        assert!(client_error(&file).contains("no PEM file"));
         fs::File::create(&file)?.set_len(MAX_CA_BYTES)?;
-        assert!(refusal(&file).contains("holds no certificate"));
+        assert!(client_error(&file).contains("holds no certificate"));
         Ok(())
     }
 }

@@ -26,7 +26,7 @@ impl ProbeTls {
             let builder = ClientConfig::builder_with_provider(crate::provider()).with_safe_default_protocol_versions()?;
             builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
         } else {
-            crate::trust(None)?
+            crate::client_config(None)?
         };
         tls.alpn_protocols = vec![protocol.into()];
         Ok(Self(Arc::new(tls).into()))

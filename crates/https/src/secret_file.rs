@@ -20,14 +20,14 @@ pub enum Readers {
 
 impl Readers {
     /// Mode bits that must be clear.
-    fn refused(self) -> u32 {
+    fn forbidden_bits(self) -> u32 {
         match self {
             Self::Owner => 0o077,
             Self::Group => 0o037,
         }
     }
 
-    fn wanted(self) -> &'static str {
+    fn max_mode(self) -> &'static str {
         match self {
             Self::Owner => "0600",
             Self::Group => "0640",
@@ -46,17 +46,17 @@ pub enum SecretFileError {
     NotAFile,
     /// The file's mode grants access to other users.
     #[error(
-        "is readable or writable by other users (mode {mode:04o}): chmod {wanted} it, and replace the secret if it may have been exposed"
+        "is readable or writable by other users (mode {mode:04o}): chmod {max_mode} it, and replace the secret if it may have been exposed"
     )]
-    Open {
+    InsecureMode {
         /// The actual mode.
         mode: u32,
         /// The most permissive mode allowed.
-        wanted: &'static str,
+        max_mode: &'static str,
     },
     /// The file belongs to another user.
     #[error("belongs to user {0}, who can change it: chown it to the user that the agent runs as, or to root")]
-    Owner(u32),
+    WrongOwner(u32),
     /// The file exceeds the size limit.
     #[error("is larger than {0} bytes, too large for a secret file")]
     TooLarge(usize),
@@ -65,7 +65,7 @@ pub enum SecretFileError {
         "is inside data_dir, next to the data it protects: a copy of that directory would expose both; keep it elsewhere, such as in \
         /run/keys"
     )]
-    BesideTheData,
+    InsideDataDir,
 }
 
 /// Reads at most `max_bytes` from `path`, without a byte order mark.
@@ -76,16 +76,16 @@ pub fn read(path: &Path, readers: Readers, max_bytes: usize) -> Result<Zeroizing
     // `O_NONBLOCK`, so that opening a FIFO does not wait for a writer.
     let flags = nix::libc::O_NONBLOCK | nix::libc::O_CLOEXEC;
     let file = fs::OpenOptions::new().read(true).custom_flags(flags).open(path).map_err(SecretFileError::Io)?;
-    let about = file.metadata().map_err(SecretFileError::Io)?;
-    if !about.is_file() {
+    let metadata = file.metadata().map_err(SecretFileError::Io)?;
+    if !metadata.is_file() {
         return Err(SecretFileError::NotAFile);
     }
-    let mode = about.mode() & 0o777;
-    if mode & readers.refused() != 0 {
-        return Err(SecretFileError::Open { mode, wanted: readers.wanted() });
+    let mode = metadata.mode() & 0o777;
+    if mode & readers.forbidden_bits() != 0 {
+        return Err(SecretFileError::InsecureMode { mode, max_mode: readers.max_mode() });
     }
-    if about.uid() != 0 && about.uid() != nix::unistd::geteuid().as_raw() {
-        return Err(SecretFileError::Owner(about.uid()));
+    if metadata.uid() != 0 && metadata.uid() != nix::unistd::geteuid().as_raw() {
+        return Err(SecretFileError::WrongOwner(metadata.uid()));
     }
     // Allocate the maximum up front: a growing buffer leaves unzeroed copies behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(max_bytes + 1));
@@ -93,8 +93,8 @@ pub fn read(path: &Path, readers: Readers, max_bytes: usize) -> Result<Zeroizing
     if bytes.len() > max_bytes {
         return Err(SecretFileError::TooLarge(max_bytes));
     }
-    let mark = bytes.len() - without_bom(&bytes).len();
-    bytes.drain(..mark);
+    let bom_len = bytes.len() - without_bom(&bytes).len();
+    bytes.drain(..bom_len);
     Ok(bytes)
 }
 
@@ -107,9 +107,9 @@ pub fn without_bom(bytes: &[u8]) -> &[u8] {
 ///
 /// # Errors
 /// As [`read`].
-pub fn refuse_in(data_dir: Option<&Path>, path: &Path) -> Result<(), SecretFileError> {
+pub fn ensure_outside(data_dir: Option<&Path>, path: &Path) -> Result<(), SecretFileError> {
     // A data directory that does not exist yet contains no files.
-    let Some(folder) = data_dir.and_then(|folder| folder.canonicalize().ok()) else { return Ok(()) };
-    let real = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(SecretFileError::Io)?;
-    if real.starts_with(folder) { Err(SecretFileError::BesideTheData) } else { Ok(()) }
+    let Some(dir) = data_dir.and_then(|dir| dir.canonicalize().ok()) else { return Ok(()) };
+    let resolved = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(SecretFileError::Io)?;
+    if resolved.starts_with(dir) { Err(SecretFileError::InsideDataDir) } else { Ok(()) }
 }

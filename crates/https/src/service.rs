@@ -2,7 +2,7 @@
 //! Redirects are not followed, because the token is meant for one address only.
 
 use crate::{
-    Client, Settings, TlsOptions, causes, is_loopback,
+    Client, Settings, TlsOptions, error_chain, is_loopback,
     secret_file::{self, Readers},
 };
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
@@ -24,11 +24,11 @@ use zeroize::{Zeroize, Zeroizing};
 /// Maximum size of a token file.
 const MAX_TOKEN_BYTES: usize = 4096;
 /// Maximum number of response characters quoted in an error.
-const MAX_SAID_CHARS: usize = 300;
+const MAX_QUOTED_CHARS: usize = 300;
 
 /// Authentication, timeouts and limits for calls to a service.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct ServiceOptions {
     /// The header that carries the token. For `authorization`, the token is prefixed with `Bearer`.
     pub token_header: &'static str,
     /// The token file, read on every call so that it can be renewed externally. With `None`, no token is sent.
@@ -36,13 +36,13 @@ pub struct Terms {
     /// Additional headers for every request.
     pub headers: Vec<(&'static str, String)>,
     /// Timeout for establishing a connection.
-    pub connect_deadline: Duration,
+    pub connect_timeout: Duration,
     /// Timeout for a whole call, from connecting to the last response byte.
-    pub deadline: Duration,
+    pub timeout: Duration,
     /// Maximum size of a response body.
-    pub max_answer_bytes: usize,
+    pub max_response_bytes: usize,
     /// Whether idle connections are pooled.
-    pub keeps_connections: bool,
+    pub keep_alive: bool,
 }
 
 /// Why a call produced no response.
@@ -53,7 +53,7 @@ pub enum CallError {
     Token(String),
     /// The call timed out.
     #[error("no response within {} s", .0.as_secs())]
-    Deadline(Duration),
+    Timeout(Duration),
     /// The service is unreachable, or the connection broke.
     #[error("cannot be reached: {0}")]
     Unreachable(String),
@@ -63,7 +63,7 @@ pub enum CallError {
 }
 
 /// A buffered response.
-pub struct Answer {
+pub struct Response {
     /// The HTTP status code.
     pub status: u16,
     /// The `Location` header of a redirect.
@@ -77,12 +77,12 @@ pub struct Answer {
 pub struct Service {
     origin: String,
     client: Client,
-    terms: Terms,
+    options: ServiceOptions,
     username: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
-struct Refusal {
+struct ErrorBody {
     #[serde(default)]
     errors: Vec<String>,
 }
@@ -92,13 +92,13 @@ impl Service {
     ///
     /// # Errors
     /// As [`crate::client`].
-    pub fn new(origin: String, ca_cert: Option<&Path>, tls: &TlsOptions, terms: Terms) -> Result<Self, crate::TrustError> {
-        let (connect_deadline, keeps_connections) = (terms.connect_deadline, terms.keeps_connections);
-        let client = Client::new(Settings { ca_cert, connect_deadline, keeps_connections }, tls)?;
-        Ok(Self { origin, client, terms, username: None })
+    pub fn new(origin: String, ca_cert: Option<&Path>, tls: &TlsOptions, options: ServiceOptions) -> Result<Self, crate::TrustError> {
+        let (connect_timeout, keep_alive) = (options.connect_timeout, options.keep_alive);
+        let client = Client::new(Settings { ca_cert, connect_timeout, keep_alive }, tls)?;
+        Ok(Self { origin, client, options, username: None })
     }
 
-    /// With a user name, the service uses Basic authentication and [`Terms::token_file`] holds the password.
+    /// With a user name, the service uses Basic authentication and [`ServiceOptions::token_file`] holds the password.
     #[must_use]
     pub fn with_username(self, username: Option<String>) -> Self {
         Self { username, ..self }
@@ -113,7 +113,7 @@ impl Service {
     ///
     /// # Errors
     /// [`CallError`] if no complete response arrives. An HTTP error status counts as a response.
-    pub async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Answer, CallError> {
+    pub async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Response, CallError> {
         self.send(self.token().map_err(CallError::Token)?, method, path, body).await
     }
 
@@ -121,29 +121,29 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::call`].
-    pub async fn call_with(&self, token: &str, method: Method, path: &str, body: Bytes) -> Result<Answer, CallError> {
+    pub async fn call_with_token(&self, token: &str, method: Method, path: &str, body: Bytes) -> Result<Response, CallError> {
         self.send(Zeroizing::new(token.to_owned()), method, path, body).await
     }
 
-    async fn send(&self, token: Zeroizing<String>, method: Method, path: &str, body: Bytes) -> Result<Answer, CallError> {
+    async fn send(&self, token: Zeroizing<String>, method: Method, path: &str, body: Bytes) -> Result<Response, CallError> {
         let request = self.request(method, path, &token, body).map_err(|e| CallError::Unreachable(e.to_string()))?;
-        let deadline = self.terms.deadline;
-        tokio::time::timeout(deadline, self.answer(request, token)).await.unwrap_or(Err(CallError::Deadline(deadline)))
+        let timeout = self.options.timeout;
+        tokio::time::timeout(timeout, self.execute(request, token)).await.unwrap_or(Err(CallError::Timeout(timeout)))
     }
 
     /// Reads the current token from its file.
     fn token(&self) -> Result<Zeroizing<String>, String> {
-        let Some(path) = &self.terms.token_file else { return Ok(Zeroizing::default()) };
+        let Some(path) = &self.options.token_file else { return Ok(Zeroizing::default()) };
         let bytes = secret_file::read(path, Readers::Group, MAX_TOKEN_BYTES);
         if let Some(username) = &self.username {
-            let bytes = bytes.map_err(|why| format!("password_file {} {why}", path.display()))?;
+            let bytes = bytes.map_err(|reason| format!("password_file {} {reason}", path.display()))?;
             let password = std::str::from_utf8(&bytes).unwrap_or_default().trim_end_matches(['\r', '\n']);
             if password.is_empty() {
                 return Err(format!("password_file {} holds no password", path.display()));
             }
             return Ok(Zeroizing::new(BASE64.encode(Zeroizing::new(format!("{username}:{password}")).as_bytes())));
         }
-        let bytes = bytes.map_err(|why| format!("token_file {} {why}", path.display()))?;
+        let bytes = bytes.map_err(|reason| format!("token_file {} {reason}", path.display()))?;
         let text = std::str::from_utf8(bytes.trim_ascii()).ok().filter(|t| !t.is_empty() && t.bytes().all(|b| b.is_ascii_graphic()));
         text.map(|text| Zeroizing::new(text.to_owned())).ok_or_else(|| format!("token_file {} contains no token", path.display()))
     }
@@ -151,16 +151,16 @@ impl Service {
     fn request(&self, method: Method, path: &str, token: &str, body: Bytes) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.origin));
         if !token.is_empty() {
-            let scheme = match (self.terms.token_header, &self.username) {
+            let scheme = match (self.options.token_header, &self.username) {
                 (_, Some(_)) => "Basic ",
                 ("authorization", None) => "Bearer ",
                 _ => "",
             };
             let mut token = HeaderValue::from_str(&Zeroizing::new(format!("{scheme}{token}")))?;
             token.set_sensitive(true);
-            request = request.header(self.terms.token_header, token);
+            request = request.header(self.options.token_header, token);
         }
-        for (name, value) in &self.terms.headers {
+        for (name, value) in &self.options.headers {
             request = request.header(*name, value);
         }
         if !body.is_empty() {
@@ -169,44 +169,44 @@ impl Service {
         request.body(Full::new(body))
     }
 
-    async fn answer(&self, request: Request<Full<Bytes>>, token: Zeroizing<String>) -> Result<Answer, CallError> {
-        let max = self.terms.max_answer_bytes;
-        let response = self.client.request(request).await.map_err(|e| CallError::Unreachable(causes(&e)))?;
+    async fn execute(&self, request: Request<Full<Bytes>>, token: Zeroizing<String>) -> Result<Response, CallError> {
+        let max = self.options.max_response_bytes;
+        let response = self.client.request(request).await.map_err(|e| CallError::Unreachable(error_chain(&e)))?;
         let status = response.status().as_u16();
         let location = response.headers().get(LOCATION).and_then(|l| l.to_str().ok()).map(str::to_owned);
         let mut incoming = response.into_body();
-        let says = incoming.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-        let mut body = Zeroizing::new(Vec::with_capacity(says.unwrap_or(0).min(max)));
+        let content_length = incoming.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+        let mut body = Zeroizing::new(Vec::with_capacity(content_length.unwrap_or(0).min(max)));
         while let Some(frame) = incoming.frame().await {
-            let frame = frame.map_err(|e| CallError::Unreachable(causes(&e)))?;
-            let piece = frame.data_ref().map(Bytes::as_ref).unwrap_or_default();
-            if body.len() + piece.len() > max {
+            let frame = frame.map_err(|e| CallError::Unreachable(error_chain(&e)))?;
+            let chunk = frame.data_ref().map(Bytes::as_ref).unwrap_or_default();
+            if body.len() + chunk.len() > max {
                 return Err(CallError::TooLarge(max));
             }
-            if body.len() + piece.len() > body.capacity() {
+            if body.len() + chunk.len() > body.capacity() {
                 // A Vec that grows by itself frees its old buffer without zeroing it.
-                let mut larger = Zeroizing::new(Vec::with_capacity(2 * (body.len() + piece.len())));
+                let mut larger = Zeroizing::new(Vec::with_capacity(2 * (body.len() + chunk.len())));
                 larger.extend_from_slice(&body);
                 body = larger;
             }
-            body.extend_from_slice(piece);
+            body.extend_from_slice(chunk);
         }
-        Ok(Answer { status, location, body, token })
+        Ok(Response { status, location, body, token })
     }
 }
 
-impl Answer {
+impl Response {
     /// The messages of an `{"errors": [...]}` body, sanitized for use in an error. Empty if there are none.
     pub fn errors(&self) -> String {
-        self.clean(&serde_json::from_slice::<Refusal>(&self.body).unwrap_or_default().errors.join("; "))
+        self.sanitize(&serde_json::from_slice::<ErrorBody>(&self.body).unwrap_or_default().errors.join("; "))
     }
 
     /// Sanitizes text from the service for use in an error: one short line, with the token redacted.
-    pub fn clean(&self, text: &str) -> String {
+    pub fn sanitize(&self, text: &str) -> String {
         let mut text = if self.token.is_empty() { text.to_owned() } else { text.replace(self.token.as_str(), "***") };
         let line: String = text.split_whitespace().collect::<Vec<_>>().join(" ");
         text.zeroize();
-        line.chars().filter(|c| !c.is_control()).take(MAX_SAID_CHARS).collect()
+        line.chars().filter(|c| !c.is_control()).take(MAX_QUOTED_CHARS).collect()
     }
 }
 
@@ -231,23 +231,23 @@ pub fn base_url(address: &str, secrets: Option<&str>) -> Result<String, String> 
 }
 
 fn split(address: &str, secrets: Option<&str>) -> Result<(String, String), String> {
-    let wrong = |why: &str| format!("address {address:?} {why}; write https://HOST:PORT");
+    let invalid = |reason: &str| format!("address {address:?} {reason}; write https://HOST:PORT");
     // Checked first, because the other errors quote the address.
     if address.contains('@') {
         return Err("address contains a username or password; write https://HOST:PORT".to_owned());
     }
-    let uri: Uri = address.parse().map_err(|e| wrong(&format!("is invalid: {e}")))?;
-    let (Some(scheme), Some(host)) = (uri.scheme_str(), uri.host()) else { return Err(wrong("has no scheme or no host")) };
+    let uri: Uri = address.parse().map_err(|e| invalid(&format!("is invalid: {e}")))?;
+    let (Some(scheme), Some(host)) = (uri.scheme_str(), uri.host()) else { return Err(invalid("has no scheme or no host")) };
     if uri.query().is_some() {
-        return Err(wrong("has a query"));
+        return Err(invalid("has a query"));
     }
     let port = match (scheme, secrets) {
         ("https", _) => 443,
         ("http", Some(secrets)) if !is_loopback(host) => {
-            return Err(wrong(&format!("is not encrypted: {secrets} would be sent in plaintext")));
+            return Err(invalid(&format!("is not encrypted: {secrets} would be sent in plaintext")));
         }
         ("http", _) => 80,
-        _ => return Err(wrong("has an unsupported scheme")),
+        _ => return Err(invalid("has an unsupported scheme")),
     };
     let origin = format!("{scheme}://{}:{}", host.to_ascii_lowercase(), uri.port_u16().unwrap_or(port));
     Ok((origin, uri.path().trim_end_matches('/').to_owned()))

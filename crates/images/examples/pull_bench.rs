@@ -9,7 +9,7 @@
 mod registry;
 
 use flate2::{Compression, write::GzEncoder};
-use floe_images::{Images, Pull, Settings};
+use floe_images::{Images, PullRequest, Settings};
 use registry::{Image, Layer, Registry};
 use std::{
     io::Write,
@@ -25,12 +25,12 @@ const FILE_BYTES: usize = 20_000;
 fn main() {
     let mut args = std::env::args().skip(1);
     let rounds: usize = args.next().map_or(5, |n| n.parse().expect("the number of rounds"));
-    let folder = args.next().map_or_else(std::env::temp_dir, PathBuf::from);
+    let base_dir = args.next().map_or_else(std::env::temp_dir, PathBuf::from);
     let registry = Registry::start();
     let image = Image::new((0..LAYERS).map(layer).collect());
     let packed: usize = image.layers.iter().map(|layer| layer.packed.len()).sum();
     let unpacked: usize = image.layers.iter().map(|layer| layer.archive.len()).sum();
-    println!("{} MB in {LAYERS} layers, {} MB packed; folder {}", unpacked / 1_000_000, packed / 1_000_000, folder.display());
+    println!("{} MB in {LAYERS} layers, {} MB packed; folder {}", unpacked / 1_000_000, packed / 1_000_000, base_dir.display());
     registry.push("bench", "1", &image);
     registry.put("/v2/", "{}");
     let kind = "application/vnd.oci.image.manifest.v1+json";
@@ -40,51 +40,51 @@ fn main() {
     let name = registry.name("bench:1");
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        let dir = tempfile::tempdir_in(&folder).unwrap();
+        let dir = tempfile::tempdir_in(&base_dir).unwrap();
         ours.push(timed(|| pull(dir.path(), &name)));
         drop(dir);
-        let dir = tempfile::tempdir_in(&folder).unwrap();
+        let dir = tempfile::tempdir_in(&base_dir).unwrap();
         theirs.push(timed(|| podman(dir.path(), &name)));
     }
-    for (who, times) in [("floe", &mut ours), ("podman", &mut theirs)] {
+    for (tool, times) in [("floe", &mut ours), ("podman", &mut theirs)] {
         times.sort();
         let median = times.get(times.len() / 2).expect("a round");
         let rate = unpacked as f64 / 1e6 / median.as_secs_f64();
-        println!("{who:<8} median {:>7.2?}  longest {:>7.2?}  {rate:>4.0} MB/s", median, times.last().expect("a round"));
+        println!("{tool:<8} median {:>7.2?}  longest {:>7.2?}  {rate:>4.0} MB/s", median, times.last().expect("a round"));
     }
 }
 
 fn timed(work: impl FnOnce()) -> Duration {
     // Flush the previous run's dirty pages so that they do not count against this one.
     rustix::fs::sync();
-    let begun = Instant::now();
+    let start = Instant::now();
     work();
-    begun.elapsed()
+    start.elapsed()
 }
 
-fn pull(folder: &Path, name: &str) {
+fn pull(base_dir: &Path, name: &str) {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
-    let images = Images::open(folder, Settings::default()).unwrap();
-    let pull = Pull {
+    let images = Images::open(base_dir, Settings::default()).unwrap();
+    let pull = PullRequest {
         source: name.parse().unwrap(),
         credentials: None,
         force: false,
-        deadline: Duration::from_secs(600),
+        timeout: Duration::from_secs(600),
         user: "bench".to_owned(),
     };
     runtime.block_on(images.acquire(&pull, |_| {})).unwrap();
 }
 
-fn podman(folder: &Path, name: &str) {
-    let run = folder.join("run");
-    let done = Command::new("podman")
-        .args(["--root", folder.to_str().unwrap(), "--runroot", run.to_str().unwrap(), "--storage-driver", "overlay"])
+fn podman(base_dir: &Path, name: &str) {
+    let run = base_dir.join("run");
+    let output = Command::new("podman")
+        .args(["--root", base_dir.to_str().unwrap(), "--runroot", run.to_str().unwrap(), "--storage-driver", "overlay"])
         .args(["pull", "--quiet", "--tls-verify=false", name])
         .output()
         .expect("run podman (Debian package podman)");
-    assert!(done.status.success(), "podman: {}", String::from_utf8_lossy(&done.stderr));
+    assert!(output.status.success(), "podman: {}", String::from_utf8_lossy(&output.stderr));
     // podman leaves a mount on its storage directory.
-    let mount = folder.join("overlay");
+    let mount = base_dir.join("overlay");
     drop(Command::new("umount").arg(mount).output());
 }
 
@@ -92,15 +92,15 @@ fn podman(folder: &Path, name: &str) {
 fn layer(number: usize) -> Layer {
     let mut builder = tar::Builder::new(Vec::new());
     let mut seed = number as u64 + 1;
-    let mut draw = || {
+    let mut next_random = || {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         seed >> 33
     };
-    let words: Vec<[u8; 6]> = (0..4_096).map(|_| std::array::from_fn(|_| draw().to_le_bytes()[0])).collect();
+    let words: Vec<[u8; 6]> = (0..4_096).map(|_| std::array::from_fn(|_| next_random().to_le_bytes()[0])).collect();
     for file in 0..FILES {
         let mut content = Vec::with_capacity(FILE_BYTES + 6);
         while content.len() < FILE_BYTES {
-            content.extend(words.get(usize::try_from(draw()).unwrap() % words.len()).unwrap());
+            content.extend(words.get(usize::try_from(next_random()).unwrap() % words.len()).unwrap());
         }
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);

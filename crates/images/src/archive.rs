@@ -1,12 +1,12 @@
 //! `docker save` archives: a tar file with `manifest.json`, a configuration and the layers, which are tar files themselves.
 
 use crate::{
-    decompress::Unpacked,
+    decompress::Decompressor,
     error::{ImageError, LayerError},
     layer,
     layout::open,
     limits::{MAX_CONFIG_BYTES, MAX_LAYERS, MAX_MANIFEST_BYTES, MAX_UNPACKED_BYTES},
-    manifest::Packing,
+    manifest::LayerFormat,
     tarball,
 };
 use rustix::fs::{Mode, OFlags};
@@ -40,50 +40,50 @@ pub(crate) struct Contents {
 #[derive(Clone, Debug)]
 pub(crate) struct Span {
     file: Arc<File>,
-    from: u64,
-    bytes: u64,
+    offset: u64,
+    remaining: u64,
 }
 
 impl Span {
     fn whole(file: File) -> Self {
-        Self { file: Arc::new(file), from: 0, bytes: u64::MAX }
+        Self { file: Arc::new(file), offset: 0, remaining: u64::MAX }
     }
 
-    fn packing(&self) -> io::Result<Packing> {
+    fn detect_format(&self) -> io::Result<LayerFormat> {
         let mut magic = Vec::new();
         self.clone().take(4).read_to_end(&mut magic)?;
-        Ok(packing(&magic))
+        Ok(detect_format(&magic))
     }
 }
 
 impl Read for Span {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let most = buffer.len().min(usize::try_from(self.bytes).unwrap_or(usize::MAX));
-        let n = self.file.read_at(buffer.split_at_mut(most).0, self.from)?;
-        self.from += n as u64;
-        self.bytes -= n as u64;
+        let len = buffer.len().min(usize::try_from(self.remaining).unwrap_or(usize::MAX));
+        let n = self.file.read_at(buffer.split_at_mut(len).0, self.offset)?;
+        self.offset += n as u64;
+        self.remaining -= n as u64;
         Ok(n)
     }
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Wire {
+struct RawManifest {
     config: String,
     layers: Vec<String>,
 }
 
 /// Opens an archive for random access, because its layers may be in any order. A compressed one is decompressed once, into an unnamed
 /// file in the directory `temporary`.
-fn seekable(image: &str, path: &Path, temporary: &Path, stop: &CancellationToken) -> Result<Span, ImageError> {
-    let failed = |source| ImageError::Io { what: format!("decompress {} into {}", path.display(), temporary.display()), source };
-    let unusable = |why: String| ImageError::Unusable { image: image.to_owned(), why: format!("{}: {why}", path.display()) };
+fn seekable(image: &str, path: &Path, temp_dir: &Path, stop: &CancellationToken) -> Result<Span, ImageError> {
+    let failed = |source| ImageError::Io { what: format!("decompress {} into {}", path.display(), temp_dir.display()), source };
+    let unusable = |reason: String| ImageError::Unusable { image: image.to_owned(), reason: format!("{}: {reason}", path.display()) };
     let archive = Span::whole(open(image, path)?);
-    let mut reader = match archive.packing().map_err(failed)? {
-        Packing::Plain => return Ok(archive),
-        packing => Unpacked::new(archive, packing),
+    let mut reader = match archive.detect_format().map_err(failed)? {
+        LayerFormat::Plain => return Ok(archive),
+        format => Decompressor::new(archive, format),
     };
-    let copy = rustix::fs::open(temporary, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+    let copy = rustix::fs::open(temp_dir, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
     let copy = File::from(copy.map_err(|errno| failed(errno.into()))?);
     let (mut chunk, mut written) = (Vec::new(), 0);
     while written <= MAX_UNPACKED_BYTES {
@@ -91,7 +91,7 @@ fn seekable(image: &str, path: &Path, temporary: &Path, stop: &CancellationToken
             return Err(ImageError::Cancelled { image: image.to_owned() });
         }
         chunk.clear();
-        if reader.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk).map_err(|e| unusable(LayerError::Damaged(e).to_string()))? == 0 {
+        if reader.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk).map_err(|e| unusable(LayerError::Corrupt(e).to_string()))? == 0 {
             return Ok(Span::whole(copy));
         }
         copy.write_all_at(&chunk, written).map_err(failed)?;
@@ -101,35 +101,36 @@ fn seekable(image: &str, path: &Path, temporary: &Path, stop: &CancellationToken
 }
 
 /// Detects the compression from the magic bytes, because these archives record no layer media types.
-pub(crate) fn packing(begin: &[u8]) -> Packing {
-    match begin {
-        [0x1f, 0x8b, ..] => Packing::Gzip,
-        [0x28, 0xb5, 0x2f, 0xfd] => Packing::Zstd,
-        _ => Packing::Plain,
+pub(crate) fn detect_format(magic: &[u8]) -> LayerFormat {
+    match magic {
+        [0x1f, 0x8b, ..] => LayerFormat::Gzip,
+        [0x28, 0xb5, 0x2f, 0xfd] => LayerFormat::Zstd,
+        _ => LayerFormat::Plain,
     }
 }
 
 /// Indexes an archive and reads its manifest and configuration.
-pub(crate) fn contents(image: &str, path: &Path, temporary: &Path, stop: &CancellationToken) -> Result<Contents, ImageError> {
-    let unusable = |why: String| ImageError::Unusable { image: image.to_owned(), why };
+pub(crate) fn contents(image: &str, path: &Path, temp_dir: &Path, stop: &CancellationToken) -> Result<Contents, ImageError> {
+    let unusable = |reason: String| ImageError::Unusable { image: image.to_owned(), reason };
     let (mut links, mut spans) = (BTreeMap::<PathBuf, PathBuf>::new(), BTreeMap::<PathBuf, Span>::new());
-    let archive = seekable(image, path, temporary, stop)?;
-    tarball::each(BufReader::with_capacity(64 << 10, archive.clone()), |item| {
+    let archive = seekable(image, path, temp_dir, stop)?;
+    tarball::for_each(BufReader::with_capacity(64 << 10, archive.clone()), |item| {
         if stop.is_cancelled() {
             return Err(LayerError::Cancelled);
         }
-        let at = layer::path(&item.path)?;
+        let entry_path = layer::path(&item.path)?;
         match item.kind {
             // A layer that occurs twice in an image is stored as a link to the first copy.
             EntryType::Symlink | EntryType::Link if links.len() < MAX_FILES => {
-                let base = if item.kind == EntryType::Symlink { at.parent().unwrap_or(Path::new("")).to_owned() } else { PathBuf::new() };
-                links.insert(at, inside(&base, &String::from_utf8_lossy(&item.link)));
+                let base =
+                    if item.kind == EntryType::Symlink { entry_path.parent().unwrap_or(Path::new("")).to_owned() } else { PathBuf::new() };
+                links.insert(entry_path, resolve_link(&base, &String::from_utf8_lossy(&item.link)));
             }
             EntryType::Regular if spans.len() < MAX_FILES => {
-                spans.insert(at, Span { from: item.offset, bytes: item.size, ..archive.clone() });
+                spans.insert(entry_path, Span { offset: item.offset, remaining: item.size, ..archive.clone() });
             }
             EntryType::Regular | EntryType::Symlink | EntryType::Link => {
-                return Err(LayerError::Odd(format!("it has more than {MAX_FILES} files")));
+                return Err(LayerError::Invalid(format!("it has more than {MAX_FILES} files")));
             }
             _ => {}
         }
@@ -140,34 +141,36 @@ pub(crate) fn contents(image: &str, path: &Path, temporary: &Path, stop: &Cancel
         error => unusable(format!("{}: {error}", path.display())),
     })?;
     let limit = MAX_CONFIG_BYTES.max(MAX_MANIFEST_BYTES) as u64;
-    let small = |name: &Path| -> Result<Option<Vec<u8>>, ImageError> {
-        let Some(span) = spans.get(name).filter(|span| span.bytes <= limit) else { return Ok(None) };
+    let read_small = |name: &Path| -> Result<Option<Vec<u8>>, ImageError> {
+        let Some(span) = spans.get(name).filter(|span| span.remaining <= limit) else { return Ok(None) };
         let mut content = Vec::new();
         span.clone().read_to_end(&mut content).map_err(|source| ImageError::Io { what: format!("read {}", path.display()), source })?;
         Ok(Some(content))
     };
-    let manifest =
-        small(Path::new("manifest.json"))?.ok_or_else(|| unusable("it has no manifest.json: create it with docker save".to_owned()))?;
-    let images: Vec<Wire> = serde_json::from_slice(&manifest).map_err(|e| unusable(format!("its manifest.json cannot be read: {e}")))?;
-    let [wire] = images.as_slice() else {
+    let manifest = read_small(Path::new("manifest.json"))?
+        .ok_or_else(|| unusable("it has no manifest.json: create it with docker save".to_owned()))?;
+    let images: Vec<RawManifest> =
+        serde_json::from_slice(&manifest).map_err(|e| unusable(format!("its manifest.json cannot be read: {e}")))?;
+    let [entry] = images.as_slice() else {
         return Err(unusable(format!("its archive holds {} images: save one", images.len())));
     };
-    if wire.layers.len() > MAX_LAYERS {
-        return Err(unusable(format!("it has {} layers, and at most {MAX_LAYERS} are allowed", wire.layers.len())));
+    if entry.layers.len() > MAX_LAYERS {
+        return Err(unusable(format!("it has {} layers, and at most {MAX_LAYERS} are allowed", entry.layers.len())));
     }
-    let place = |name: &str| layer::path(name.as_bytes()).map_err(|e| unusable(e.to_string()));
-    let config = small(&place(&wire.config)?)?.ok_or_else(|| unusable(format!("its configuration {} is missing", wire.config)))?;
+    let normalize = |name: &str| layer::path(name.as_bytes()).map_err(|e| unusable(e.to_string()));
+    let config =
+        read_small(&normalize(&entry.config)?)?.ok_or_else(|| unusable(format!("its configuration {} is missing", entry.config)))?;
     let span = |name: &String| {
-        let at = place(name)?;
-        let at = links.get(&at).unwrap_or(&at);
-        spans.get(at).cloned().ok_or_else(|| unusable(format!("its layer {name} is missing")))
+        let entry_path = normalize(name)?;
+        let entry_path = links.get(&entry_path).unwrap_or(&entry_path);
+        spans.get(entry_path).cloned().ok_or_else(|| unusable(format!("its layer {name} is missing")))
     };
-    let layers = wire.layers.iter().map(span).collect::<Result<_, _>>()?;
+    let layers = entry.layers.iter().map(span).collect::<Result<_, _>>()?;
     Ok(Contents { config, layers })
 }
 
 /// Resolves a link target lexically, confined to the archive root.
-fn inside(base: &Path, target: &str) -> PathBuf {
+fn resolve_link(base: &Path, target: &str) -> PathBuf {
     let mut path = if target.starts_with('/') { PathBuf::new() } else { base.to_owned() };
     for part in target.split('/') {
         match part {
@@ -180,9 +183,9 @@ fn inside(base: &Path, target: &str) -> PathBuf {
 }
 
 /// Returns a reader for one of the archive's layers, and the layer's compression.
-pub(crate) fn layer(image: &str, span: Span) -> Result<(Box<dyn Read + Send>, Packing), ImageError> {
-    let packing = span.packing().map_err(|source| ImageError::Io { what: format!("read a layer of {image}"), source })?;
-    Ok((Box::new(span), packing))
+pub(crate) fn layer(image: &str, span: Span) -> Result<(Box<dyn Read + Send>, LayerFormat), ImageError> {
+    let format = span.detect_format().map_err(|source| ImageError::Io { what: format!("read a layer of {image}"), source })?;
+    Ok((Box::new(span), format))
 }
 
 #[cfg(test)]
@@ -213,12 +216,12 @@ mod tests {
 
     #[test]
     fn links_stay_inside() {
-        assert_eq!(inside(Path::new("b"), "../a/layer.tar"), Path::new("a/layer.tar"));
-        assert_eq!(inside(Path::new("b"), "../../../etc/passwd"), Path::new("etc/passwd"));
-        assert_eq!(inside(Path::new("b"), "/a/./x"), Path::new("a/x"));
+        assert_eq!(resolve_link(Path::new("b"), "../a/layer.tar"), Path::new("a/layer.tar"));
+        assert_eq!(resolve_link(Path::new("b"), "../../../etc/passwd"), Path::new("etc/passwd"));
+        assert_eq!(resolve_link(Path::new("b"), "/a/./x"), Path::new("a/x"));
         assert_eq!(
-            (packing(&[0x1f, 0x8b, 8, 0]), packing(&[0x28, 0xb5, 0x2f, 0xfd]), packing(b"")),
-            (Packing::Gzip, Packing::Zstd, Packing::Plain)
+            (detect_format(&[0x1f, 0x8b, 8, 0]), detect_format(&[0x28, 0xb5, 0x2f, 0xfd]), detect_format(b"")),
+            (LayerFormat::Gzip, LayerFormat::Zstd, LayerFormat::Plain)
         );
     }
 }

@@ -11,30 +11,30 @@ use std::{
 };
 
 /// A blob that is being fetched.
-pub(crate) struct Partial {
+pub(crate) struct PartialBlob {
     file: File,
     path: PathBuf,
     hash: Sha256,
     bytes: u64,
 }
 
-fn failed(what: &str, path: &Path, source: io::Error) -> ImageError {
+fn io_error(what: &str, path: &Path, source: io::Error) -> ImageError {
     ImageError::Io { what: format!("{what} {}", path.display()), source }
 }
 
-impl Partial {
+impl PartialBlob {
     /// Opens or resumes the partial download of a blob of `size` bytes.
     pub(crate) fn open(path: &Path, size: u64) -> Result<Self, ImageError> {
         let mut options = OpenOptions::new();
-        let file = options.read(true).append(true).create(true).mode(0o600).open(path).map_err(|e| failed("open", path, e))?;
+        let file = options.read(true).append(true).create(true).mode(0o600).open(path).map_err(|e| io_error("open", path, e))?;
         let mut partial = Self { file, path: path.to_owned(), hash: Sha256::new(), bytes: 0 };
-        let mut piece = vec![0; 64 << 10];
+        let mut chunk = vec![0; 64 << 10];
         loop {
-            let n = partial.file.read(&mut piece).map_err(|e| failed("read", path, e))?;
+            let n = partial.file.read(&mut chunk).map_err(|e| io_error("read", path, e))?;
             if n == 0 {
                 break;
             }
-            partial.hash.update(piece.get(..n).unwrap_or_default());
+            partial.hash.update(chunk.get(..n).unwrap_or_default());
             partial.bytes += n as u64;
         }
         // Larger than the blob, so the file holds something else.
@@ -51,17 +51,17 @@ impl Partial {
 
     /// Discards the downloaded bytes.
     pub(crate) fn restart(&mut self) -> Result<(), ImageError> {
-        self.file.set_len(0).map_err(|e| failed("empty", &self.path, e))?;
+        self.file.set_len(0).map_err(|e| io_error("empty", &self.path, e))?;
         self.hash = Sha256::new();
         self.bytes = 0;
         Ok(())
     }
 
     /// Appends a chunk.
-    pub(crate) fn write(&mut self, piece: &Bytes) -> Result<(), ImageError> {
-        self.file.write_all(piece).map_err(|e| failed("write", &self.path, e))?;
-        self.hash.update(piece);
-        self.bytes += piece.len() as u64;
+    pub(crate) fn write(&mut self, chunk: &Bytes) -> Result<(), ImageError> {
+        self.file.write_all(chunk).map_err(|e| io_error("write", &self.path, e))?;
+        self.hash.update(chunk);
+        self.bytes += chunk.len() as u64;
         Ok(())
     }
 
@@ -71,10 +71,10 @@ impl Partial {
     }
 
     /// Durably renames the file to `dest`.
-    pub(crate) fn keep(self, place: &Path) -> Result<(), ImageError> {
-        self.file.sync_all().map_err(|e| failed("write out", &self.path, e))?;
-        fs::rename(&self.path, place).map_err(|e| failed("rename", &self.path, e))?;
-        sync_folder(place)
+    pub(crate) fn commit(self, dest: &Path) -> Result<(), ImageError> {
+        self.file.sync_all().map_err(|e| io_error("write out", &self.path, e))?;
+        fs::rename(&self.path, dest).map_err(|e| io_error("rename", &self.path, e))?;
+        sync_parent_dir(dest)
     }
 
     /// Deletes the file, after a failed verification.
@@ -84,9 +84,9 @@ impl Partial {
 }
 
 /// Syncs the parent directory of `path`, making its directory entry durable.
-pub(crate) fn sync_folder(of: &Path) -> Result<(), ImageError> {
-    let folder = of.parent().unwrap_or(Path::new("/"));
-    File::open(folder).and_then(|f| f.sync_all()).map_err(|e| failed("write out", folder, e))
+pub(crate) fn sync_parent_dir(path: &Path) -> Result<(), ImageError> {
+    let dir = path.parent().unwrap_or(Path::new("/"));
+    File::open(dir).and_then(|f| f.sync_all()).map_err(|e| io_error("write out", dir, e))
 }
 
 /// Writes a small file atomically and durably: readers never see partial content.
@@ -98,8 +98,8 @@ pub(crate) fn write_file(path: &Path, content: &[u8]) -> Result<(), ImageError> 
         file.sync_all()?;
         fs::rename(&temporary, path)
     };
-    attempt().map_err(|e| failed("write", path, e))?;
-    sync_folder(path)
+    attempt().map_err(|e| io_error("write", path, e))?;
+    sync_parent_dir(path)
 }
 
 #[cfg(test)]
@@ -108,25 +108,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_fetched_is_gone_on_with() {
-        let folder = tempfile::tempdir().unwrap();
-        let (part, place) = (folder.path().join("x.part"), folder.path().join("x"));
-        Partial::open(&part, 6).unwrap().write(&Bytes::from_static(b"abc")).unwrap();
-        let mut again = Partial::open(&part, 6).unwrap();
-        assert_eq!(again.bytes(), 3);
-        again.write(&Bytes::from_static(b"def")).unwrap();
-        assert_eq!(again.digest(), Digest::of(b"abcdef"));
-        again.keep(&place).unwrap();
-        assert_eq!(fs::read(&place).unwrap(), b"abcdef");
+    fn partial_download_is_resumed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (part, dest) = (dir.path().join("x.part"), dir.path().join("x"));
+        PartialBlob::open(&part, 6).unwrap().write(&Bytes::from_static(b"abc")).unwrap();
+        let mut resumed = PartialBlob::open(&part, 6).unwrap();
+        assert_eq!(resumed.bytes(), 3);
+        resumed.write(&Bytes::from_static(b"def")).unwrap();
+        assert_eq!(resumed.digest(), Digest::of(b"abcdef"));
+        resumed.commit(&dest).unwrap();
+        assert_eq!(fs::read(&dest).unwrap(), b"abcdef");
         assert!(!part.exists());
     }
 
     #[test]
-    fn what_is_too_much_is_begun_anew() {
-        let folder = tempfile::tempdir().unwrap();
-        let part = folder.path().join("x.part");
+    fn oversized_partial_download_is_restarted() {
+        let dir = tempfile::tempdir().unwrap();
+        let part = dir.path().join("x.part");
         fs::write(&part, "too much").unwrap();
-        let mut partial = Partial::open(&part, 3).unwrap();
+        let mut partial = PartialBlob::open(&part, 3).unwrap();
         assert_eq!(partial.bytes(), 0);
         partial.write(&Bytes::from_static(b"abc")).unwrap();
         assert_eq!((partial.digest(), fs::read(&part).unwrap().as_slice()), (Digest::of(b"abc"), &b"abc"[..]));

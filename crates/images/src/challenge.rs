@@ -71,7 +71,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn challenges_as_registries_write_them() {
+    fn parses_registry_challenges() {
         let bearer =
             |realm: &str, service: Option<&str>| Some(Challenge::Bearer { realm: realm.to_owned(), service: service.map(str::to_owned) });
         let scoped = r#"Bearer realm="https://auth.x/token",service="reg, x",scope="repository:a/b:pull,push""#;
@@ -86,7 +86,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_header_is_too_odd(header in "\\PC{0,80}") {
+        fn parse_never_panics(header in "\\PC{0,80}") {
             let _ = parse(&header);
         }
     }

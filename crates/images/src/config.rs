@@ -56,32 +56,32 @@ pub struct Command {
 pub(crate) enum BadConfig {
     #[error("its configuration cannot be read: {0}")]
     Unreadable(String),
-    #[error("it is for {found}, but this node needs {wanted}: build it for that platform, or add a constraint on ${{attr.kernel.arch}}")]
-    Platform { wanted: Platform, found: String },
+    #[error("it is for {found}, but this node needs {expected}: build it for that platform, or add a constraint on ${{attr.kernel.arch}}")]
+    Platform { expected: Platform, found: String },
     #[error("its manifest names {manifest} layers and its configuration {config}")]
     Layers { manifest: usize, config: usize },
 }
 
 #[derive(Deserialize)]
-struct Wire {
+struct RawConfig {
     #[serde(default)]
     architecture: String,
     #[serde(default)]
     os: String,
     #[serde(default)]
-    config: Option<WireRun>,
-    rootfs: WireRoot,
+    config: Option<RawContainerConfig>,
+    rootfs: RawRootfs,
 }
 
 #[derive(Deserialize)]
-struct WireRoot {
+struct RawRootfs {
     #[serde(default)]
     diff_ids: Option<Vec<Digest>>,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-struct WireRun {
+struct RawContainerConfig {
     user: Option<String>,
     env: Option<Vec<String>>,
     entrypoint: Option<Vec<String>>,
@@ -92,29 +92,29 @@ struct WireRun {
 }
 
 /// Parses the configuration of an image with `layers` layers. Also returns the diff IDs (digests of the uncompressed layers), lowest first.
-pub(crate) fn read(content: &[u8], platform: &Platform, layers: usize) -> Result<(ImageConfig, Vec<Digest>), BadConfig> {
-    let wire: Wire = serde_json::from_slice(content).map_err(|e| BadConfig::Unreadable(e.to_string()))?;
-    let ids = wire.rootfs.diff_ids.unwrap_or_default();
+pub(crate) fn parse(content: &[u8], platform: &Platform, layers: usize) -> Result<(ImageConfig, Vec<Digest>), BadConfig> {
+    let raw: RawConfig = serde_json::from_slice(content).map_err(|e| BadConfig::Unreadable(e.to_string()))?;
+    let ids = raw.rootfs.diff_ids.unwrap_or_default();
     if ids.len() != layers || ids.len() > MAX_LAYERS {
         return Err(BadConfig::Layers { manifest: layers, config: ids.len() });
     }
-    let fits = |found: &str, wanted: &str| found.is_empty() || found == wanted;
-    let is_wasm = wire.architecture == WASM;
-    if !is_wasm && (!fits(&wire.os, "linux") || !fits(&wire.architecture, &platform.architecture)) {
-        return Err(BadConfig::Platform { wanted: platform.clone(), found: format!("{}/{}", wire.os, wire.architecture) });
+    let matches = |found: &str, expected: &str| found.is_empty() || found == expected;
+    let is_wasm = raw.architecture == WASM;
+    if !is_wasm && (!matches(&raw.os, "linux") || !matches(&raw.architecture, &platform.architecture)) {
+        return Err(BadConfig::Platform { expected: platform.clone(), found: format!("{}/{}", raw.os, raw.architecture) });
     }
-    let run = wire.config.unwrap_or_default();
-    let env = run.env.unwrap_or_default();
+    let container = raw.config.unwrap_or_default();
+    let env = container.env.unwrap_or_default();
     let env = env.iter().filter_map(|line| line.split_once('=')).filter(|(key, _)| !key.is_empty());
     let config = ImageConfig {
-        user: run.user.unwrap_or_default(),
+        user: container.user.unwrap_or_default(),
         env: env.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
-        entrypoint: run.entrypoint.unwrap_or_default(),
-        cmd: run.cmd.unwrap_or_default(),
-        work_dir: run.working_dir.unwrap_or_default(),
-        stop_signal: run.stop_signal.unwrap_or_default(),
+        entrypoint: container.entrypoint.unwrap_or_default(),
+        cmd: container.cmd.unwrap_or_default(),
+        work_dir: container.working_dir.unwrap_or_default(),
+        stop_signal: container.stop_signal.unwrap_or_default(),
         is_wasm,
-        volumes: run.volumes.unwrap_or_default().into_keys().collect(),
+        volumes: container.volumes.unwrap_or_default().into_keys().collect(),
     };
     Ok((config, ids))
 }
@@ -122,17 +122,17 @@ pub(crate) fn read(content: &[u8], platform: &Platform, layers: usize) -> Result
 impl ImageConfig {
     /// The command line: the entrypoint followed by the command. `None` if neither the image nor the job names a program.
     pub fn command(&self, job: &Overrides) -> Option<Command> {
-        let mut words = job.entrypoint.clone().unwrap_or_else(|| self.entrypoint.clone());
+        let mut argv = job.entrypoint.clone().unwrap_or_else(|| self.entrypoint.clone());
         // Job files clear the entrypoint by setting it to a single empty string.
-        words.retain(|word| !word.is_empty());
+        argv.retain(|arg| !arg.is_empty());
         if job.command.is_some() || job.args.is_some() {
-            words.extend(job.command.iter().filter(|c| !c.is_empty()).cloned());
-            words.extend(job.args.iter().flatten().cloned());
+            argv.extend(job.command.iter().filter(|c| !c.is_empty()).cloned());
+            argv.extend(job.args.iter().flatten().cloned());
         } else if job.entrypoint.is_none() {
-            words.extend(self.cmd.iter().cloned());
+            argv.extend(self.cmd.iter().cloned());
         }
-        let mut words = words.into_iter();
-        Some(Command { program: words.next()?, args: words.collect() })
+        let mut argv = argv.into_iter();
+        Some(Command { program: argv.next()?, args: argv.collect() })
     }
 }
 
@@ -142,25 +142,25 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn texts(words: &[&str]) -> Vec<String> {
-        words.iter().map(|w| (*w).to_owned()).collect()
+    fn strings(argv: &[&str]) -> Vec<String> {
+        argv.iter().map(|w| (*w).to_owned()).collect()
     }
 
     #[test]
-    fn entrypoint_and_command_are_put_together() {
-        let image = ImageConfig { entrypoint: texts(&["/entry"]), cmd: texts(&["serve", "-x"]), ..ImageConfig::default() };
+    fn entrypoint_and_command_are_combined() {
+        let image = ImageConfig { entrypoint: strings(&["/entry"]), cmd: strings(&["serve", "-x"]), ..ImageConfig::default() };
         let run = |entrypoint: Option<&[&str]>, command: Option<&str>, args: Option<&[&str]>| {
-            let job = Overrides { entrypoint: entrypoint.map(texts), command: command.map(str::to_owned), args: args.map(texts) };
+            let job = Overrides { entrypoint: entrypoint.map(strings), command: command.map(str::to_owned), args: args.map(strings) };
             image.command(&job).map(|c| [vec![c.program], c.args].concat().join(" "))
         };
-        let words = |text: &str| Some(text.to_owned());
-        assert_eq!(run(None, None, None), words("/entry serve -x"));
-        assert_eq!(run(None, None, Some(&["-y"])), words("/entry -y"));
-        assert_eq!(run(None, Some("go"), Some(&["-y"])), words("/entry go -y"));
-        assert_eq!(run(None, Some("go"), None), words("/entry go"));
-        assert_eq!(run(Some(&["/other", "-z"]), None, None), words("/other -z"));
-        assert_eq!(run(Some(&["/other"]), Some("go"), None), words("/other go"));
-        assert_eq!(run(Some(&[""]), Some("go"), None), words("go"));
+        let some = |text: &str| Some(text.to_owned());
+        assert_eq!(run(None, None, None), some("/entry serve -x"));
+        assert_eq!(run(None, None, Some(&["-y"])), some("/entry -y"));
+        assert_eq!(run(None, Some("go"), Some(&["-y"])), some("/entry go -y"));
+        assert_eq!(run(None, Some("go"), None), some("/entry go"));
+        assert_eq!(run(Some(&["/other", "-z"]), None, None), some("/other -z"));
+        assert_eq!(run(Some(&["/other"]), Some("go"), None), some("/other go"));
+        assert_eq!(run(Some(&[""]), Some("go"), None), some("go"));
         assert_eq!(run(Some(&[""]), None, None), None);
         assert_eq!(ImageConfig::default().command(&Overrides::default()), None);
     }
@@ -180,13 +180,16 @@ mod tests {
             .to_string()
         };
         let amd64 = Platform::of("x86_64");
-        let (config, ids) = read(text("amd64").as_bytes(), &amd64, 1).unwrap();
+        let (config, ids) = parse(text("amd64").as_bytes(), &amd64, 1).unwrap();
         assert_eq!((ids, config.work_dir.as_str(), config.user.as_str()), (vec![id], "/w", "7"));
         assert_eq!(config.env, [("A", "1"), ("B", "x=y")].map(|(k, v)| (k.to_owned(), v.to_owned())).into());
         assert!(
-            read(text("arm64").as_bytes(), &amd64, 1).unwrap_err().to_string().contains("for linux/arm64, but this node needs linux/amd64")
+            parse(text("arm64").as_bytes(), &amd64, 1)
+                .unwrap_err()
+                .to_string()
+                .contains("for linux/arm64, but this node needs linux/amd64")
         );
-        assert!(read(text("amd64").as_bytes(), &amd64, 2).unwrap_err().to_string().contains("2 layers"));
-        assert!(read(b"{}", &amd64, 0).is_err());
+        assert!(parse(text("amd64").as_bytes(), &amd64, 2).unwrap_err().to_string().contains("2 layers"));
+        assert!(parse(b"{}", &amd64, 0).is_err());
     }
 }

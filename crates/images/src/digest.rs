@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_are_read_as_they_are_written() {
+    fn digests_round_trip() {
         let empty = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(Digest::of(b"").to_string(), empty);
         assert_eq!(empty.parse::<Digest>().unwrap(), Digest::of(b""));

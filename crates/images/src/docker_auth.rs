@@ -69,7 +69,7 @@ impl DockerAuth {
         };
         let program = if name.starts_with('/') { name.clone() } else { format!("docker-credential-{name}") };
         let server = if registry == "docker.io" { "https://index.docker.io/v1/" } else { registry };
-        let entry = tokio::time::timeout(HELPER_TIMEOUT, ask(&program, server)).await.map_err(io::Error::from).flatten();
+        let entry = tokio::time::timeout(HELPER_TIMEOUT, run_helper(&program, server)).await.map_err(io::Error::from).flatten();
         entry.map_err(|error| format!("credential helper {program}: {error}"))?.credentials()
     }
 }
@@ -89,7 +89,7 @@ fn lookup<'a, T>(map: &'a BTreeMap<String, T>, registry: &str) -> Option<&'a T> 
     map.iter().find(|(key, _)| matches(key)).map(|(_, value)| value)
 }
 
-async fn ask(program: &str, server: &str) -> io::Result<Entry> {
+async fn run_helper(program: &str, server: &str) -> io::Result<Entry> {
     let mut child =
         tokio::process::Command::new(program).arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     if let Some(mut stdin) = child.stdin.take() {

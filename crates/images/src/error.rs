@@ -13,57 +13,59 @@ pub enum ImageError {
     #[error(transparent)]
     Name(#[from] BadReference),
     /// The image does not exist, or is hidden from anonymous clients.
-    #[error("image {image} does not exist in {place}, or needs credentials: check its name and tag, or give auth")]
-    Missing {
+    #[error("image {image} does not exist in {location}, or needs credentials: check its name and tag, or give auth")]
+    NotFound {
         /// The image.
         image: String,
         /// The registry or path that was searched.
-        place: String,
+        location: String,
     },
     /// The credentials were rejected.
-    #[error("{place} refuses image {image} (status {status}): check the credentials in auth or in client.images.registry")]
+    #[error("{location} refuses image {image} (status {status}): check the credentials in auth or in client.images.registry")]
     Denied {
         /// The image.
         image: String,
         /// The server that rejected them.
-        place: String,
+        location: String,
         /// The HTTP status.
         status: u16,
     },
     /// The registry's pull limit is used up.
-    #[error("registry {place} rate-limits pulls of image {image} (status 429): log in (auth, or client.images.registry) or use a mirror")]
+    #[error(
+        "registry {location} rate-limits pulls of image {image} (status 429): log in (auth, or client.images.registry) or use a mirror"
+    )]
     RateLimited {
         /// The image.
         image: String,
         /// The registry.
-        place: String,
+        location: String,
     },
     /// Another error, with the registry's own message.
     #[error("{0}; registry message: {1}")]
     Explained(Box<ImageError>, String),
     /// The registry cannot be reached.
-    #[error("registry {place} cannot be reached for image {image}: {why}")]
+    #[error("registry {location} cannot be reached for image {image}: {reason}")]
     Unreachable {
         /// The image.
         image: String,
         /// The registry.
-        place: String,
+        location: String,
         /// The cause.
-        why: String,
+        reason: String,
     },
     /// The registry returned an invalid or unexpected response.
-    #[error("registry {place} returned an invalid response for image {image}: {why}")]
-    Answer {
+    #[error("registry {location} returned an invalid response for image {image}: {reason}")]
+    InvalidResponse {
         /// The image.
         image: String,
         /// The registry.
-        place: String,
+        location: String,
         /// The problem with the response.
-        why: String,
+        reason: String,
     },
     /// Downloaded content does not match its digest.
     #[error(
-        "{what} of image {image} has the digest {found}, but {wanted} was expected: it was modified in transit or in the registry; push it \
+        "{what} of image {image} has the digest {found}, but {expected} was expected: it was modified in transit or in the registry; push it \
          again"
     )]
     Digest {
@@ -74,29 +76,29 @@ pub enum ImageError {
         /// The digest of the received content.
         found: Digest,
         /// The expected digest.
-        wanted: Digest,
+        expected: Digest,
     },
     /// This node cannot run the image.
-    #[error("image {image} cannot be run: {why}")]
+    #[error("image {image} cannot be run: {reason}")]
     Unusable {
         /// The image.
         image: String,
         /// The reason.
-        why: String,
+        reason: String,
     },
     /// A layer is malformed or malicious.
-    #[error("layer {layer} of image {image} was refused: {why}")]
-    Hostile {
+    #[error("layer {layer} of image {image} was refused: {reason}")]
+    BadLayer {
         /// The image.
         image: String,
         /// The layer's digest.
         layer: Digest,
         /// The reason.
-        why: String,
+        reason: String,
     },
     /// A local image is outside the allowed directories.
     #[error("image {image}: {path} is not in an allowed image directory: add one to client.images.sources")]
-    Folder {
+    PathNotAllowed {
         /// The image.
         image: String,
         /// The image's directory or file.
@@ -132,10 +134,10 @@ pub enum ImageError {
 
 impl ImageError {
     /// The underlying error, without the `Shared` and `Explained` wrappers.
-    pub fn own(&self) -> &ImageError {
+    pub fn inner(&self) -> &ImageError {
         match self {
-            ImageError::Shared(error) => error.own(),
-            ImageError::Explained(error, _) => error.own(),
+            ImageError::Shared(error) => error.inner(),
+            ImageError::Explained(error, _) => error.inner(),
             error => error,
         }
     }
@@ -146,14 +148,14 @@ impl ImageError {
             ImageError::Shared(error) => error.is_fatal(),
             ImageError::Explained(error, _) => error.is_fatal(),
             ImageError::Name(_)
-            | ImageError::Missing { .. }
+            | ImageError::NotFound { .. }
             | ImageError::Denied { .. }
             | ImageError::Unusable { .. }
-            | ImageError::Hostile { .. }
-            | ImageError::Folder { .. } => true,
+            | ImageError::BadLayer { .. }
+            | ImageError::PathNotAllowed { .. } => true,
             ImageError::Unreachable { .. }
             | ImageError::RateLimited { .. }
-            | ImageError::Answer { .. }
+            | ImageError::InvalidResponse { .. }
             | ImageError::Digest { .. }
             | ImageError::Io { .. }
             | ImageError::Timeout { .. }
@@ -168,17 +170,17 @@ pub(crate) enum LayerError {
     #[error("{0}")]
     Path(#[from] BadPath),
     #[error("{0}")]
-    Odd(String),
+    Invalid(String),
     #[error("it has more than {MAX_ENTRIES} entries")]
-    Entries,
+    TooManyEntries,
     #[error("the unpacked image has more than {MAX_UNPACKED_BYTES} bytes: possible decompression bomb")]
     Bomb,
     #[error("it is damaged: {0}")]
-    Damaged(io::Error),
+    Corrupt(io::Error),
     #[error("it was cancelled")]
     Cancelled,
-    #[error("received {found} instead of {wanted}")]
-    Digest { found: Digest, wanted: Digest },
+    #[error("received {found} instead of {expected}")]
+    Digest { found: Digest, expected: Digest },
     #[error("{what}: {source}")]
     Io {
         what: String,
@@ -193,13 +195,13 @@ impl LayerError {
     }
 
     /// Converts to an [`ImageError`] for the given image and layer.
-    pub(crate) fn of(self, image: &str, layer: Digest) -> ImageError {
+    pub(crate) fn into_image_error(self, image: &str, layer: Digest) -> ImageError {
         let image = image.to_owned();
         match self {
             Self::Io { what, source } => ImageError::Io { what: format!("unpack image {image}: {what}"), source },
             Self::Cancelled => ImageError::Cancelled { image },
-            Self::Digest { found, wanted } => ImageError::Digest { image, what: format!("layer {layer}"), found, wanted },
-            other => ImageError::Hostile { image, layer, why: other.to_string() },
+            Self::Digest { found, expected } => ImageError::Digest { image, what: format!("layer {layer}"), found, expected },
+            other => ImageError::BadLayer { image, layer, reason: other.to_string() },
         }
     }
 }
@@ -207,10 +209,10 @@ impl LayerError {
 /// Constructors for unusable manifests and configurations.
 impl ImageError {
     pub(crate) fn manifest(image: &str, error: &BadManifest) -> Self {
-        Self::Unusable { image: image.to_owned(), why: error.to_string() }
+        Self::Unusable { image: image.to_owned(), reason: error.to_string() }
     }
 
     pub(crate) fn config(image: &str, error: &BadConfig) -> Self {
-        Self::Unusable { image: image.to_owned(), why: error.to_string() }
+        Self::Unusable { image: image.to_owned(), reason: error.to_string() }
     }
 }

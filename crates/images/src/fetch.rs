@@ -1,43 +1,43 @@
 //! Downloads a blob from a registry to disk, retrying for as long as it makes progress.
 
-use crate::{blob::Partial, error::ImageError, manifest::Blob, registry::Repository, store::Store};
+use crate::{blob::PartialBlob, error::ImageError, manifest::Blob, registry::Repository, store::Store};
 
 /// Maximum consecutive attempts without progress per layer.
-const LAYER_TRIES: u32 = 5;
+const MAX_ATTEMPTS: u32 = 5;
 
 /// Downloads a blob into the store, resuming an earlier partial download.
-pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, came: impl Fn(u64)) -> Result<(), ImageError> {
-    let place = store.blob(&blob.digest);
-    if tokio::fs::try_exists(&place).await.unwrap_or(false) {
-        came(blob.size);
+pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, on_progress: impl Fn(u64)) -> Result<(), ImageError> {
+    let dest = store.blob_path(&blob.digest);
+    if tokio::fs::try_exists(&dest).await.unwrap_or(false) {
+        on_progress(blob.size);
         return Ok(());
     }
-    let (part, size) = (store.part(&blob.digest), blob.size);
-    let mut partial = blocking(move || Partial::open(&part, size)).await?;
-    came(partial.bytes());
-    let mut tries = 1;
+    let (part, size) = (store.partial_path(&blob.digest), blob.size);
+    let mut partial = blocking(move || PartialBlob::open(&part, size)).await?;
+    on_progress(partial.bytes());
+    let mut attempts = 1;
     while partial.bytes() < blob.size {
         let before = partial.bytes();
-        let (back, outcome) = append(repository, blob, partial, &came).await?;
-        partial = back;
+        let (returned, outcome) = append(repository, blob, partial, &on_progress).await?;
+        partial = returned;
         match outcome {
             Ok(()) => {}
-            Err(error) if tries == LAYER_TRIES || error.is_fatal() => return Err(error),
+            Err(error) if attempts == MAX_ATTEMPTS || error.is_fatal() => return Err(error),
             Err(error) => {
                 tracing::debug!(%error, digest = %blob.digest, "resuming a layer download");
                 // Progress resets the attempt count.
-                tries = if partial.bytes() > before { 1 } else { tries + 1 };
+                attempts = if partial.bytes() > before { 1 } else { attempts + 1 };
             }
         }
     }
     blocking(move || Ok((partial.digest(), partial))).await.and_then(|(found, partial)| {
         if found == blob.digest {
-            return partial.keep(&place);
+            return partial.commit(&dest);
         }
         // Otherwise the next attempt would resume from the corrupt file.
         partial.discard();
         let image = repository.image();
-        Err(ImageError::Digest { image, what: format!("layer {}", blob.digest), found, wanted: blob.digest })
+        Err(ImageError::Digest { image, what: format!("layer {}", blob.digest), found, expected: blob.digest })
     })
 }
 
@@ -45,30 +45,30 @@ pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, c
 async fn append(
     repository: &Repository,
     blob: &Blob,
-    mut partial: Partial,
-    came: &impl Fn(u64),
-) -> Result<(Partial, Result<(), ImageError>), ImageError> {
-    let mut pieces = match repository.layer(blob, partial.bytes()).await {
-        Ok(pieces) => pieces,
+    mut partial: PartialBlob,
+    on_progress: &impl Fn(u64),
+) -> Result<(PartialBlob, Result<(), ImageError>), ImageError> {
+    let mut body = match repository.layer(blob, partial.bytes()).await {
+        Ok(body) => body,
         Err(error) => return Ok((partial, Err(error))),
     };
-    if !pieces.goes_on && partial.bytes() > 0 {
+    if !body.is_resumed && partial.bytes() > 0 {
         partial.restart()?;
     }
     loop {
-        let piece = match repository.piece(&mut pieces).await {
-            Ok(Some(piece)) => piece,
-            Ok(None) if partial.bytes() < blob.size => return Ok((partial, Err(repository.cut_short(blob)))),
+        let chunk = match repository.next_chunk(&mut body).await {
+            Ok(Some(chunk)) => chunk,
+            Ok(None) if partial.bytes() < blob.size => return Ok((partial, Err(repository.truncated(blob)))),
             Ok(None) => return Ok((partial, Ok(()))),
             Err(error) => return Ok((partial, Err(error))),
         };
-        let length = u64::try_from(piece.len()).unwrap_or(u64::MAX);
+        let length = u64::try_from(chunk.len()).unwrap_or(u64::MAX);
         if partial.bytes().saturating_add(length) > blob.size {
             partial.discard();
             return Err(repository.too_long(blob));
         }
-        partial = blocking(move || partial.write(&piece).map(|()| partial)).await?;
-        came(length);
+        partial = blocking(move || partial.write(&chunk).map(|()| partial)).await?;
+        on_progress(length);
     }
 }
 

@@ -14,71 +14,78 @@ use std::{
 };
 
 /// Maximum nesting depth of image indexes.
-const MAX_INDEXES: usize = 4;
+const MAX_INDEX_DEPTH: usize = 4;
 
 /// Opens a local regular file, without blocking on FIFOs or devices.
 pub(crate) fn open(image: &str, path: &Path) -> Result<File, ImageError> {
     let failed = |source: io::Error| match source.kind() {
-        io::ErrorKind::NotFound => ImageError::Missing { image: image.to_owned(), place: path.display().to_string() },
+        io::ErrorKind::NotFound => ImageError::NotFound { image: image.to_owned(), location: path.display().to_string() },
         _ => ImageError::Io { what: format!("open {} of image {image}", path.display()), source },
     };
     let file = OpenOptions::new().read(true).custom_flags(rustix::fs::OFlags::NONBLOCK.bits().cast_signed()).open(path).map_err(failed)?;
     let is_file = file.metadata().map_err(failed)?.is_file();
-    if is_file { Ok(file) } else { Err(ImageError::Unusable { image: image.to_owned(), why: format!("{} is not a file", path.display()) }) }
+    if is_file {
+        Ok(file)
+    } else {
+        Err(ImageError::Unusable { image: image.to_owned(), reason: format!("{} is not a file", path.display()) })
+    }
 }
 
-fn small(image: &str, path: &Path, max_bytes: usize) -> Result<Vec<u8>, ImageError> {
+fn read_bounded(image: &str, path: &Path, max_bytes: usize) -> Result<Vec<u8>, ImageError> {
     let mut content = Vec::new();
     let limit = u64::try_from(max_bytes).unwrap_or(u64::MAX).saturating_add(1);
     let read = open(image, path)?.take(limit).read_to_end(&mut content);
     read.map_err(|source| ImageError::Io { what: format!("read {}", path.display()), source })?;
     if content.len() > max_bytes {
-        return Err(ImageError::Unusable { image: image.to_owned(), why: format!("{} has more than {max_bytes} bytes", path.display()) });
+        return Err(ImageError::Unusable {
+            image: image.to_owned(),
+            reason: format!("{} has more than {max_bytes} bytes", path.display()),
+        });
     }
     Ok(content)
 }
 
 /// The path of a blob in a layout.
-pub(crate) fn blob_path(folder: &Path, digest: &Digest) -> PathBuf {
-    folder.join("blobs/sha256").join(digest.hex())
+pub(crate) fn blob_path(dir: &Path, digest: &Digest) -> PathBuf {
+    dir.join("blobs/sha256").join(digest.hex())
 }
 
-fn blob(image: &str, folder: &Path, digest: &Digest, what: &str, max_bytes: usize) -> Result<Vec<u8>, ImageError> {
-    let content = small(image, &blob_path(folder, digest), max_bytes)?;
+fn read_blob(image: &str, dir: &Path, digest: &Digest, what: &str, max_bytes: usize) -> Result<Vec<u8>, ImageError> {
+    let content = read_bounded(image, &blob_path(dir, digest), max_bytes)?;
     let found = Digest::of(&content);
     if found == *digest {
         return Ok(content);
     }
-    Err(ImageError::Digest { image: image.to_owned(), what: what.to_owned(), found, wanted: *digest })
+    Err(ImageError::Digest { image: image.to_owned(), what: what.to_owned(), found, expected: *digest })
 }
 
 /// Reads an image's manifest, the manifest's digest, and the configuration.
-pub(crate) fn read(image: &str, folder: &Path, tag: Option<&str>, platform: &Platform) -> Result<(Manifest, Digest, Vec<u8>), ImageError> {
+pub(crate) fn read(image: &str, dir: &Path, tag: Option<&str>, platform: &Platform) -> Result<(Manifest, Digest, Vec<u8>), ImageError> {
     let bad = |e| ImageError::manifest(image, &e);
-    let index = small(image, &folder.join("index.json"), MAX_MANIFEST_BYTES)?;
-    let mut next: Blob = match manifest::tagged(&index, tag).map_err(bad)? {
+    let index = read_bounded(image, &dir.join("index.json"), MAX_MANIFEST_BYTES)?;
+    let mut next: Blob = match manifest::find_tag(&index, tag).map_err(bad)? {
         Ok(found) => found,
         // Several untagged entries may be one multi-platform image.
-        Err(names) if tag.is_none() && names.iter().all(String::is_empty) => match manifest::read(&index, platform).map_err(bad)? {
-            Document::Elsewhere(found) => found,
+        Err(names) if tag.is_none() && names.iter().all(String::is_empty) => match manifest::parse(&index, platform).map_err(bad)? {
+            Document::Index(found) => found,
             Document::Image(_) => {
-                return Err(ImageError::Unusable { image: image.to_owned(), why: "index.json is not an image index".to_owned() });
+                return Err(ImageError::Unusable { image: image.to_owned(), reason: "index.json is not an image index".to_owned() });
             }
         },
         Err(names) => {
             let names = names.iter().filter(|n| !n.is_empty()).map(String::as_str).collect::<Vec<_>>().join(", ");
-            return Err(ImageError::Unusable { image: image.to_owned(), why: format!("name one of its tags: {names}") });
+            return Err(ImageError::Unusable { image: image.to_owned(), reason: format!("name one of its tags: {names}") });
         }
     };
-    for _ in 0..MAX_INDEXES {
-        let content = blob(image, folder, &next.digest, "the manifest", MAX_MANIFEST_BYTES)?;
-        match manifest::read(&content, platform).map_err(bad)? {
-            Document::Elsewhere(found) => next = found,
+    for _ in 0..MAX_INDEX_DEPTH {
+        let content = read_blob(image, dir, &next.digest, "the manifest", MAX_MANIFEST_BYTES)?;
+        match manifest::parse(&content, platform).map_err(bad)? {
+            Document::Index(found) => next = found,
             Document::Image(manifest) => {
-                let config = blob(image, folder, &manifest.config.digest, "the configuration", MAX_CONFIG_BYTES)?;
+                let config = read_blob(image, dir, &manifest.config.digest, "the configuration", MAX_CONFIG_BYTES)?;
                 return Ok((manifest, next.digest, config));
             }
         }
     }
-    Err(ImageError::Unusable { image: image.to_owned(), why: format!("more than {MAX_INDEXES} nested image indexes") })
+    Err(ImageError::Unusable { image: image.to_owned(), reason: format!("more than {MAX_INDEX_DEPTH} nested image indexes") })
 }

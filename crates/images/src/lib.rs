@@ -1,8 +1,8 @@
 //! Container images: resolved by reference, pulled from registries, directories and archives, unpacked once, and cached while in use.
 //!
 //! The decision logic is pure and does no I/O: reference parsing ([`reference`]), platform selection ([`manifest`]), container defaults
-//! ([`config`]), layer entry semantics ([`layer`]), authentication challenges ([`challenge`]) and garbage collection ([`collect`]). These
-//! tasks do the I/O:
+//! ([`config`]), layer entry semantics ([`layer`]), authentication challenges ([`challenge`]) and garbage collection ([`gc`]). These tasks
+//! do the I/O:
 //!
 //! | task | input | output |
 //! |---|---|---|
@@ -18,39 +18,39 @@
 mod archive;
 mod blob;
 mod challenge;
-mod collect;
 mod config;
 mod decompress;
 mod digest;
+mod dir_archive;
 mod docker_auth;
 mod error;
 mod fetch;
-mod folders;
+mod gc;
 mod layer;
+mod layer_dir;
 mod layout;
 mod limits;
 mod manifest;
-mod place;
-mod plain;
 mod pull;
+mod pull_task;
 mod reference;
 mod registry;
 mod settings;
 mod store;
+mod tar_reader;
 mod tarball;
 mod unpack;
-mod work;
 
-pub use collect::Keep;
 pub use config::{Command, ImageConfig, Overrides};
 pub use digest::{BadDigest, Digest};
+pub use dir_archive::{DirArchiveError, pack_dirs, unpack_dirs};
 pub use docker_auth::DockerAuth;
 pub use error::ImageError;
-pub use folders::{FolderError, pack, unpack_folders};
+pub use gc::Retention;
 pub use limits::*;
 pub use manifest::Platform;
-pub use plain::{ArchiveEntry, EntryKind, gunzip, read_tar, unzstd};
-pub use pull::{Image, Images, Progress, Pull};
+pub use pull::{Image, Images, Progress, PullRequest};
 pub use reference::{BadReference, Reference, Source, Version};
 pub use settings::{Credentials, RegistrySettings, Settings};
-pub use unpack::MODULE;
+pub use tar_reader::{ArchiveEntry, EntryKind, gunzip, read_tar, unzstd};
+pub use unpack::WASM_MODULE_FILE;

@@ -51,25 +51,25 @@ pub(crate) struct Blob {
 
 /// The encoding of a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Packing {
+pub(crate) enum LayerFormat {
     Plain,
     Gzip,
     Zstd,
     /// A WebAssembly module instead of a tar archive.
-    Module,
+    Wasm,
 }
 
 /// An image's configuration and layers, lowest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Manifest {
     pub(crate) config: Blob,
-    pub(crate) layers: Vec<(Blob, Packing)>,
+    pub(crate) layers: Vec<(Blob, LayerFormat)>,
 }
 
 impl Manifest {
     /// The layer digests, if all layers are WebAssembly modules.
-    pub(crate) fn modules(&self) -> Option<Vec<Digest>> {
-        let are_modules = !self.layers.is_empty() && self.layers.iter().all(|(_, packing)| *packing == Packing::Module);
+    pub(crate) fn wasm_modules(&self) -> Option<Vec<Digest>> {
+        let are_modules = !self.layers.is_empty() && self.layers.iter().all(|(_, format)| *format == LayerFormat::Wasm);
         are_modules.then(|| self.layers.iter().map(|(blob, _)| blob.digest).collect())
     }
 }
@@ -79,7 +79,7 @@ impl Manifest {
 pub(crate) enum Document {
     Image(Manifest),
     /// An index, reduced to the descriptor of the manifest for this platform.
-    Elsewhere(Blob),
+    Index(Blob),
 }
 
 /// A document that floe cannot use.
@@ -92,12 +92,12 @@ pub(crate) enum BadManifest {
     #[error("its manifest is an index and an image at once")]
     Ambiguous,
     #[error(
-        "it is available for {found}, but this node needs {wanted}: build it for that platform, or add a constraint on \
+        "it is available for {found}, but this node needs {required}: build it for that platform, or add a constraint on \
          ${{attr.kernel.arch}}"
     )]
-    NoPlatform { wanted: Platform, found: String },
+    NoPlatform { required: Platform, found: String },
     #[error("it has {0} layers, and at most {MAX_LAYERS} are allowed: build it with fewer steps")]
-    Layers(usize),
+    TooManyLayers(usize),
     #[error("its layer {0} has media type {1:?}, which is not a container image layer")]
     LayerType(usize, String),
     #[error("its layer {0} has {1} bytes, and at most {MAX_LAYER_BYTES} are allowed")]
@@ -108,22 +108,22 @@ pub(crate) enum BadManifest {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Wire {
+struct RawManifest {
     #[serde(default)]
     schema_version: u64,
     #[serde(default)]
-    manifests: Option<Vec<WireEntry>>,
+    manifests: Option<Vec<RawIndexEntry>>,
     #[serde(default)]
-    config: Option<WireBlob>,
+    config: Option<RawDescriptor>,
     #[serde(default)]
-    layers: Option<Vec<WireBlob>>,
+    layers: Option<Vec<RawDescriptor>>,
     #[serde(default)]
     fs_layers: Option<serde::de::IgnoredAny>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct WireBlob {
+struct RawDescriptor {
     #[serde(default)]
     media_type: String,
     digest: String,
@@ -131,17 +131,17 @@ struct WireBlob {
 }
 
 #[derive(Deserialize)]
-struct WireEntry {
+struct RawIndexEntry {
     #[serde(flatten)]
-    blob: WireBlob,
+    blob: RawDescriptor,
     #[serde(default)]
-    platform: Option<WirePlatform>,
+    platform: Option<RawPlatform>,
     #[serde(default)]
     annotations: std::collections::BTreeMap<String, String>,
 }
 
 #[derive(Deserialize, Default)]
-struct WirePlatform {
+struct RawPlatform {
     #[serde(default)]
     architecture: String,
     #[serde(default)]
@@ -150,30 +150,30 @@ struct WirePlatform {
     variant: String,
 }
 
-impl WireBlob {
+impl RawDescriptor {
     fn blob(&self) -> Result<Blob, BadManifest> {
         Ok(Blob { digest: self.digest.parse()?, size: self.size })
     }
 }
 
 /// Parses a manifest, or parses an index and selects the entry for `platform`.
-pub(crate) fn read(content: &[u8], platform: &Platform) -> Result<Document, BadManifest> {
-    let wire: Wire = serde_json::from_slice(content).map_err(|e| BadManifest::Unreadable(e.to_string()))?;
-    match (wire.manifests, wire.config, wire.layers) {
-        _ if wire.schema_version == 1 || wire.fs_layers.is_some() => Err(BadManifest::Schema1),
-        (Some(entries), None, None) => choose(&entries, platform).map(Document::Elsewhere),
-        (None, Some(config), Some(layers)) => image(&config, &layers).map(Document::Image),
+pub(crate) fn parse(content: &[u8], platform: &Platform) -> Result<Document, BadManifest> {
+    let raw: RawManifest = serde_json::from_slice(content).map_err(|e| BadManifest::Unreadable(e.to_string()))?;
+    match (raw.manifests, raw.config, raw.layers) {
+        _ if raw.schema_version == 1 || raw.fs_layers.is_some() => Err(BadManifest::Schema1),
+        (Some(entries), None, None) => select_platform(&entries, platform).map(Document::Index),
+        (None, Some(config), Some(layers)) => parse_image(&config, &layers).map(Document::Image),
         (Some(_), _, _) => Err(BadManifest::Ambiguous),
         _ => Err(BadManifest::Unreadable("it names neither layers nor manifests".to_owned())),
     }
 }
 
 /// Finds the tagged image, or the only one, in an image layout's index. The inner error lists the available names.
-pub(crate) fn tagged(content: &[u8], tag: Option<&str>) -> Result<Result<Blob, Vec<String>>, BadManifest> {
+pub(crate) fn find_tag(content: &[u8], tag: Option<&str>) -> Result<Result<Blob, Vec<String>>, BadManifest> {
     const NAME: &str = "org.opencontainers.image.ref.name";
-    let wire: Wire = serde_json::from_slice(content).map_err(|e| BadManifest::Unreadable(e.to_string()))?;
-    let entries = wire.manifests.unwrap_or_default();
-    let name = |e: &WireEntry| e.annotations.get(NAME).cloned().unwrap_or_default();
+    let raw: RawManifest = serde_json::from_slice(content).map_err(|e| BadManifest::Unreadable(e.to_string()))?;
+    let entries = raw.manifests.unwrap_or_default();
+    let name = |e: &RawIndexEntry| e.annotations.get(NAME).cloned().unwrap_or_default();
     let found = match (tag, entries.as_slice()) {
         (None, [only]) => Some(only),
         (None, _) => None,
@@ -186,34 +186,34 @@ pub(crate) fn tagged(content: &[u8], tag: Option<&str>) -> Result<Result<Blob, V
     }
 }
 
-fn image(config: &WireBlob, layers: &[WireBlob]) -> Result<Manifest, BadManifest> {
+fn parse_image(config: &RawDescriptor, layers: &[RawDescriptor]) -> Result<Manifest, BadManifest> {
     if layers.len() > MAX_LAYERS {
-        return Err(BadManifest::Layers(layers.len()));
+        return Err(BadManifest::TooManyLayers(layers.len()));
     }
-    let layer = |(i, wire): (usize, &WireBlob)| {
-        let blob = wire.blob()?;
+    let layer = |(i, raw): (usize, &RawDescriptor)| {
+        let blob = raw.blob()?;
         if blob.size > MAX_LAYER_BYTES {
             return Err(BadManifest::LayerSize(i + 1, blob.size));
         }
-        let packing =
-            packing(&wire.media_type).ok_or_else(|| BadManifest::LayerType(i + 1, wire.media_type.chars().take(100).collect()))?;
-        Ok((blob, packing))
+        let format =
+            layer_format(&raw.media_type).ok_or_else(|| BadManifest::LayerType(i + 1, raw.media_type.chars().take(100).collect()))?;
+        Ok((blob, format))
     };
     Ok(Manifest { config: config.blob()?, layers: layers.iter().enumerate().map(layer).collect::<Result<_, _>>()? })
 }
 
-fn packing(media_type: &str) -> Option<Packing> {
+fn layer_format(media_type: &str) -> Option<LayerFormat> {
     match media_type {
         "application/vnd.oci.image.layer.v1.tar"
         | "application/vnd.oci.image.layer.nondistributable.v1.tar"
-        | "application/vnd.docker.image.rootfs.diff.tar" => Some(Packing::Plain),
+        | "application/vnd.docker.image.rootfs.diff.tar" => Some(LayerFormat::Plain),
         "application/vnd.oci.image.layer.v1.tar+gzip"
         | "application/vnd.oci.image.layer.nondistributable.v1.tar+gzip"
         | "application/vnd.docker.image.rootfs.diff.tar.gzip"
-        | "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip" => Some(Packing::Gzip),
-        "application/vnd.oci.image.layer.v1.tar+zstd" | "application/vnd.docker.image.rootfs.diff.tar.zstd" => Some(Packing::Zstd),
+        | "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip" => Some(LayerFormat::Gzip),
+        "application/vnd.oci.image.layer.v1.tar+zstd" | "application/vnd.docker.image.rootfs.diff.tar.zstd" => Some(LayerFormat::Zstd),
         "application/wasm" | "application/vnd.wasm.content.layer.v1+wasm" | "application/vnd.module.wasm.content.layer.v1+wasm" => {
-            Some(Packing::Module)
+            Some(LayerFormat::Wasm)
         }
         _ => None,
     }
@@ -221,28 +221,28 @@ fn packing(media_type: &str) -> Option<Packing> {
 
 /// Selects the entry for the platform: the one without a variant, otherwise the first with the baseline variant. If the index has a single
 /// entry without a platform, that entry is used, and its configuration is checked later.
-fn choose(entries: &[WireEntry], wanted: &Platform) -> Result<Blob, BadManifest> {
-    if let [WireEntry { blob, platform: None, .. }] = entries {
+fn select_platform(entries: &[RawIndexEntry], required: &Platform) -> Result<Blob, BadManifest> {
+    if let [RawIndexEntry { blob, platform: None, .. }] = entries {
         return blob.blob();
     }
-    let base = |variant: &str| match wanted.architecture.as_str() {
+    let is_baseline = |variant: &str| match required.architecture.as_str() {
         "amd64" => variant == "v1",
         "arm64" => variant == "v8",
         _ => false,
     };
-    let fits = |e: &&WireEntry, variant: &dyn Fn(&str) -> bool| {
-        e.platform.as_ref().is_some_and(|p| p.os == "linux" && p.architecture == wanted.architecture && variant(&p.variant))
+    let matches = |e: &&RawIndexEntry, variant: &dyn Fn(&str) -> bool| {
+        e.platform.as_ref().is_some_and(|p| p.os == "linux" && p.architecture == required.architecture && variant(&p.variant))
     };
-    let found = entries.iter().find(|e| fits(e, &str::is_empty)).or_else(|| entries.iter().find(|e| fits(e, &base)));
+    let found = entries.iter().find(|e| matches(e, &str::is_empty)).or_else(|| entries.iter().find(|e| matches(e, &is_baseline)));
     // WebAssembly runs on every platform.
     let found = found.or_else(|| entries.iter().find(|e| e.platform.as_ref().is_some_and(|p| p.architecture == WASM)));
     match found {
         Some(entry) => entry.blob.blob(),
-        None => Err(BadManifest::NoPlatform { wanted: wanted.clone(), found: platforms(entries) }),
+        None => Err(BadManifest::NoPlatform { required: required.clone(), found: platforms(entries) }),
     }
 }
 
-fn platforms(entries: &[WireEntry]) -> String {
+fn platforms(entries: &[RawIndexEntry]) -> String {
     let named: Vec<String> = entries
         .iter()
         .filter_map(|e| e.platform.as_ref())
@@ -267,37 +267,37 @@ mod tests {
         json!({ "digest": digest(n), "size": 1, "platform": { "os": os, "architecture": architecture, "variant": variant } })
     }
 
-    fn chosen(entries: serde_json::Value) -> Result<Document, String> {
+    fn select(entries: serde_json::Value) -> Result<Document, String> {
         let text = json!({ "schemaVersion": 2, "manifests": entries }).to_string();
-        read(text.as_bytes(), &Platform::of("x86_64")).map_err(|e| e.to_string())
+        parse(text.as_bytes(), &Platform::of("x86_64")).map_err(|e| e.to_string())
     }
 
-    fn elsewhere(n: u8) -> Result<Document, String> {
-        Ok(Document::Elsewhere(Blob { digest: Digest::of(&[n]), size: 1 }))
+    fn index_entry(n: u8) -> Result<Document, String> {
+        Ok(Document::Index(Blob { digest: Digest::of(&[n]), size: 1 }))
     }
 
     #[test]
-    fn the_image_of_the_platform_is_chosen() {
-        assert_eq!(chosen(json!([entry(1, "linux", "arm64", ""), entry(2, "linux", "amd64", "")])), elsewhere(2));
-        assert_eq!(chosen(json!([entry(1, "linux", "amd64", "v3"), entry(2, "linux", "amd64", "")])), elsewhere(2));
-        assert_eq!(chosen(json!([entry(1, "linux", "amd64", "v3"), entry(2, "linux", "amd64", "v1")])), elsewhere(2));
-        assert_eq!(chosen(json!([{ "digest": digest(1), "size": 1 }])), elsewhere(1));
-        assert_eq!(chosen(json!([entry(1, "wasip1", "wasm", ""), entry(2, "linux", "amd64", "")])), elsewhere(2));
-        assert_eq!(chosen(json!([entry(1, "linux", "arm64", ""), entry(2, "wasip1", "wasm", "")])), elsewhere(2));
-        let none = chosen(json!([entry(1, "windows", "amd64", ""), entry(2, "linux", "arm", "v7"), entry(3, "unknown", "unknown", "")]))
+    fn selects_the_entry_for_the_platform() {
+        assert_eq!(select(json!([entry(1, "linux", "arm64", ""), entry(2, "linux", "amd64", "")])), index_entry(2));
+        assert_eq!(select(json!([entry(1, "linux", "amd64", "v3"), entry(2, "linux", "amd64", "")])), index_entry(2));
+        assert_eq!(select(json!([entry(1, "linux", "amd64", "v3"), entry(2, "linux", "amd64", "v1")])), index_entry(2));
+        assert_eq!(select(json!([{ "digest": digest(1), "size": 1 }])), index_entry(1));
+        assert_eq!(select(json!([entry(1, "wasip1", "wasm", ""), entry(2, "linux", "amd64", "")])), index_entry(2));
+        assert_eq!(select(json!([entry(1, "linux", "arm64", ""), entry(2, "wasip1", "wasm", "")])), index_entry(2));
+        let none = select(json!([entry(1, "windows", "amd64", ""), entry(2, "linux", "arm", "v7"), entry(3, "unknown", "unknown", "")]))
             .unwrap_err();
         assert!(none.contains("available for windows/amd64, linux/arm/v7, but this node needs linux/amd64"), "{none}");
-        assert!(chosen(json!([entry(1, "linux", "amd64", "v3")])).unwrap_err().contains("linux/amd64/v3"));
-        assert!(chosen(json!([])).unwrap_err().contains("no platform"));
+        assert!(select(json!([entry(1, "linux", "amd64", "v3")])).unwrap_err().contains("linux/amd64/v3"));
+        assert!(select(json!([])).unwrap_err().contains("no platform"));
     }
 
     fn image_of(layers: serde_json::Value) -> Result<Document, String> {
         let text = json!({ "schemaVersion": 2, "config": { "digest": digest(0), "size": 2 }, "layers": layers }).to_string();
-        read(text.as_bytes(), &Platform::of("x86_64")).map_err(|e| e.to_string())
+        parse(text.as_bytes(), &Platform::of("x86_64")).map_err(|e| e.to_string())
     }
 
     #[test]
-    fn layers_are_read_within_their_bounds() {
+    fn layer_types_and_limits_are_checked() {
         let layer = |kind: &str, size: u64| json!({ "mediaType": kind, "digest": digest(1), "size": size });
         const GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
         let Ok(Document::Image(manifest)) = image_of(json!([
@@ -307,7 +307,7 @@ mod tests {
         ])) else {
             panic!("no image")
         };
-        assert_eq!(manifest.layers.iter().map(|(_, p)| *p).collect::<Vec<_>>(), [Packing::Gzip, Packing::Zstd, Packing::Plain]);
+        assert_eq!(manifest.layers.iter().map(|(_, p)| *p).collect::<Vec<_>>(), [LayerFormat::Gzip, LayerFormat::Zstd, LayerFormat::Plain]);
         assert!(image_of(json!([layer(GZIP, MAX_LAYER_BYTES + 1)])).unwrap_err().contains("layer 1 has"));
         assert!(image_of(json!([layer("application/json", 1)])).unwrap_err().contains("\"application/json\""));
         assert!(image_of(json!([{ "mediaType": GZIP, "digest": "sha512:00", "size": 1 }])).unwrap_err().contains("not a supported digest"));
@@ -316,20 +316,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_is_refused() {
-        let refusal = |text: serde_json::Value| read(text.to_string().as_bytes(), &Platform::of("x86_64")).unwrap_err().to_string();
-        assert!(refusal(json!({ "schemaVersion": 1, "fsLayers": [] })).contains("schema 1"));
-        assert!(refusal(json!({ "manifests": [], "layers": [] })).contains("at once"));
-        assert!(refusal(json!({})).contains("neither"));
-        assert!(refusal(json!([])).contains("cannot be read"));
+    fn invalid_documents_are_refused() {
+        let error_of = |text: serde_json::Value| parse(text.to_string().as_bytes(), &Platform::of("x86_64")).unwrap_err().to_string();
+        assert!(error_of(json!({ "schemaVersion": 1, "fsLayers": [] })).contains("schema 1"));
+        assert!(error_of(json!({ "manifests": [], "layers": [] })).contains("at once"));
+        assert!(error_of(json!({})).contains("neither"));
+        assert!(error_of(json!([])).contains("cannot be read"));
     }
 
     #[test]
-    fn tags_of_a_layout() {
+    fn finds_tags_in_a_layout_index() {
         let named =
             |n: u8, name: &str| json!({ "digest": digest(n), "size": 1, "annotations": { "org.opencontainers.image.ref.name": name } });
         let two = json!({ "manifests": [named(1, "v1"), named(2, "host/x:v2")] }).to_string();
-        let found = |tag: Option<&str>| tagged(two.as_bytes(), tag).unwrap().map(|b| b.digest);
+        let found = |tag: Option<&str>| find_tag(two.as_bytes(), tag).unwrap().map(|b| b.digest);
         assert_eq!(found(Some("v1")), Ok(Digest::of(&[1])));
         assert_eq!(found(Some("v2")), Ok(Digest::of(&[2])));
         assert_eq!(found(Some("v3")), Err(vec!["v1".to_owned(), "host/x:v2".to_owned()]));

@@ -7,10 +7,10 @@ use crate::{
     fetch::blocking,
     layout,
     manifest::Platform,
+    pull_task::PullTask,
     reference::Source,
     settings::{Credentials, Settings},
-    store::{Pinned, Store},
-    work::Work,
+    store::{PinTarget, Store},
 };
 use std::{
     collections::HashMap,
@@ -34,14 +34,14 @@ pub(crate) struct Inner {
     pub(crate) store: Store,
     pub(crate) platform: Platform,
     /// Pulls that a caller is waiting for, by cache key.
-    pulls: Mutex<HashMap<String, Weak<Shared>>>,
+    pulls: Mutex<HashMap<String, Weak<SharedPull>>>,
     /// Per-blob and per-layer locks.
     locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 /// A request for an image.
 #[derive(Clone, Debug)]
-pub struct Pull {
+pub struct PullRequest {
     /// The image's location.
     pub source: Source,
     /// The job's registry credentials, if any.
@@ -49,7 +49,7 @@ pub struct Pull {
     /// Whether to contact the registry even if the image is cached.
     pub force: bool,
     /// The timeout of the pull.
-    pub deadline: Duration,
+    pub timeout: Duration,
     /// Identifies the holder of the image: letters, digits, `.`, `_` and `-`.
     pub user: String,
 }
@@ -75,29 +75,29 @@ pub struct Progress {
     /// Layers completed.
     pub layers: usize,
     /// Total number of layers; zero until known.
-    pub all_layers: usize,
+    pub total_layers: usize,
     /// Bytes received.
     pub bytes: u64,
     /// Total bytes to download.
-    pub all_bytes: u64,
+    pub total_bytes: u64,
 }
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mebibytes = |n: u64| n.div_ceil(1 << 20);
-        write!(f, "{} of {} layers, {} of {} MiB", self.layers, self.all_layers, mebibytes(self.bytes), mebibytes(self.all_bytes))
+        write!(f, "{} of {} layers, {} of {} MiB", self.layers, self.total_layers, mebibytes(self.bytes), mebibytes(self.total_bytes))
     }
 }
 
 /// A pull with one or more waiters. Dropping the last reference cancels it.
-struct Shared {
-    state: watch::Receiver<State>,
+struct SharedPull {
+    state: watch::Receiver<PullState>,
     _stop: DropGuard,
 }
 
 /// Progress and result of a pull.
 #[derive(Clone, Default)]
-pub(crate) struct State {
+pub(crate) struct PullState {
     pub(crate) progress: Progress,
     pub(crate) outcome: Option<Result<(), Arc<ImageError>>>,
 }
@@ -107,8 +107,8 @@ impl Images {
     ///
     /// # Errors
     /// If the directory cannot be created or read.
-    pub fn open(folder: &Path, settings: Settings) -> Result<Self, ImageError> {
-        let store = Store::open(folder)?;
+    pub fn open(dir: &Path, settings: Settings) -> Result<Self, ImageError> {
+        let store = Store::open(dir)?;
         let platform = Platform::of(std::env::consts::ARCH);
         let inner = Inner { settings: Arc::new(settings), store, platform, pulls: Mutex::default(), locks: Mutex::default() };
         Ok(Self { inner: Arc::new(inner) })
@@ -118,22 +118,24 @@ impl Images {
     ///
     /// # Errors
     /// If the image cannot be obtained. The message is worded for the job's submitter.
-    pub async fn acquire(&self, pull: &Pull, mut told: impl FnMut(Progress)) -> Result<Image, ImageError> {
+    pub async fn acquire(&self, pull: &PullRequest, mut on_progress: impl FnMut(Progress)) -> Result<Image, ImageError> {
         let name = pull.source.to_string();
-        let (inner, wanted) = (self.inner.clone(), pull.clone());
-        let (key, moves) = blocking(move || inner.key(&wanted)).await?;
+        let (inner, request) = (self.inner.clone(), pull.clone());
+        let (key, is_mutable) = blocking(move || inner.cache_key(&request)).await?;
         // From here on, a cached image cannot be garbage-collected.
-        let _pin = self.inner.store.pin(Pinned::Image(key.clone()));
+        let _pin = self.inner.store.pin(PinTarget::Image(key.clone()));
         let mut warning = None;
-        let known = self.inner.store.record(&key);
-        if pull.force || moves || known.is_none() {
-            let pulled = match tokio::time::timeout(pull.deadline, self.wait(pull, &name, &key, &mut told)).await {
+        let cached = self.inner.store.record(&key);
+        if pull.force || is_mutable || cached.is_none() {
+            let pulled = match tokio::time::timeout(pull.timeout, self.wait(pull, &name, &key, &mut on_progress)).await {
                 Ok(outcome) => outcome,
-                Err(_) => Err(ImageError::Timeout { image: name.clone(), after: pull.deadline }),
+                Err(_) => Err(ImageError::Timeout { image: name.clone(), after: pull.timeout }),
             };
             match pulled {
                 // A task must be able to restart while its registry is down or its password has expired.
-                Err(error) if known.is_some() && !pull.force && (!error.is_fatal() || matches!(error.own(), ImageError::Denied { .. })) => {
+                Err(error)
+                    if cached.is_some() && !pull.force && (!error.is_fatal() || matches!(error.inner(), ImageError::Denied { .. })) =>
+                {
                     warning = Some(format!("{error}; using the cached image"));
                 }
                 outcome => outcome?,
@@ -141,24 +143,25 @@ impl Images {
         }
         let (store, user) = (self.inner.store.clone(), pull.user.clone());
         // Dropped with this future: a caller that cancels will not release an image that it never received.
-        let wanted = Arc::new(());
-        let still_wanted = Arc::downgrade(&wanted);
-        let record =
-            blocking(move || store.take(&user, &key, &still_wanted)).await?.ok_or_else(|| ImageError::Cancelled { image: name.clone() })?;
-        let layers = record.layers.iter().map(|l| self.inner.store.files(&l.chain)).collect();
+        let request = Arc::new(());
+        let caller_alive = Arc::downgrade(&request);
+        let record = blocking(move || store.acquire(&user, &key, &caller_alive))
+            .await?
+            .ok_or_else(|| ImageError::Cancelled { image: name.clone() })?;
+        let layers = record.layers.iter().map(|l| self.inner.store.layer_root(&l.chain)).collect();
         Ok(Image { name, digest: record.digest, config: record.config, layers, warning })
     }
 
     /// Joins the running pull for `key`, or starts one, and waits for it.
-    async fn wait(&self, pull: &Pull, name: &str, key: &str, told: &mut impl FnMut(Progress)) -> Result<(), ImageError> {
-        let shared = self.shared(pull, name, key);
+    async fn wait(&self, pull: &PullRequest, name: &str, key: &str, on_progress: &mut impl FnMut(Progress)) -> Result<(), ImageError> {
+        let shared = self.shared_pull(pull, name, key);
         let mut state = shared.state.clone();
         loop {
-            let seen = state.borrow_and_update().clone();
-            match seen.outcome {
+            let current = state.borrow_and_update().clone();
+            match current.outcome {
                 Some(Ok(())) => return Ok(()),
                 Some(Err(error)) => return Err(Arc::try_unwrap(error).unwrap_or_else(ImageError::Shared)),
-                None => told(seen.progress),
+                None => on_progress(current.progress),
             }
             if state.changed().await.is_err() {
                 return Err(ImageError::Cancelled { image: name.to_owned() });
@@ -166,20 +169,20 @@ impl Images {
         }
     }
 
-    fn shared(&self, pull: &Pull, name: &str, key: &str) -> Arc<Shared> {
+    fn shared_pull(&self, pull: &PullRequest, name: &str, key: &str) -> Arc<SharedPull> {
         let mut pulls = self.inner.pulls.lock().unwrap_or_else(PoisonError::into_inner);
-        pulls.retain(|_, shared| shared.strong_count() > 0);
-        let under_way = pulls.get(key).and_then(Weak::upgrade).filter(|s| s.state.borrow().outcome.is_none());
-        if let Some(shared) = under_way {
-            return shared;
+        pulls.retain(|_, shared_pull| shared_pull.strong_count() > 0);
+        let running = pulls.get(key).and_then(Weak::upgrade).filter(|s| s.state.borrow().outcome.is_none());
+        if let Some(shared_pull) = running {
+            return shared_pull;
         }
-        let (sender, state) = watch::channel(State::default());
+        let (sender, state) = watch::channel(PullState::default());
         let stop = CancellationToken::new();
-        let work = Work { inner: self.inner.clone(), name: name.to_owned(), key: key.to_owned(), stop: stop.clone(), state: sender };
-        tokio::spawn(work.run(pull.source.clone(), pull.credentials.clone()));
-        let shared = Arc::new(Shared { state, _stop: stop.drop_guard() });
-        pulls.insert(key.to_owned(), Arc::downgrade(&shared));
-        shared
+        let task = PullTask { inner: self.inner.clone(), name: name.to_owned(), key: key.to_owned(), stop: stop.clone(), state: sender };
+        tokio::spawn(task.run(pull.source.clone(), pull.credentials.clone()));
+        let shared_pull = Arc::new(SharedPull { state, _stop: stop.drop_guard() });
+        pulls.insert(key.to_owned(), Arc::downgrade(&shared_pull));
+        shared_pull
     }
 
     /// Releases the image that `user` holds.
@@ -188,7 +191,7 @@ impl Images {
     }
 
     /// Releases every user for which `is_user` is false, such as those left over from a previous agent run.
-    pub fn keep_only(&self, is_user: impl Fn(&str) -> bool) {
+    pub fn retain_users(&self, is_user: impl Fn(&str) -> bool) {
         for user in self.inner.store.users() {
             if !is_user(&user) {
                 self.inner.store.release(&user);
@@ -201,40 +204,40 @@ impl Images {
     /// # Errors
     /// If a file cannot be removed.
     pub fn collect_garbage(&self) -> Result<Vec<String>, ImageError> {
-        self.inner.store.collect(self.inner.settings.keep)
+        self.inner.store.collect_garbage(self.inner.settings.retention)
     }
 }
 
 impl Inner {
     /// Returns an image's cache key, and whether its reference may now resolve to different content. The key includes the credentials, so
     /// that an image pulled with one job's credentials is not served to a job without them. Common layers are still stored only once.
-    fn key(&self, pull: &Pull) -> Result<(String, bool), ImageError> {
+    fn cache_key(&self, pull: &PullRequest) -> Result<(String, bool), ImageError> {
         let mut text = pull.source.to_string();
-        let moves = match &pull.source {
-            Source::Registry(reference) => reference.is_moving(),
-            Source::Layout { folder, .. } => {
-                self.check_folder(&text, folder)?;
+        let is_mutable = match &pull.source {
+            Source::Registry(reference) => reference.is_mutable(),
+            Source::Layout { dir, .. } => {
+                self.check_allowed_path(&text, dir)?;
                 true
             }
             Source::Archive { file } => {
-                self.check_folder(&text, file)?;
-                let about = layout::open(&text, file)?
+                self.check_allowed_path(&text, file)?;
+                let metadata = layout::open(&text, file)?
                     .metadata()
                     .map_err(|source| ImageError::Io { what: format!("inspect {}", file.display()), source })?;
-                text.push_str(&format!("\0{}\0{}\0{}", about.mtime(), about.mtime_nsec(), about.size()));
+                text.push_str(&format!("\0{}\0{}\0{}", metadata.mtime(), metadata.mtime_nsec(), metadata.size()));
                 false
             }
         };
         if let Some(Credentials { username, password }) = &pull.credentials {
             text.push_str(&format!("\0{username}\0{password}"));
         }
-        Ok((Digest::of(text.as_bytes()).hex(), moves))
+        Ok((Digest::of(text.as_bytes()).hex(), is_mutable))
     }
 
     /// Checks `path` against the allowed sources, so that a job cannot make the agent read arbitrary files.
-    fn check_folder(&self, image: &str, path: &Path) -> Result<(), ImageError> {
-        let refused = || ImageError::Folder { image: image.to_owned(), path: path.to_owned() };
-        let missing = |_| ImageError::Missing { image: image.to_owned(), place: path.display().to_string() };
+    fn check_allowed_path(&self, image: &str, path: &Path) -> Result<(), ImageError> {
+        let refused = || ImageError::PathNotAllowed { image: image.to_owned(), path: path.to_owned() };
+        let missing = |_| ImageError::NotFound { image: image.to_owned(), location: path.display().to_string() };
         if !self.settings.sources.iter().any(|source| path.starts_with(source)) {
             return Err(refused());
         }

@@ -23,7 +23,7 @@ pub enum Source {
     /// An OCI image layout directory. Without a tag, it must contain a single image.
     Layout {
         /// The directory.
-        folder: PathBuf,
+        dir: PathBuf,
         /// The tag.
         tag: Option<String>,
     },
@@ -56,14 +56,14 @@ pub enum Version {
 
 /// An invalid image reference.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a valid image reference: {why}")]
+#[error("{text:?} is not a valid image reference: {reason}")]
 pub struct BadReference {
     text: String,
-    why: &'static str,
+    reason: &'static str,
 }
 
-fn bad(text: &str, why: &'static str) -> BadReference {
-    BadReference { text: text.chars().take(200).collect(), why }
+fn bad(text: &str, reason: &'static str) -> BadReference {
+    BadReference { text: text.chars().take(200).collect(), reason }
 }
 
 impl FromStr for Source {
@@ -74,25 +74,25 @@ impl FromStr for Source {
             return Err(bad(text, "it must have 1 to 4096 characters, on one line"));
         }
         if let Some(rest) = text.strip_prefix("oci:") {
-            let (folder, tag) = match rest.rsplit_once(':') {
-                Some((folder, tag)) if !tag.contains('/') => (folder, Some(tag)),
+            let (dir, tag) = match rest.rsplit_once(':') {
+                Some((dir, tag)) if !tag.contains('/') => (dir, Some(tag)),
                 _ => (rest, None),
             };
             if tag.is_some_and(|tag| !is_tag(tag)) {
                 return Err(bad(text, "the last ':' must be followed by a tag of letters, digits, '_', '.' and '-'"));
             }
-            return Ok(Source::Layout { folder: absolute(text, folder)?, tag: tag.map(str::to_owned) });
+            return Ok(Source::Layout { dir: absolute_path(text, dir)?, tag: tag.map(str::to_owned) });
         }
         if let Some(file) = text.strip_prefix("docker-archive:") {
-            return Ok(Source::Archive { file: absolute(text, file)? });
+            return Ok(Source::Archive { file: absolute_path(text, file)? });
         }
         text.strip_prefix("docker://").unwrap_or(text).parse().map(Source::Registry)
     }
 }
 
-fn absolute(text: &str, path: &str) -> Result<PathBuf, BadReference> {
-    let plain = path.starts_with('/') && path.split('/').all(|part| part != ".." && part != ".");
-    if plain { Ok(PathBuf::from(path)) } else { Err(bad(text, "the path must be absolute, without '.' and '..'")) }
+fn absolute_path(text: &str, path: &str) -> Result<PathBuf, BadReference> {
+    let is_normal = path.starts_with('/') && path.split('/').all(|part| part != ".." && part != ".");
+    if is_normal { Ok(PathBuf::from(path)) } else { Err(bad(text, "the path must be absolute, without '.' and '..'")) }
 }
 
 impl FromStr for Reference {
@@ -134,7 +134,7 @@ impl FromStr for Reference {
 
 impl Reference {
     /// Whether the tag is, by convention, moved to new content over time.
-    pub(crate) fn is_moving(&self) -> bool {
+    pub(crate) fn is_mutable(&self) -> bool {
         matches!(&self.version, Version::Tag(tag) if tag == "latest")
     }
 }
@@ -153,8 +153,8 @@ impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Source::Registry(reference) => reference.fmt(f),
-            Source::Layout { folder, tag: Some(tag) } => write!(f, "oci:{}:{tag}", folder.display()),
-            Source::Layout { folder, tag: None } => write!(f, "oci:{}", folder.display()),
+            Source::Layout { dir, tag: Some(tag) } => write!(f, "oci:{}:{tag}", dir.display()),
+            Source::Layout { dir, tag: None } => write!(f, "oci:{}", dir.display()),
             Source::Archive { file } => write!(f, "docker-archive:{}", file.display()),
         }
     }
@@ -167,10 +167,10 @@ fn is_tag(tag: &str) -> bool {
 
 /// Whether `part` consists of runs of lower-case letters and digits, separated by one dot, one or two underscores, or hyphens.
 fn is_component(part: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let ends = part.bytes().next().is_some_and(plain) && part.bytes().last().is_some_and(plain);
+    let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let valid_ends = part.bytes().next().is_some_and(is_alphanumeric) && part.bytes().last().is_some_and(is_alphanumeric);
     let separators = part.split(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit()).filter(|s| !s.is_empty());
-    ends && separators.into_iter().all(|s| matches!(s, "." | "_" | "__") || s.bytes().all(|b| b == b'-'))
+    valid_ends && separators.into_iter().all(|s| matches!(s, "." | "_" | "__") || s.bytes().all(|b| b == b'-'))
 }
 
 /// Whether `text` is a host with an optional port, and has no characters with another meaning in a URL.
@@ -197,7 +197,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn short_names_are_completed() {
+    fn short_names_are_expanded() {
         let hex = "0".repeat(64);
         let pinned = format!("localhost/x:v1@sha256:{hex}");
         let table = [
@@ -217,13 +217,13 @@ mod tests {
             ("oci:/srv/a:b/web", "oci:/srv/a:b/web"),
             ("docker-archive:/srv/web.tar", "docker-archive:/srv/web.tar"),
         ];
-        for (written, complete) in table {
-            assert_eq!(written.parse::<Source>().unwrap().to_string(), complete);
+        for (input, expected) in table {
+            assert_eq!(input.parse::<Source>().unwrap().to_string(), expected);
         }
     }
 
     #[test]
-    fn what_names_no_image_is_refused() {
+    fn invalid_references_are_refused() {
         let long = format!("x/{}", "a".repeat(MAX_REPOSITORY_BYTES));
         let table = [
             "",
@@ -266,14 +266,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_read_is_read_again_from_what_is_written(text in "[a-z0-9./:@_\\[\\]A-Z-]{0,40}") {
+        fn references_round_trip(text in "[a-z0-9./:@_\\[\\]A-Z-]{0,40}") {
             if let Ok(source) = text.parse::<Source>() {
                 prop_assert_eq!(source.to_string().parse::<Source>().unwrap(), source);
             }
         }
 
         #[test]
-        fn nothing_of_a_name_can_leave_its_place_in_an_address(text in "\\PC{0,40}") {
+        fn references_are_url_safe(text in "\\PC{0,40}") {
             if let Ok(Source::Registry(r)) = text.parse::<Source>() {
                 let safe = |s: &str| s.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-/:[]".contains(&b));
                 prop_assert!(safe(&r.registry) && safe(&r.repository) && !r.repository.contains(".."));

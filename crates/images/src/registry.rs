@@ -11,7 +11,7 @@ use crate::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use floe_https::{Client, causes};
+use floe_https::{Client, error_chain};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
     Method, Request, Response, StatusCode, Uri,
@@ -23,17 +23,17 @@ use std::{
     time::Duration,
 };
 
-const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the response headers.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time without data while reading a body.
-const IDLE_DEADLINE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Attempts per request while the registry is busy or unreachable.
-const TRIES: u32 = 4;
+const MAX_ATTEMPTS: u32 = 4;
 /// Delay before the first retry; it doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 /// Maximum retry delay, including one that the registry requests.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Maximum redirects per request.
 const MAX_REDIRECTS: usize = 5;
 /// Largest error response that is read.
@@ -52,19 +52,19 @@ pub(crate) struct Repository {
 }
 
 /// A request relative to the repository.
-struct Question<'a> {
+struct RepoRequest<'a> {
     method: Method,
     path: String,
     accept: &'a str,
     /// Start of the requested byte range.
-    from: u64,
+    offset: u64,
 }
 
 /// A streaming response body.
-pub(crate) struct Pieces {
+pub(crate) struct BlobStream {
     body: Incoming,
     /// Whether the body starts at the requested offset rather than at byte zero.
-    pub(crate) goes_on: bool,
+    pub(crate) is_resumed: bool,
 }
 
 impl Repository {
@@ -72,19 +72,19 @@ impl Repository {
     pub(crate) fn open(settings: Arc<Settings>, endpoint: Endpoint, reference: Reference) -> Result<Self, ImageError> {
         let client = floe_https::client(floe_https::Settings {
             ca_cert: endpoint.ca_cert.as_deref(),
-            connect_deadline: CONNECT_DEADLINE,
-            keeps_connections: true,
+            connect_timeout: CONNECT_TIMEOUT,
+            keep_alive: true,
         });
         let client = client.map_err(|e| ImageError::Unreachable {
             image: reference.to_string(),
-            place: endpoint.host().to_owned(),
-            why: e.to_string(),
+            location: endpoint.host().to_owned(),
+            reason: e.to_string(),
         })?;
         Ok(Self { settings, endpoint, client, reference, authorization: Mutex::new(None) })
     }
 
     /// The endpoint's host, for messages.
-    pub(crate) fn place(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         self.endpoint.host()
     }
 
@@ -94,13 +94,13 @@ impl Repository {
     }
 
     /// The error for a layer that ended early.
-    pub(crate) fn cut_short(&self, blob: &Blob) -> ImageError {
+    pub(crate) fn truncated(&self, blob: &Blob) -> ImageError {
         self.unreachable(format!("layer {} ended before all {} bytes were received", blob.digest, blob.size))
     }
 
     /// The error for a layer that exceeds its declared size.
     pub(crate) fn too_long(&self, blob: &Blob) -> ImageError {
-        self.improper(format!("layer {} has more than the {} bytes that its manifest declares", blob.digest, blob.size))
+        self.invalid_response(format!("layer {} has more than the {} bytes that its manifest declares", blob.digest, blob.size))
     }
 
     fn manifest_path(&self) -> String {
@@ -112,9 +112,9 @@ impl Repository {
 
     /// The image's digest from a HEAD request, which Docker Hub does not count as a pull. `None` when only a GET can tell.
     pub(crate) async fn current_digest(&self) -> Result<Option<Digest>, ImageError> {
-        let response = self.exchange(&Question { method: Method::HEAD, path: self.manifest_path(), accept: ACCEPT, from: 0 }).await?;
+        let response = self.exchange(&RepoRequest { method: Method::HEAD, path: self.manifest_path(), accept: ACCEPT, offset: 0 }).await?;
         if is_busy(response.status()) {
-            return Err(self.refusal(response).await);
+            return Err(self.status_error(response).await);
         }
         let digest = response.headers().get("docker-content-digest").filter(|_| response.status().is_success());
         Ok(digest.and_then(|digest| digest.to_str().ok()?.parse().ok()))
@@ -122,10 +122,10 @@ impl Repository {
 
     /// Fetches the image's manifest or index, and computes its digest.
     pub(crate) async fn manifest(&self) -> Result<(Bytes, Digest), ImageError> {
-        let content = self.small(&self.manifest_path(), ACCEPT, MAX_MANIFEST_BYTES).await?;
+        let content = self.get_bounded(&self.manifest_path(), ACCEPT, MAX_MANIFEST_BYTES).await?;
         let digest = Digest::of(&content);
         match self.reference.version {
-            Version::Digest(wanted) => self.check("the manifest", digest, wanted)?,
+            Version::Digest(expected) => self.verify_digest("the manifest", digest, expected)?,
             Version::Tag(_) => {}
         }
         Ok((content, digest))
@@ -133,34 +133,34 @@ impl Repository {
 
     /// Fetches a manifest that an index refers to.
     pub(crate) async fn manifest_of(&self, blob: &Blob) -> Result<Bytes, ImageError> {
-        let content = self.small(&format!("manifests/{}", blob.digest), ACCEPT, MAX_MANIFEST_BYTES).await?;
-        self.check("the manifest", Digest::of(&content), blob.digest)?;
+        let content = self.get_bounded(&format!("manifests/{}", blob.digest), ACCEPT, MAX_MANIFEST_BYTES).await?;
+        self.verify_digest("the manifest", Digest::of(&content), blob.digest)?;
         Ok(content)
     }
 
     /// Fetches an image's configuration.
     pub(crate) async fn config(&self, blob: &Blob) -> Result<Bytes, ImageError> {
-        let content = self.small(&format!("blobs/{}", blob.digest), "*/*", MAX_CONFIG_BYTES).await?;
-        self.check("the configuration", Digest::of(&content), blob.digest)?;
+        let content = self.get_bounded(&format!("blobs/{}", blob.digest), "*/*", MAX_CONFIG_BYTES).await?;
+        self.verify_digest("the configuration", Digest::of(&content), blob.digest)?;
         Ok(content)
     }
 
     /// Starts downloading a layer at byte `offset`.
-    pub(crate) async fn layer(&self, blob: &Blob, from: u64) -> Result<Pieces, ImageError> {
-        let question = Question { method: Method::GET, path: format!("blobs/{}", blob.digest), accept: "*/*", from };
-        let answer = self.ask(&question).await?;
-        let goes_on = answer.status() == StatusCode::PARTIAL_CONTENT;
-        Ok(Pieces { body: answer.into_body(), goes_on })
+    pub(crate) async fn layer(&self, blob: &Blob, offset: u64) -> Result<BlobStream, ImageError> {
+        let query = RepoRequest { method: Method::GET, path: format!("blobs/{}", blob.digest), accept: "*/*", offset };
+        let response = self.request_ok(&query).await?;
+        let is_resumed = response.status() == StatusCode::PARTIAL_CONTENT;
+        Ok(BlobStream { body: response.into_body(), is_resumed })
     }
 
     /// Reads the next chunk of a layer; `None` at the end.
-    pub(crate) async fn piece(&self, pieces: &mut Pieces) -> Result<Option<Bytes>, ImageError> {
+    pub(crate) async fn next_chunk(&self, stream: &mut BlobStream) -> Result<Option<Bytes>, ImageError> {
         loop {
-            let frame = tokio::time::timeout(IDLE_DEADLINE, pieces.body.frame()).await;
-            let frame = frame.map_err(|_| self.unreachable(format!("no data received for {} s", IDLE_DEADLINE.as_secs())))?;
+            let frame = tokio::time::timeout(IDLE_TIMEOUT, stream.body.frame()).await;
+            let frame = frame.map_err(|_| self.unreachable(format!("no data received for {} s", IDLE_TIMEOUT.as_secs())))?;
             match frame {
                 None => return Ok(None),
-                Some(Err(error)) => return Err(self.unreachable(format!("the connection broke: {}", causes(&error)))),
+                Some(Err(error)) => return Err(self.unreachable(format!("the connection broke: {}", error_chain(&error)))),
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
                         return Ok(Some(data));
@@ -170,58 +170,62 @@ impl Repository {
         }
     }
 
-    fn check(&self, what: &str, found: Digest, wanted: Digest) -> Result<(), ImageError> {
-        if found == wanted {
+    fn verify_digest(&self, what: &str, found: Digest, expected: Digest) -> Result<(), ImageError> {
+        if found == expected {
             return Ok(());
         }
-        Err(ImageError::Digest { image: self.reference.to_string(), what: what.to_owned(), found, wanted })
+        Err(ImageError::Digest { image: self.reference.to_string(), what: what.to_owned(), found, expected })
     }
 
-    fn unreachable(&self, why: String) -> ImageError {
-        ImageError::Unreachable { image: self.reference.to_string(), place: self.place().to_owned(), why }
+    fn unreachable(&self, reason: String) -> ImageError {
+        ImageError::Unreachable { image: self.reference.to_string(), location: self.host().to_owned(), reason }
     }
 
-    fn improper(&self, why: impl Into<String>) -> ImageError {
-        ImageError::Answer { image: self.reference.to_string(), place: self.place().to_owned(), why: why.into() }
+    fn invalid_response(&self, reason: impl Into<String>) -> ImageError {
+        ImageError::InvalidResponse { image: self.reference.to_string(), location: self.host().to_owned(), reason: reason.into() }
     }
 
-    async fn small(&self, path: &str, accept: &str, max_bytes: usize) -> Result<Bytes, ImageError> {
-        let question = Question { method: Method::GET, path: path.to_owned(), accept, from: 0 };
-        for _ in 1..TRIES {
-            let answer = self.ask(&question).await?;
-            match self.body(answer, max_bytes).await {
+    async fn get_bounded(&self, path: &str, accept: &str, max_bytes: usize) -> Result<Bytes, ImageError> {
+        let query = RepoRequest { method: Method::GET, path: path.to_owned(), accept, offset: 0 };
+        for _ in 1..MAX_ATTEMPTS {
+            let response = self.request_ok(&query).await?;
+            match self.body(response, max_bytes).await {
                 // The headers arrived, so a retry is worthwhile.
-                Err(ImageError::Unreachable { why, .. }) => tracing::debug!(image = %self.reference, %why, "retrying the registry request"),
+                Err(ImageError::Unreachable { reason, .. }) => {
+                    tracing::debug!(image = %self.reference, %reason, "retrying the registry request")
+                }
                 outcome => return outcome,
             }
         }
-        self.body(self.ask(&question).await?, max_bytes).await
+        self.body(self.request_ok(&query).await?, max_bytes).await
     }
 
-    async fn body(&self, answer: Response<Incoming>, max_bytes: usize) -> Result<Bytes, ImageError> {
-        let read = tokio::time::timeout(IDLE_DEADLINE, Limited::new(answer.into_body(), max_bytes).collect()).await;
+    async fn body(&self, response: Response<Incoming>, max_bytes: usize) -> Result<Bytes, ImageError> {
+        let read = tokio::time::timeout(IDLE_TIMEOUT, Limited::new(response.into_body(), max_bytes).collect()).await;
         match read {
             Ok(Ok(body)) => Ok(body.to_bytes()),
-            Ok(Err(e)) if e.is::<http_body_util::LengthLimitError>() => Err(self.improper(format!("it is larger than {max_bytes} bytes"))),
+            Ok(Err(e)) if e.is::<http_body_util::LengthLimitError>() => {
+                Err(self.invalid_response(format!("it is larger than {max_bytes} bytes")))
+            }
             Ok(Err(e)) => Err(self.unreachable(format!("the connection broke: {e}"))),
-            Err(_) => Err(self.unreachable(format!("its response took longer than {} s", IDLE_DEADLINE.as_secs()))),
+            Err(_) => Err(self.unreachable(format!("its response took longer than {} s", IDLE_TIMEOUT.as_secs()))),
         }
     }
 
     /// Sends a request and fails unless the response is successful.
-    async fn ask(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
-        let response = self.exchange(question).await?;
-        if response.status().is_success() { Ok(response) } else { Err(self.refusal(response).await) }
+    async fn request_ok(&self, query: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
+        let response = self.exchange(query).await?;
+        if response.status().is_success() { Ok(response) } else { Err(self.status_error(response).await) }
     }
 
     /// Sends a request and returns the final response, authenticating first if the registry requires it.
-    async fn exchange(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
-        let response = self.retry(|| self.follow(question)).await?;
+    async fn exchange(&self, query: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
+        let response = self.retry(|| self.follow_redirects(query)).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
-        self.prove(&response).await?;
-        self.retry(|| self.follow(question)).await
+        self.authenticate(&response).await?;
+        self.retry(|| self.follow_redirects(query)).await
     }
 
     /// Repeats a request while the server is busy or unreachable.
@@ -229,31 +233,33 @@ impl Repository {
     where
         F: Future<Output = Result<Response<Incoming>, ImageError>>,
     {
-        let mut pause = FIRST_PAUSE;
-        for attempt in 1..TRIES {
+        let mut backoff = INITIAL_BACKOFF;
+        for attempt in 1..MAX_ATTEMPTS {
             match send().await {
-                Ok(response) if is_busy(response.status()) && !is_quota_exhausted(&response) => pause = pause.max(asked_pause(&response)),
+                Ok(response) if is_busy(response.status()) && !is_quota_exhausted(&response) => {
+                    backoff = backoff.max(retry_after(&response))
+                }
                 Err(error) if !error.is_fatal() => {}
                 outcome => return outcome,
             }
             tracing::debug!(image = %self.reference, attempt, "registry request failed; retrying");
-            pause = pause.min(LONGEST_PAUSE);
-            tokio::time::sleep(pause).await;
-            pause *= 2;
+            backoff = backoff.min(MAX_BACKOFF);
+            tokio::time::sleep(backoff).await;
+            backoff *= 2;
         }
         send().await
     }
 
-    async fn refusal(&self, answer: Response<Incoming>) -> ImageError {
-        let (image, place, status) = (self.reference.to_string(), self.place().to_owned(), answer.status());
+    async fn status_error(&self, response: Response<Incoming>) -> ImageError {
+        let (image, location, status) = (self.reference.to_string(), self.host().to_owned(), response.status());
         let error = match status {
-            StatusCode::NOT_FOUND => ImageError::Missing { image, place },
-            StatusCode::UNAUTHORIZED if self.endpoint.credentials.is_none() => ImageError::Missing { image, place },
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ImageError::Denied { image, place, status: status.as_u16() },
-            StatusCode::TOO_MANY_REQUESTS => ImageError::RateLimited { image, place },
-            _ => self.improper(format!("it returned status {status}")),
+            StatusCode::NOT_FOUND => ImageError::NotFound { image, location },
+            StatusCode::UNAUTHORIZED if self.endpoint.credentials.is_none() => ImageError::NotFound { image, location },
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ImageError::Denied { image, location, status: status.as_u16() },
+            StatusCode::TOO_MANY_REQUESTS => ImageError::RateLimited { image, location },
+            _ => self.invalid_response(format!("it returned status {status}")),
         };
-        self.explain(error, answer).await
+        self.explain(error, response).await
     }
 
     /// Adds the message of an error response, without any credentials that it repeats.
@@ -270,34 +276,35 @@ impl Repository {
     }
 
     /// Sends a request and follows redirects. Credentials go only to the registry's own origin.
-    async fn follow(&self, question: &Question<'_>) -> Result<Response<Incoming>, ImageError> {
-        let mut address = format!("{}/v2/{}{}/{}", self.endpoint.base, self.endpoint.prefix, self.reference.repository, question.path);
+    async fn follow_redirects(&self, query: &RepoRequest<'_>) -> Result<Response<Incoming>, ImageError> {
+        let mut address = format!("{}/v2/{}{}/{}", self.endpoint.base, self.endpoint.prefix, self.reference.repository, query.path);
         let mut authorization = self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         for _ in 0..=MAX_REDIRECTS {
-            let uri: Uri = address.parse().map_err(|_| self.improper(format!("it redirects to {address:?}, which is not a valid URL")))?;
-            let mut request = Request::builder().method(&question.method).uri(uri).header(ACCEPT_HEADER, question.accept);
-            if question.from > 0 {
-                request = request.header(RANGE, format!("bytes={}-", question.from));
+            let uri: Uri =
+                address.parse().map_err(|_| self.invalid_response(format!("it redirects to {address:?}, which is not a valid URL")))?;
+            let mut request = Request::builder().method(&query.method).uri(uri).header(ACCEPT_HEADER, query.accept);
+            if query.offset > 0 {
+                request = request.header(RANGE, format!("bytes={}-", query.offset));
             }
             if let Some(authorization) = &authorization {
                 request = request.header(AUTHORIZATION, authorization);
             }
-            let answer = self.send(request).await?;
-            if !answer.status().is_redirection() || answer.status() == StatusCode::NOT_MODIFIED {
-                return Ok(answer);
+            let response = self.send(request).await?;
+            if !response.status().is_redirection() || response.status() == StatusCode::NOT_MODIFIED {
+                return Ok(response);
             }
-            let to = answer.headers().get(LOCATION).and_then(|l| l.to_str().ok()).unwrap_or_default();
-            let next = self.next(&address, to)?;
+            let to = response.headers().get(LOCATION).and_then(|l| l.to_str().ok()).unwrap_or_default();
+            let next = self.resolve_redirect(&address, to)?;
             if origin(&next) != origin(&address) {
                 authorization = None;
             }
             address = next;
         }
-        Err(self.improper(format!("it redirects more than {MAX_REDIRECTS} times")))
+        Err(self.invalid_response(format!("it redirects more than {MAX_REDIRECTS} times")))
     }
 
     /// Resolves a redirect target, refusing downgrades from HTTPS to HTTP.
-    fn next(&self, from: &str, to: &str) -> Result<String, ImageError> {
+    fn resolve_redirect(&self, from: &str, to: &str) -> Result<String, ImageError> {
         // An absolute URL may be signed, so it is not normalized.
         let is_relative = !to.is_empty() && !to.starts_with("https://") && !to.starts_with("http://");
         let resolved = url::Url::parse(from).and_then(|from| from.join(to)).ok().filter(|_| is_relative);
@@ -308,7 +315,7 @@ impl Repository {
         };
         match self.is_allowed(&address) {
             true => Ok(address),
-            false => Err(self.improper(format!("it redirects to {to:?}, which is not encrypted or not a valid URL"))),
+            false => Err(self.invalid_response(format!("it redirects to {to:?}, which is not encrypted or not a valid URL"))),
         }
     }
 
@@ -318,7 +325,7 @@ impl Repository {
             (Some(rest), _) => !host(rest).contains('@'),
             // A redirect back to the plain HTTP endpoint itself is not a downgrade.
             (_, Some(rest)) => {
-                !host(rest).contains('@') && (self.settings.speaks_plainly(&host(rest)) || origin(address) == self.endpoint.base)
+                !host(rest).contains('@') && (self.settings.uses_plain_http(&host(rest)) || origin(address) == self.endpoint.base)
             }
             _ => false,
         }
@@ -326,24 +333,24 @@ impl Repository {
 
     async fn send(&self, request: hyper::http::request::Builder) -> Result<Response<Incoming>, ImageError> {
         let request = request.header(USER_AGENT, concat!("floe/", env!("CARGO_PKG_VERSION")));
-        let request = request.body(Full::new(Bytes::new())).map_err(|e| self.improper(e.to_string()))?;
-        match tokio::time::timeout(ANSWER_DEADLINE, self.client.request(request)).await {
-            Ok(answer) => answer.map_err(|e| self.unreachable(causes(&e))),
-            Err(_) => Err(self.unreachable(format!("no response within {} s", ANSWER_DEADLINE.as_secs()))),
+        let request = request.body(Full::new(Bytes::new())).map_err(|e| self.invalid_response(e.to_string()))?;
+        match tokio::time::timeout(RESPONSE_TIMEOUT, self.client.request(request)).await {
+            Ok(response) => response.map_err(|e| self.unreachable(error_chain(&e))),
+            Err(_) => Err(self.unreachable(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))),
         }
     }
 
     /// Answers the registry's authentication challenge and stores the `Authorization` value.
-    async fn prove(&self, answer: &Response<Incoming>) -> Result<(), ImageError> {
-        let headers = answer.headers().get_all(WWW_AUTHENTICATE);
-        let wanted = headers.iter().filter_map(|h| challenge::parse(h.to_str().ok()?)).next();
-        let authorization = match wanted {
+    async fn authenticate(&self, response: &Response<Incoming>) -> Result<(), ImageError> {
+        let headers = response.headers().get_all(WWW_AUTHENTICATE);
+        let challenge = headers.iter().filter_map(|h| challenge::parse(h.to_str().ok()?)).next();
+        let authorization = match challenge {
             Some(Challenge::Bearer { realm, service }) => format!("Bearer {}", self.token(&realm, service.as_deref()).await?),
             Some(Challenge::Basic) => match &self.endpoint.credentials {
                 Some(credentials) => basic(credentials),
-                None => return Err(ImageError::Missing { image: self.reference.to_string(), place: self.place().to_owned() }),
+                None => return Err(ImageError::NotFound { image: self.reference.to_string(), location: self.host().to_owned() }),
             },
-            None => return Err(self.improper("it requires credentials but sent no usable authentication challenge".to_owned())),
+            None => return Err(self.invalid_response("it requires credentials but sent no usable authentication challenge".to_owned())),
         };
         *self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(authorization);
         Ok(())
@@ -352,36 +359,43 @@ impl Repository {
     /// Gets a pull token for this repository from the registry's token service.
     async fn token(&self, realm: &str, service: Option<&str>) -> Result<String, ImageError> {
         #[derive(serde::Deserialize)]
-        struct Answer {
+        struct TokenResponse {
             #[serde(default)]
             token: String,
             #[serde(default)]
             access_token: String,
         }
         if !self.is_allowed(realm) {
-            return Err(self.improper(format!("its token endpoint {realm:?} is not encrypted or not a valid URL")));
+            return Err(self.invalid_response(format!("its token endpoint {realm:?} is not encrypted or not a valid URL")));
         }
         let scope = format!("repository:{}{}:pull", self.endpoint.prefix, self.reference.repository);
-        let service = service.map(|s| format!("service={}&", escaped(s))).unwrap_or_default();
-        let joint = if realm.contains('?') { '&' } else { '?' };
+        let service = service.map(|s| format!("service={}&", percent_encode(s))).unwrap_or_default();
+        let separator = if realm.contains('?') { '&' } else { '?' };
         let request = || {
-            let request = Request::get(format!("{realm}{joint}{service}scope={}", escaped(&scope)));
+            let request = Request::get(format!("{realm}{separator}{service}scope={}", percent_encode(&scope)));
             match &self.endpoint.credentials {
                 Some(credentials) => request.header(AUTHORIZATION, basic(credentials)),
                 None => request,
             }
         };
-        let answer = self.retry(|| self.send(request())).await?;
-        match answer.status() {
+        let response = self.retry(|| self.send(request())).await?;
+        match response.status() {
             status if status.is_success() => {}
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => return Err(self.refusal(answer).await),
-            status => return Err(self.explain(self.improper(format!("the token service responded with status {status}")), answer).await),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => {
+                return Err(self.status_error(response).await);
+            }
+            status => {
+                return Err(self
+                    .explain(self.invalid_response(format!("the token service responded with status {status}")), response)
+                    .await);
+            }
         }
-        let content = self.body(answer, MAX_TOKEN_BYTES).await?;
-        let answer: Answer = serde_json::from_slice(&content).map_err(|e| self.improper(format!("its token cannot be read: {e}")))?;
-        let token = if answer.token.is_empty() { answer.access_token } else { answer.token };
-        let plain = !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic());
-        if plain { Ok(token) } else { Err(self.improper("its token is invalid".to_owned())) }
+        let content = self.body(response, MAX_TOKEN_BYTES).await?;
+        let response: TokenResponse =
+            serde_json::from_slice(&content).map_err(|e| self.invalid_response(format!("its token cannot be read: {e}")))?;
+        let token = if response.token.is_empty() { response.access_token } else { response.token };
+        let is_valid = !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic());
+        if is_valid { Ok(token) } else { Err(self.invalid_response("its token is invalid".to_owned())) }
     }
 }
 
@@ -394,7 +408,7 @@ fn is_busy(status: StatusCode) -> bool {
 /// Whether a rate limit lasts longer than a pull would wait. Docker Hub sends `ratelimit-remaining: 0;w=21600`.
 fn is_quota_exhausted(response: &Response<Incoming>) -> bool {
     let none_left = response.headers().get("ratelimit-remaining").is_some_and(|value| value.as_bytes().starts_with(b"0;"));
-    response.status() == StatusCode::TOO_MANY_REQUESTS && (none_left || asked_pause(response) > LONGEST_PAUSE)
+    response.status() == StatusCode::TOO_MANY_REQUESTS && (none_left || retry_after(response) > MAX_BACKOFF)
 }
 
 /// `errors[].message` of the distribution API, or `details` of Docker Hub's token service.
@@ -405,8 +419,8 @@ fn error_message(body: &[u8]) -> Option<String> {
     Some(messages.join("; ")).filter(|message| !message.is_empty())
 }
 
-fn asked_pause(answer: &Response<Incoming>) -> Duration {
-    let seconds = answer.headers().get(RETRY_AFTER).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
+fn retry_after(response: &Response<Incoming>) -> Duration {
+    let seconds = response.headers().get(RETRY_AFTER).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
     Duration::from_secs(seconds.unwrap_or(0))
 }
 
@@ -416,13 +430,13 @@ fn basic(credentials: &Credentials) -> String {
 
 /// The scheme, host and port of a URL.
 fn origin(address: &str) -> &str {
-    let begin = address.find("://").map_or(0, |at| at + 3);
-    let end = address.get(begin..).and_then(|rest| rest.find(['/', '?', '#'])).map_or(address.len(), |at| begin + at);
+    let start = address.find("://").map_or(0, |at| at + 3);
+    let end = address.get(start..).and_then(|rest| rest.find(['/', '?', '#'])).map_or(address.len(), |at| start + at);
     address.get(..end).unwrap_or(address)
 }
 
 /// Percent-encodes a query value.
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     text.bytes().fold(String::new(), |out, b| match b {
         b if b.is_ascii_alphanumeric() || b"-._~:/".contains(&b) => out + char::from(b).encode_utf8(&mut [0; 4]),
         b => out + &format!("%{b:02X}"),
@@ -434,9 +448,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_taken_apart() {
+    fn origin_and_percent_encoding() {
         assert_eq!(origin("https://a.b:5/c?d"), "https://a.b:5");
         assert_eq!(origin("https://a.b"), "https://a.b");
-        assert_eq!(escaped("repository:a/b:pull,x y&"), "repository:a/b:pull%2Cx%20y%26");
+        assert_eq!(percent_encode("repository:a/b:pull,x y&"), "repository:a/b:pull%2Cx%20y%26");
     }
 }

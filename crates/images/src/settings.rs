@@ -1,6 +1,6 @@
 //! Operator settings for registries and images.
 
-use crate::{collect::Keep, reference::is_host};
+use crate::{gc::Retention, reference::is_host};
 use floe_https::secret_file::{self, Readers};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, path::PathBuf, time::Duration};
@@ -60,7 +60,7 @@ pub struct Settings {
     /// Local directories that images may be loaded from.
     pub sources: Vec<PathBuf>,
     /// Retention policy for unused images.
-    pub keep: Keep,
+    pub retention: Retention,
     /// Further sources of credentials.
     pub docker_auth: crate::DockerAuth,
 }
@@ -71,7 +71,7 @@ impl Default for Settings {
             registries: BTreeMap::new(),
             docker_auth: crate::DockerAuth::default(),
             sources: vec![PathBuf::from("/nix/store")],
-            keep: Keep { delay: Duration::from_secs(3600), max_bytes: 20 << 30 },
+            retention: Retention { delay: Duration::from_secs(3600), max_bytes: 20 << 30 },
         }
     }
 }
@@ -99,7 +99,7 @@ impl Settings {
     ///
     /// # Errors
     /// A message that names the invalid key.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), String> {
         for (name, registry) in &self.registries {
             if !is_host(name) {
                 return Err(format!("registry {name:?}: use host or host:port, as in image references"));
@@ -108,7 +108,7 @@ impl Settings {
                 let Some((scheme, host, _)) = split_mirror(mirror) else {
                     return Err(format!("registry {name:?}: mirror {mirror:?} must be https://host[:port][/prefix]"));
                 };
-                if scheme == "http" && !self.speaks_plainly(host) {
+                if scheme == "http" && !self.uses_plain_http(host) {
                     return Err(format!(
                         "registry {name:?}: mirror {mirror:?} is not encrypted: use https, or set registry {host:?} {{ insecure = true }}"
                     ));
@@ -116,13 +116,13 @@ impl Settings {
             }
         }
         match self.sources.iter().find(|s| !s.is_absolute()) {
-            Some(folder) => Err(format!("sources: {} is not an absolute path", folder.display())),
+            Some(dir) => Err(format!("sources: {} is not an absolute path", dir.display())),
             None => Ok(()),
         }
     }
 
     /// Whether to connect to `host` without TLS: as configured, and by default only on loopback.
-    pub(crate) fn speaks_plainly(&self, host: &str) -> bool {
+    pub(crate) fn uses_plain_http(&self, host: &str) -> bool {
         self.registries.get(host).and_then(|r| r.plain_http).unwrap_or_else(|| is_loopback(host))
     }
 
@@ -142,7 +142,7 @@ impl Settings {
             });
         // Docker Hub's API host differs from the name in image references.
         let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
-        let scheme = if self.speaks_plainly(registry) { "http" } else { "https" };
+        let scheme = if self.uses_plain_http(registry) { "http" } else { "https" };
         let own = Endpoint {
             base: format!("{scheme}://{host}"),
             prefix: String::new(),
@@ -181,21 +181,21 @@ mod tests {
     }
 
     #[test]
-    fn only_this_machine_and_what_is_named_is_asked_without_tls() {
-        let plain = Settings::default();
+    fn plain_http_only_for_loopback_and_configured_hosts() {
+        let defaults = Settings::default();
         for host in ["localhost", "localhost:5000", "127.0.0.1:5000", "127.8.8.8", "[::1]:5000"] {
-            assert!(plain.speaks_plainly(host), "{host}");
+            assert!(defaults.uses_plain_http(host), "{host}");
         }
         for host in ["localhost.evil.example", "127.0.0.1.evil.example", "example.com:5000", "10.0.0.1", "[::2]:5000"] {
-            assert!(!plain.speaks_plainly(host), "{host}");
+            assert!(!defaults.uses_plain_http(host), "{host}");
         }
         let named = |plain_http| RegistrySettings { plain_http: Some(plain_http), ..RegistrySettings::default() };
-        assert!(settings("10.0.0.1:5000", named(true)).speaks_plainly("10.0.0.1:5000"));
-        assert!(!settings("localhost:5000", named(false)).speaks_plainly("localhost:5000"));
+        assert!(settings("10.0.0.1:5000", named(true)).uses_plain_http("10.0.0.1:5000"));
+        assert!(!settings("localhost:5000", named(false)).uses_plain_http("localhost:5000"));
     }
 
     #[test]
-    fn mirrors_come_first_and_get_no_credentials_of_others() {
+    fn mirrors_come_first_and_get_no_upstream_credentials() {
         let own = Credentials { username: "me".to_owned(), password: "secret".to_owned() };
         let registry =
             RegistrySettings { mirrors: vec!["https://mirror.example".to_owned()], credentials: Some(own.clone()), ..Default::default() };
@@ -206,15 +206,15 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_settings_are_refused() {
         let with = |mirror: &str| settings("example.com", RegistrySettings { mirrors: vec![mirror.to_owned()], ..Default::default() });
-        assert_eq!(with("https://mirror.example:5000").check(), Ok(()));
-        assert_eq!(with("http://localhost:5000").check(), Ok(()));
-        assert!(with("http://mirror.example").check().is_err_and(|e| e.contains("not encrypted")));
+        assert_eq!(with("https://mirror.example:5000").validate(), Ok(()));
+        assert_eq!(with("http://localhost:5000").validate(), Ok(()));
+        assert!(with("http://mirror.example").validate().is_err_and(|e| e.contains("not encrypted")));
         for bad in ["mirror.example", "ftp://x", "https://x/../y", "https://x/y?z", "https://user@x"] {
-            assert!(with(bad).check().is_err(), "{bad}");
+            assert!(with(bad).validate().is_err(), "{bad}");
         }
-        assert!(settings("a/b", RegistrySettings::default()).check().is_err());
-        assert!(Settings { sources: vec!["x".into()], ..Settings::default() }.check().is_err());
+        assert!(settings("a/b", RegistrySettings::default()).validate().is_err());
+        assert!(Settings { sources: vec!["x".into()], ..Settings::default() }.validate().is_err());
     }
 }

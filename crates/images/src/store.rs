@@ -10,11 +10,11 @@
 //! A layer gets its final name only once it is complete and on disk. Anything in use or pinned is never removed.
 
 use crate::{
-    blob::{sync_folder, write_file},
-    collect::{Held, Keep, collect},
+    blob::{sync_parent_dir, write_file},
     config::ImageConfig,
     digest::Digest,
     error::ImageError,
+    gc::{CachedImage, Retention, select_evictions},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
@@ -28,7 +28,7 @@ use std::{
 
 /// Metadata of a cached image.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct ImageRecord {
     /// The image reference.
     pub(crate) name: String,
     /// The manifest digest, or the configuration digest if there is no manifest.
@@ -57,16 +57,16 @@ struct User {
 }
 
 #[derive(Default)]
-struct Known {
-    records: BTreeMap<String, Record>,
+struct Index {
+    records: BTreeMap<String, ImageRecord>,
     users: BTreeMap<String, User>,
     /// Reference counts of pinned objects.
-    pins: BTreeMap<Pinned, usize>,
+    pins: BTreeMap<PinTarget, usize>,
 }
 
 /// An object that is protected from garbage collection because it is about to be used.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Pinned {
+pub(crate) enum PinTarget {
     Image(String),
     Layer(Digest),
     /// The blob is deleted when its last pin is dropped.
@@ -76,17 +76,17 @@ pub(crate) enum Pinned {
 /// The image store. Clones share state.
 #[derive(Clone)]
 pub(crate) struct Store {
-    folder: Arc<PathBuf>,
-    known: Arc<Mutex<Known>>,
+    dir: Arc<PathBuf>,
+    index: Arc<Mutex<Index>>,
 }
 
 /// Protects an object from garbage collection until dropped.
 pub(crate) struct Pin {
     store: Store,
-    what: Pinned,
+    target: PinTarget,
 }
 
-fn failed(what: &str, path: &Path, source: io::Error) -> ImageError {
+fn io_error(what: &str, path: &Path, source: io::Error) -> ImageError {
     ImageError::Io { what: format!("{what} {}", path.display()), source }
 }
 
@@ -97,156 +97,155 @@ pub(crate) fn now_ms() -> u64 {
 
 impl Store {
     /// Opens the store, creating it if necessary. Removes unfinished layers left by a previous agent run.
-    pub(crate) fn open(folder: &Path) -> Result<Self, ImageError> {
+    pub(crate) fn open(dir: &Path) -> Result<Self, ImageError> {
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
         for name in ["blobs", "layers", "images", "users"] {
-            let path = folder.join(name);
-            builder.create(&path).map_err(|e| failed("make", &path, e))?;
+            let path = dir.join(name);
+            builder.create(&path).map_err(|e| io_error("make", &path, e))?;
         }
-        let records = read_all(&folder.join("images"))?;
-        let users = read_all(&folder.join("users"))?;
-        let store =
-            Self { folder: Arc::new(folder.to_owned()), known: Arc::new(Mutex::new(Known { records, users, pins: BTreeMap::new() })) };
+        let records = read_all(&dir.join("images"))?;
+        let users = read_all(&dir.join("users"))?;
+        let store = Self { dir: Arc::new(dir.to_owned()), index: Arc::new(Mutex::new(Index { records, users, pins: BTreeMap::new() })) };
         store.remove_unfinished()?;
-        let mut known = store.lock();
-        let whole: Vec<String> =
-            known.records.iter().filter(|(_, r)| r.layers.iter().all(|l| store.has(&l.chain))).map(|(k, _)| k.clone()).collect();
-        known.records.retain(|key, _| whole.contains(key));
-        drop(known);
+        let mut index = store.lock();
+        let complete: Vec<String> =
+            index.records.iter().filter(|(_, r)| r.layers.iter().all(|l| store.has_layer(&l.chain))).map(|(k, _)| k.clone()).collect();
+        index.records.retain(|key, _| complete.contains(key));
+        drop(index);
         Ok(store)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Index> {
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn remove_unfinished(&self) -> Result<(), ImageError> {
-        let layers = self.folder.join("layers");
-        for entry in fs::read_dir(&layers).map_err(|e| failed("list", &layers, e))?.flatten() {
+        let layers = self.dir.join("layers");
+        for entry in fs::read_dir(&layers).map_err(|e| io_error("list", &layers, e))?.flatten() {
             if entry.file_name().to_string_lossy().contains('.') {
-                fs::remove_dir_all(entry.path()).map_err(|e| failed("remove", &entry.path(), e))?;
+                fs::remove_dir_all(entry.path()).map_err(|e| io_error("remove", &entry.path(), e))?;
             }
         }
         Ok(())
     }
 
     /// The path of a complete blob.
-    pub(crate) fn blob(&self, digest: &Digest) -> PathBuf {
-        self.folder.join("blobs").join(digest.hex())
+    pub(crate) fn blob_path(&self, digest: &Digest) -> PathBuf {
+        self.dir.join("blobs").join(digest.hex())
     }
 
     /// The directory for unnamed temporary files.
-    pub(crate) fn temporary(&self) -> PathBuf {
-        self.folder.join("blobs")
+    pub(crate) fn temp_dir(&self) -> PathBuf {
+        self.dir.join("blobs")
     }
 
     /// The path of a partial download.
-    pub(crate) fn part(&self, digest: &Digest) -> PathBuf {
-        self.folder.join("blobs").join(format!("{}.part", digest.hex()))
+    pub(crate) fn partial_path(&self, digest: &Digest) -> PathBuf {
+        self.dir.join("blobs").join(format!("{}.part", digest.hex()))
     }
 
-    fn layer(&self, chain: &Digest) -> PathBuf {
-        self.folder.join("layers").join(chain.hex())
+    fn layer_dir(&self, chain: &Digest) -> PathBuf {
+        self.dir.join("layers").join(chain.hex())
     }
 
     /// The directory with a layer's files.
-    pub(crate) fn files(&self, chain: &Digest) -> PathBuf {
-        self.layer(chain).join("fs")
+    pub(crate) fn layer_root(&self, chain: &Digest) -> PathBuf {
+        self.layer_dir(chain).join("fs")
     }
 
     /// Whether a layer is unpacked.
-    pub(crate) fn has(&self, chain: &Digest) -> bool {
-        self.layer(chain).exists()
+    pub(crate) fn has_layer(&self, chain: &Digest) -> bool {
+        self.layer_dir(chain).exists()
     }
 
     /// The unpacked size of a layer, if it exists.
     pub(crate) fn layer_bytes(&self, chain: &Digest) -> Option<u64> {
-        fs::read_to_string(self.layer(chain).join("bytes")).ok()?.trim().parse().ok()
+        fs::read_to_string(self.layer_dir(chain).join("bytes")).ok()?.trim().parse().ok()
     }
 
     /// Creates an empty staging directory for a layer. The caller must hold the chain's lock.
-    pub(crate) fn begin_layer(&self, chain: &Digest) -> Result<PathBuf, ImageError> {
-        let path = self.unfinished(chain);
+    pub(crate) fn stage_layer(&self, chain: &Digest) -> Result<PathBuf, ImageError> {
+        let path = self.staging_dir(chain);
         match fs::remove_dir_all(&path) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed("remove", &path, e)),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_error("remove", &path, e)),
             _ => {}
         }
-        let files = path.join("fs");
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&files).map_err(|e| failed("make", &files, e))?;
-        Ok(files)
+        let layer_root = path.join("fs");
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&layer_root).map_err(|e| io_error("make", &layer_root, e))?;
+        Ok(layer_root)
     }
 
-    fn unfinished(&self, chain: &Digest) -> PathBuf {
-        self.folder.join("layers").join(format!("{}.new", chain.hex()))
+    fn staging_dir(&self, chain: &Digest) -> PathBuf {
+        self.dir.join("layers").join(format!("{}.new", chain.hex()))
     }
 
     /// Moves a layer that is complete and on disk to its final name.
-    pub(crate) fn finish_layer(&self, chain: &Digest, bytes: u64) -> Result<(), ImageError> {
-        let (from, to) = (self.unfinished(chain), self.layer(chain));
+    pub(crate) fn commit_layer(&self, chain: &Digest, bytes: u64) -> Result<(), ImageError> {
+        let (from, to) = (self.staging_dir(chain), self.layer_dir(chain));
         write_file(&from.join("bytes"), bytes.to_string().as_bytes())?;
-        fs::rename(&from, &to).map_err(|e| failed("rename", &from, e))?;
-        sync_folder(&to)
+        fs::rename(&from, &to).map_err(|e| io_error("rename", &from, e))?;
+        sync_parent_dir(&to)
     }
 
     /// Removes the staging directory of a layer that failed to unpack.
-    pub(crate) fn give_up_layer(&self, chain: &Digest) {
-        drop(fs::remove_dir_all(self.unfinished(chain)));
+    pub(crate) fn abort_layer(&self, chain: &Digest) {
+        drop(fs::remove_dir_all(self.staging_dir(chain)));
     }
 
     /// Protects an object from garbage collection until the pin is dropped.
-    pub(crate) fn pin(&self, what: Pinned) -> Pin {
-        *self.lock().pins.entry(what.clone()).or_default() += 1;
-        Pin { store: self.clone(), what }
+    pub(crate) fn pin(&self, target: PinTarget) -> Pin {
+        *self.lock().pins.entry(target.clone()).or_default() += 1;
+        Pin { store: self.clone(), target }
     }
 
     /// The record for a cache key.
-    pub(crate) fn record(&self, key: &str) -> Option<Record> {
+    pub(crate) fn record(&self, key: &str) -> Option<ImageRecord> {
         self.lock().records.get(key).cloned()
     }
 
     /// Stores the record of an image whose layers are all unpacked.
-    pub(crate) fn put_record(&self, key: &str, record: Record) -> Result<(), ImageError> {
-        let mut known = self.lock();
+    pub(crate) fn put_record(&self, key: &str, record: ImageRecord) -> Result<(), ImageError> {
+        let mut index = self.lock();
         self.save(key, &record)?;
-        known.records.insert(key.to_owned(), record);
+        index.records.insert(key.to_owned(), record);
         Ok(())
     }
 
     /// Requires the lock: concurrent calls would share a temporary file, and an older record could be written last.
-    fn save(&self, key: &str, record: &Record) -> Result<(), ImageError> {
-        let json = serde_json::to_vec(record).map_err(|e| failed("write", Path::new(key), e.into()))?;
-        write_file(&self.folder.join("images").join(format!("{key}.json")), &json)
+    fn save(&self, key: &str, record: &ImageRecord) -> Result<(), ImageError> {
+        let json = serde_json::to_vec(record).map_err(|e| io_error("write", Path::new(key), e.into()))?;
+        write_file(&self.dir.join("images").join(format!("{key}.json")), &json)
     }
 
     fn user_file(&self, user: &str) -> PathBuf {
-        self.folder.join("users").join(format!("{user}.json"))
+        self.dir.join("users").join(format!("{user}.json"))
     }
 
     /// Records that `user` holds an image until it is released. Returns `None` if the caller has cancelled or the image is not cached.
-    pub(crate) fn take(&self, user: &str, key: &str, wanted: &Weak<()>) -> Result<Option<Record>, ImageError> {
-        let mut known = self.lock();
+    pub(crate) fn acquire(&self, user: &str, key: &str, caller_alive: &Weak<()>) -> Result<Option<ImageRecord>, ImageError> {
+        let mut index = self.lock();
         // Checked under the lock, so a release that follows a cancellation sees any entry written before it.
-        if wanted.strong_count() == 0 {
+        if caller_alive.strong_count() == 0 {
             return Ok(None);
         }
-        let Some(record) = known.records.get_mut(key) else { return Ok(None) };
+        let Some(record) = index.records.get_mut(key) else { return Ok(None) };
         record.used_at_ms = now_ms();
         let record = record.clone();
         // Persist first: a restarted agent must know which layers its running tasks use.
         let entry = User { key: key.to_owned(), layers: record.layers.iter().map(|l| l.chain).collect() };
-        let json = serde_json::to_vec(&entry).map_err(|e| failed("write", Path::new(user), e.into()))?;
+        let json = serde_json::to_vec(&entry).map_err(|e| io_error("write", Path::new(user), e.into()))?;
         write_file(&self.user_file(user), &json)?;
-        known.users.insert(user.to_owned(), entry);
+        index.users.insert(user.to_owned(), entry);
         Ok(Some(record))
     }
 
     /// Releases the image that `user` holds.
     pub(crate) fn release(&self, user: &str) {
-        let mut known = self.lock();
-        let Some(entry) = known.users.remove(user) else { return };
+        let mut index = self.lock();
+        let Some(entry) = index.users.remove(user) else { return };
         drop(fs::remove_file(self.user_file(user)));
-        if let Some(record) = known.records.get_mut(&entry.key) {
+        if let Some(record) = index.records.get_mut(&entry.key) {
             record.used_at_ms = now_ms();
             if let Err(error) = self.save(&entry.key, record) {
                 tracing::warn!(%error, "failed to record an image's last use");
@@ -260,55 +259,55 @@ impl Store {
     }
 
     /// Removes images that have been unused for a while and returns their names.
-    pub(crate) fn collect(&self, keep: Keep) -> Result<Vec<String>, ImageError> {
+    pub(crate) fn collect_garbage(&self, retention: Retention) -> Result<Vec<String>, ImageError> {
         let (names, trash) = {
-            let mut known = self.lock();
-            let gone = decide(&known, now_ms(), keep);
+            let mut index = self.lock();
+            let evicted = plan_evictions(&index, now_ms(), retention);
             let mut names = Vec::new();
-            for key in gone {
-                let path = self.folder.join("images").join(format!("{key}.json"));
-                fs::remove_file(&path).map_err(|e| failed("remove", &path, e))?;
-                names.extend(known.records.remove(&key).map(|r| r.name));
+            for key in evicted {
+                let path = self.dir.join("images").join(format!("{key}.json"));
+                fs::remove_file(&path).map_err(|e| io_error("remove", &path, e))?;
+                names.extend(index.records.remove(&key).map(|r| r.name));
             }
             // Layers are renamed under the lock, so that no pull finds one that is being removed, and deleted after it is released.
-            (names, self.discard_layers(&known, keep.delay)?)
+            (names, self.discard_layers(&index, retention.delay)?)
         };
         for path in trash {
-            fs::remove_dir_all(&path).map_err(|e| failed("remove", &path, e))?;
+            fs::remove_dir_all(&path).map_err(|e| io_error("remove", &path, e))?;
         }
-        self.remove_old_parts(keep.delay)?;
+        self.remove_old_parts(retention.delay)?;
         Ok(names)
     }
 
     /// Renames layers that no image, user or pin references, and returns the new paths. Layers newer than `delay` stay, because a retry of
     /// an interrupted pull needs them.
-    fn discard_layers(&self, known: &Known, delay: Duration) -> Result<Vec<PathBuf>, ImageError> {
-        let mut wanted: BTreeSet<Digest> = known.records.values().flat_map(|r| r.layers.iter().map(|l| l.chain)).collect();
-        wanted.extend(known.users.values().flat_map(|u| u.layers.iter().copied()));
-        wanted.extend(known.pins.keys().filter_map(|p| if let Pinned::Layer(chain) = p { Some(*chain) } else { None }));
-        let wanted: BTreeSet<String> = wanted.iter().map(Digest::hex).collect();
-        let layers = self.folder.join("layers");
+    fn discard_layers(&self, index: &Index, delay: Duration) -> Result<Vec<PathBuf>, ImageError> {
+        let mut referenced: BTreeSet<Digest> = index.records.values().flat_map(|r| r.layers.iter().map(|l| l.chain)).collect();
+        referenced.extend(index.users.values().flat_map(|u| u.layers.iter().copied()));
+        referenced.extend(index.pins.keys().filter_map(|p| if let PinTarget::Layer(chain) = p { Some(*chain) } else { None }));
+        let referenced: BTreeSet<String> = referenced.iter().map(Digest::hex).collect();
+        let layers = self.dir.join("layers");
         let mut trash = Vec::new();
-        for entry in fs::read_dir(&layers).map_err(|e| failed("list", &layers, e))?.flatten() {
+        for entry in fs::read_dir(&layers).map_err(|e| io_error("list", &layers, e))?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name.contains('.') || wanted.contains(&name) || !is_old(&entry.path(), delay) {
+            if name.contains('.') || referenced.contains(&name) || !is_old(&entry.path(), delay) {
                 continue;
             }
             let to = layers.join(format!("{name}.gone"));
-            fs::rename(entry.path(), &to).map_err(|e| failed("rename", &entry.path(), e))?;
+            fs::rename(entry.path(), &to).map_err(|e| io_error("rename", &entry.path(), e))?;
             trash.push(to);
         }
         Ok(trash)
     }
 
     fn remove_old_parts(&self, delay: Duration) -> Result<(), ImageError> {
-        let blobs = self.folder.join("blobs");
-        let known = self.lock();
-        for entry in fs::read_dir(&blobs).map_err(|e| failed("list", &blobs, e))?.flatten() {
+        let blobs = self.dir.join("blobs");
+        let index = self.lock();
+        for entry in fs::read_dir(&blobs).map_err(|e| io_error("list", &blobs, e))?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let hex = name.trim_end_matches(".part");
-            let is_wanted = known.pins.keys().any(|p| matches!(p, Pinned::Blob(digest) if digest.hex() == hex));
-            if !is_wanted && is_old(&entry.path(), delay) {
+            let is_pinned = index.pins.keys().any(|p| matches!(p, PinTarget::Blob(digest) if digest.hex() == hex));
+            if !is_pinned && is_old(&entry.path(), delay) {
                 drop(fs::remove_file(entry.path()));
             }
         }
@@ -316,30 +315,30 @@ impl Store {
     }
 }
 
-fn decide(known: &Known, now_ms: u64, keep: Keep) -> BTreeSet<String> {
-    let hexes: BTreeMap<Digest, String> = known.records.values().flat_map(|r| &r.layers).map(|l| (l.chain, l.chain.hex())).collect();
-    let held: Vec<Held<'_>> = known
+fn plan_evictions(index: &Index, now_ms: u64, retention: Retention) -> BTreeSet<String> {
+    let hexes: BTreeMap<Digest, String> = index.records.values().flat_map(|r| &r.layers).map(|l| (l.chain, l.chain.hex())).collect();
+    let images: Vec<CachedImage<'_>> = index
         .records
         .iter()
-        .map(|(key, record)| Held {
+        .map(|(key, record)| CachedImage {
             key,
             used_at_ms: record.used_at_ms,
-            in_use: known.users.values().any(|u| u.key == *key) || known.pins.contains_key(&Pinned::Image(key.clone())),
+            in_use: index.users.values().any(|u| u.key == *key) || index.pins.contains_key(&PinTarget::Image(key.clone())),
             layers: record.layers.iter().filter_map(|l| Some((hexes.get(&l.chain)?.as_str(), l.bytes))).collect(),
         })
         .collect();
-    collect(&held, now_ms, keep)
+    select_evictions(&images, now_ms, retention)
 }
 
 fn is_old(path: &Path, delay: Duration) -> bool {
-    let changed = fs::symlink_metadata(path).and_then(|m| m.modified()).ok();
-    changed.is_none_or(|at| SystemTime::now().duration_since(at).is_ok_and(|age| age >= delay))
+    let modified = fs::symlink_metadata(path).and_then(|m| m.modified()).ok();
+    modified.is_none_or(|at| SystemTime::now().duration_since(at).is_ok_and(|age| age >= delay))
 }
 
 /// Reads all JSON records in a directory. Unreadable ones are skipped, because their content can be rebuilt or pulled again.
-fn read_all<T: DeserializeOwned>(folder: &Path) -> Result<BTreeMap<String, T>, ImageError> {
+fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<BTreeMap<String, T>, ImageError> {
     let mut found = BTreeMap::new();
-    for entry in fs::read_dir(folder).map_err(|e| failed("list", folder, e))?.flatten() {
+    for entry in fs::read_dir(dir).map_err(|e| io_error("list", dir, e))?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let Some(key) = name.strip_suffix(".json") else {
             drop(fs::remove_file(entry.path()));
@@ -356,16 +355,16 @@ fn read_all<T: DeserializeOwned>(folder: &Path) -> Result<BTreeMap<String, T>, I
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        let mut known = self.store.lock();
-        let left = known.pins.get_mut(&self.what).map(|n| {
+        let mut index = self.store.lock();
+        let remaining = index.pins.get_mut(&self.target).map(|n| {
             *n = n.saturating_sub(1);
             *n
         });
-        if left == Some(0) {
-            known.pins.remove(&self.what);
-            if let Pinned::Blob(digest) = &self.what {
+        if remaining == Some(0) {
+            index.pins.remove(&self.target);
+            if let PinTarget::Blob(digest) = &self.target {
                 // The blob is unpacked and no longer needed. A partial download stays for the next attempt.
-                drop(fs::remove_file(self.store.blob(digest)));
+                drop(fs::remove_file(self.store.blob_path(digest)));
             }
         }
     }

@@ -16,7 +16,7 @@ const BLOCK_BYTES: u64 = 512;
 const MAX_OCTAL_SIZE: u64 = (8 << 30) - 1;
 
 /// A tar entry.
-pub(crate) struct Item<'a> {
+pub(crate) struct Entry<'a> {
     /// The raw path.
     pub(crate) path: Vec<u8>,
     /// The link target.
@@ -36,7 +36,7 @@ pub(crate) struct Item<'a> {
 
 /// Values from the extended headers that precede an entry.
 #[derive(Default)]
-struct Said {
+struct Extensions {
     path: Option<Vec<u8>>,
     link: Option<Vec<u8>>,
     uid: Option<u64>,
@@ -46,36 +46,40 @@ struct Said {
 }
 
 /// Calls `visit` for each entry.
-pub(crate) fn each<R: Read>(reader: R, take: impl FnMut(Item<'_>) -> Result<(), LayerError>) -> Result<(), LayerError> {
-    up_to(MAX_ENTRIES, reader, take)
+pub(crate) fn for_each<R: Read>(reader: R, visit: impl FnMut(Entry<'_>) -> Result<(), LayerError>) -> Result<(), LayerError> {
+    for_each_up_to(MAX_ENTRIES, reader, visit)
 }
 
-/// Like [`each`], with a custom limit on the number of entries.
-pub(crate) fn up_to<R: Read>(most: u64, mut reader: R, mut take: impl FnMut(Item<'_>) -> Result<(), LayerError>) -> Result<(), LayerError> {
-    let mut said = Said::default();
+/// Like [`for_each`], with a custom limit on the number of entries.
+pub(crate) fn for_each_up_to<R: Read>(
+    max_entries: u64,
+    mut reader: R,
+    mut visit: impl FnMut(Entry<'_>) -> Result<(), LayerError>,
+) -> Result<(), LayerError> {
+    let mut extensions = Extensions::default();
     let (mut count, mut offset) = (0, 0);
-    while let Some(header) = next_header(&mut reader).map_err(LayerError::Damaged)? {
+    while let Some(header) = next_header(&mut reader).map_err(LayerError::Corrupt)? {
         count += 1;
-        if count > most {
-            return Err(LayerError::Entries);
+        if count > max_entries {
+            return Err(LayerError::TooManyEntries);
         }
         offset += BLOCK_BYTES;
-        let size = size(&header, &said)?;
+        let size = size(&header, &extensions)?;
         let mut content = reader.by_ref().take(size);
         match header.entry_type() {
             EntryType::XGlobalHeader => {}
-            EntryType::XHeader => attributes(&extension(&mut content)?, &mut said)?,
-            EntryType::GNULongName => said.path = Some(name(extension(&mut content)?)),
-            EntryType::GNULongLink => said.link = Some(name(extension(&mut content)?)),
-            _ => take(item(&header, std::mem::take(&mut said), offset, &mut content)?)?,
+            EntryType::XHeader => parse_pax(&read_extension(&mut content)?, &mut extensions)?,
+            EntryType::GNULongName => extensions.path = Some(trim_nul(read_extension(&mut content)?)),
+            EntryType::GNULongLink => extensions.link = Some(trim_nul(read_extension(&mut content)?)),
+            _ => visit(build_entry(&header, std::mem::take(&mut extensions), offset, &mut content)?)?,
         }
-        io::copy(&mut content, &mut io::sink()).map_err(LayerError::Damaged)?;
+        io::copy(&mut content, &mut io::sink()).map_err(LayerError::Corrupt)?;
         if content.limit() > 0 {
-            return Err(LayerError::Damaged(io::ErrorKind::UnexpectedEof.into()));
+            return Err(LayerError::Corrupt(io::ErrorKind::UnexpectedEof.into()));
         }
         // The last entry may lack its padding: `umoci insert` writes none.
         let padded = size.next_multiple_of(BLOCK_BYTES);
-        io::copy(&mut reader.by_ref().take(padded - size), &mut io::sink()).map_err(LayerError::Damaged)?;
+        io::copy(&mut reader.by_ref().take(padded - size), &mut io::sink()).map_err(LayerError::Corrupt)?;
         offset += padded;
     }
     Ok(())
@@ -98,26 +102,31 @@ fn next_header(reader: &mut impl Read) -> io::Result<Option<Header>> {
 }
 
 /// The size of an entry's content. From 8 GiB on, PAX archives have it in the extended header and a placeholder in the entry's own.
-fn size(header: &Header, said: &Said) -> Result<u64, LayerError> {
+fn size(header: &Header, extensions: &Extensions) -> Result<u64, LayerError> {
     use EntryType::{GNULongLink, GNULongName, XGlobalHeader, XHeader};
-    let own = header.entry_size().map_err(LayerError::Damaged)?;
-    match said.size.filter(|_| !matches!(header.entry_type(), XGlobalHeader | XHeader | GNULongName | GNULongLink)) {
-        None => Ok(own),
-        Some(size) if [size, 0, MAX_OCTAL_SIZE].contains(&own) => Ok(size),
-        Some(size) => Err(LayerError::Odd(format!("an entry has size {own} in its header and {size} in its extended header"))),
+    let in_header = header.entry_size().map_err(LayerError::Corrupt)?;
+    match extensions.size.filter(|_| !matches!(header.entry_type(), XGlobalHeader | XHeader | GNULongName | GNULongLink)) {
+        None => Ok(in_header),
+        Some(size) if [size, 0, MAX_OCTAL_SIZE].contains(&in_header) => Ok(size),
+        Some(size) => Err(LayerError::Invalid(format!("an entry has size {in_header} in its header and {size} in its extended header"))),
     }
 }
 
-fn item<'a, R: Read + 'a>(header: &Header, said: Said, offset: u64, content: &'a mut io::Take<R>) -> Result<Item<'a>, LayerError> {
-    let number = |said: Option<u64>, own: std::io::Result<u64>| said.map_or(own, Ok).map_err(LayerError::Damaged);
-    let mtime = said.mtime.unwrap_or_else(|| header.mtime().ok().and_then(|n| i64::try_from(n).ok()).unwrap_or(0));
-    Ok(Item {
-        path: said.path.unwrap_or_else(|| header.path_bytes().into_owned()),
-        link: said.link.or_else(|| header.link_name_bytes().map(|l| l.into_owned())).unwrap_or_default(),
+fn build_entry<'a, R: Read + 'a>(
+    header: &Header,
+    extensions: Extensions,
+    offset: u64,
+    content: &'a mut io::Take<R>,
+) -> Result<Entry<'a>, LayerError> {
+    let number = |extensions: Option<u64>, in_header: std::io::Result<u64>| extensions.map_or(in_header, Ok).map_err(LayerError::Corrupt);
+    let mtime = extensions.mtime.unwrap_or_else(|| header.mtime().ok().and_then(|n| i64::try_from(n).ok()).unwrap_or(0));
+    Ok(Entry {
+        path: extensions.path.unwrap_or_else(|| header.path_bytes().into_owned()),
+        link: extensions.link.or_else(|| header.link_name_bytes().map(|l| l.into_owned())).unwrap_or_default(),
         kind: header.entry_type(),
-        uid: number(said.uid, header.uid())?,
-        gid: number(said.gid, header.gid())?,
-        mode: header.mode().map_err(LayerError::Damaged)? & 0o7777,
+        uid: number(extensions.uid, header.uid())?,
+        gid: number(extensions.gid, header.gid())?,
+        mode: header.mode().map_err(LayerError::Corrupt)? & 0o7777,
         mtime,
         size: content.limit(),
         offset,
@@ -125,20 +134,20 @@ fn item<'a, R: Read + 'a>(header: &Header, said: Said, offset: u64, content: &'a
     })
 }
 
-fn extension<R: Read>(entry: &mut io::Take<R>) -> Result<Vec<u8>, LayerError> {
+fn read_extension<R: Read>(entry: &mut io::Take<R>) -> Result<Vec<u8>, LayerError> {
     let size = entry.limit();
     if size > MAX_EXTENSION_BYTES {
-        return Err(LayerError::Odd(format!(
+        return Err(LayerError::Invalid(format!(
             "an entry has {size} bytes of names and attributes, and at most {MAX_EXTENSION_BYTES} are allowed"
         )));
     }
     let mut content = Vec::new();
-    entry.read_to_end(&mut content).map_err(LayerError::Damaged)?;
+    entry.read_to_end(&mut content).map_err(LayerError::Corrupt)?;
     Ok(content)
 }
 
 /// Strips the NUL terminator from a long name.
-fn name(mut content: Vec<u8>) -> Vec<u8> {
+fn trim_nul(mut content: Vec<u8>) -> Vec<u8> {
     while content.last() == Some(&0) {
         content.pop();
     }
@@ -154,18 +163,18 @@ fn next_record<'a>(content: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((parts.next()?, parts.next()?))
 }
 
-fn attributes(mut content: &[u8], said: &mut Said) -> Result<(), LayerError> {
+fn parse_pax(mut content: &[u8], extensions: &mut Extensions) -> Result<(), LayerError> {
     while !content.is_empty() {
-        let (key, value) = next_record(&mut content).ok_or_else(|| LayerError::Damaged(io::Error::other("malformed PAX record")))?;
+        let (key, value) = next_record(&mut content).ok_or_else(|| LayerError::Corrupt(io::Error::other("malformed PAX record")))?;
         let number = || std::str::from_utf8(value).ok().and_then(|text| text.parse::<u64>().ok());
         match key {
-            b"path" => said.path = Some(value.to_vec()),
-            b"linkpath" => said.link = Some(value.to_vec()),
-            b"uid" => said.uid = number(),
-            b"gid" => said.gid = number(),
-            b"size" => said.size = Some(number().ok_or_else(|| LayerError::Odd("an entry's size is not a number".to_owned()))?),
-            b"mtime" => said.mtime = std::str::from_utf8(value).ok().and_then(|t| t.split('.').next()?.parse().ok()),
-            key if key.starts_with(b"GNU.sparse.") => return Err(LayerError::Odd("not supported yet: sparse files".to_owned())),
+            b"path" => extensions.path = Some(value.to_vec()),
+            b"linkpath" => extensions.link = Some(value.to_vec()),
+            b"uid" => extensions.uid = number(),
+            b"gid" => extensions.gid = number(),
+            b"size" => extensions.size = Some(number().ok_or_else(|| LayerError::Invalid("an entry's size is not a number".to_owned()))?),
+            b"mtime" => extensions.mtime = std::str::from_utf8(value).ok().and_then(|t| t.split('.').next()?.parse().ok()),
+            key if key.starts_with(b"GNU.sparse.") => return Err(LayerError::Invalid("not supported yet: sparse files".to_owned())),
             // Extended attributes are ignored: they would have no effect in a task, but some would on the host.
             _ => {}
         }

@@ -38,7 +38,7 @@ impl Layer {
     fn file(self, path: &str, content: &str) -> Self {
         self.add(EntryType::Regular, path, "", content.as_bytes(), |_| {})
     }
-    fn folder(self, path: &str, mode: u32, uid: u64) -> Self {
+    fn dir(self, path: &str, mode: u32, uid: u64) -> Self {
         self.add(EntryType::Directory, path, "", b"", |h| {
             h.set_mode(mode);
             h.set_uid(uid);
@@ -53,37 +53,38 @@ impl Layer {
 }
 
 /// A stack of unpacked layers, next to a `victim` file that must stay untouched.
-struct Ground {
-    folder: tempfile::TempDir,
+struct Stack {
+    dir: tempfile::TempDir,
     layers: Vec<PathBuf>,
 }
 
-impl Ground {
+impl Stack {
     fn new() -> Self {
         // On tmpfs, because each layer is synced when it is unpacked.
-        let folder = tempfile::tempdir_in("/dev/shm").unwrap();
-        fs::write(folder.path().join("victim"), "untouched").unwrap();
-        Self { folder, layers: Vec::new() }
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        fs::write(dir.path().join("victim"), "untouched").unwrap();
+        Self { dir, layers: Vec::new() }
     }
 
-    fn unpack_bytes(&mut self, bytes: &[u8], packing: Packing, diff_id: Digest, budget: u64) -> Result<u64, LayerError> {
-        let into = self.folder.path().join(format!("layer{}", self.layers.len()));
+    fn unpack_bytes(&mut self, bytes: &[u8], format: LayerFormat, diff_id: Digest, budget: u64) -> Result<u64, LayerError> {
+        let into = self.dir.path().join(format!("layer{}", self.layers.len()));
         fs::create_dir(&into).unwrap();
         let stop = CancellationToken::new();
-        let order = Order { into: &into, lowers: &self.layers, packing, diff_id, packed: Some(Digest::of(bytes)), budget, stop: &stop };
-        let outcome = unpack(bytes, &order);
+        let options =
+            UnpackOptions { dest: &into, lowers: &self.layers, format, diff_id, blob_digest: Some(Digest::of(bytes)), budget, stop: &stop };
+        let outcome = unpack(bytes, &options);
         self.layers.push(into);
-        assert_eq!(fs::read_to_string(self.folder.path().join("victim")).unwrap(), "untouched");
+        assert_eq!(fs::read_to_string(self.dir.path().join("victim")).unwrap(), "untouched");
         outcome
     }
 
-    fn put(&mut self, layer: Layer) -> Result<u64, LayerError> {
+    fn push(&mut self, layer: Layer) -> Result<u64, LayerError> {
         let bytes = layer.bytes();
-        self.unpack_bytes(&bytes, Packing::Plain, Digest::of(&bytes), MAX_UNPACKED_BYTES)
+        self.unpack_bytes(&bytes, LayerFormat::Plain, Digest::of(&bytes), MAX_UNPACKED_BYTES)
     }
 
-    fn refusal(layer: Layer) -> String {
-        Self::new().put(layer).unwrap_err().to_string()
+    fn error_of(layer: Layer) -> String {
+        Self::new().push(layer).unwrap_err().to_string()
     }
 
     fn top(&self, path: &str) -> PathBuf {
@@ -101,12 +102,12 @@ impl Ground {
 }
 
 #[test]
-fn an_honest_layer_is_as_it_was_packed() {
-    let mut ground = Ground::new();
+fn valid_layer_is_unpacked_faithfully() {
+    let mut stack = Stack::new();
     let layer = Layer::new()
-        .folder("./", 0o755, 0)
-        .folder("tmp/", 0o1777, 0)
-        .folder("mail", 0o2775, 8)
+        .dir("./", 0o755, 0)
+        .dir("tmp/", 0o1777, 0)
+        .dir("mail", 0o2775, 8)
         .add(EntryType::Regular, "bin/su", "", b"su", |h| h.set_mode(0o4755))
         .add(EntryType::Regular, "home/me", "", b"me", |h| h.set_uid(1000))
         .add(EntryType::Regular, "home/far", "", b"me", |h| h.set_uid(1_000_000))
@@ -114,19 +115,19 @@ fn an_honest_layer_is_as_it_was_packed() {
         .link(EntryType::Link, "bin/sudo", "/bin/su")
         .add(EntryType::Fifo, "pipe", "", b"", |_| {})
         .add(EntryType::Char, "dev/mem", "", b"", |h| h.set_device_major(1).unwrap());
-    ground.put(layer).unwrap();
-    let about = |path: &str| fs::symlink_metadata(ground.top(path)).unwrap();
-    let mode = |path: &str| about(path).permissions().mode() & 0o7777;
-    assert_eq!((mode("tmp"), mode("mail"), about("mail").uid()), (0o1777, 0o2775, 8));
-    assert_eq!((mode("bin/su"), about("bin/su").mtime(), about("bin/su").nlink()), (0o755, 1_000_000, 2));
-    assert_eq!((about("home/me").uid(), about("home/far").uid()), (1000, 1_000_000));
-    assert_eq!(fs::read_link(ground.top("lib")).unwrap(), Path::new("usr/lib"));
-    assert_eq!(fs::read_to_string(ground.top("bin/sudo")).unwrap(), "su");
-    assert!(about("pipe").file_type().is_fifo() && !ground.top("dev/mem").exists());
+    stack.push(layer).unwrap();
+    let metadata = |path: &str| fs::symlink_metadata(stack.top(path)).unwrap();
+    let mode = |path: &str| metadata(path).permissions().mode() & 0o7777;
+    assert_eq!((mode("tmp"), mode("mail"), metadata("mail").uid()), (0o1777, 0o2775, 8));
+    assert_eq!((mode("bin/su"), metadata("bin/su").mtime(), metadata("bin/su").nlink()), (0o755, 1_000_000, 2));
+    assert_eq!((metadata("home/me").uid(), metadata("home/far").uid()), (1000, 1_000_000));
+    assert_eq!(fs::read_link(stack.top("lib")).unwrap(), Path::new("usr/lib"));
+    assert_eq!(fs::read_to_string(stack.top("bin/sudo")).unwrap(), "su");
+    assert!(metadata("pipe").file_type().is_fifo() && !stack.top("dev/mem").exists());
 }
 
 #[test]
-fn long_names_have_two_formats_and_a_bound() {
+fn gnu_and_pax_long_names_are_read_up_to_the_limit() {
     let name = format!("{}/{}", "d".repeat(200), "f".repeat(200));
     let gnu = Layer::new().add(EntryType::GNULongName, "././@LongLink", "", format!("{name}\0").as_bytes(), |_| {}).file("short", "gnu");
     let record = |key: &str, value: &str| {
@@ -140,26 +141,26 @@ fn long_names_have_two_formats_and_a_bound() {
     let pax = |content: &str| Layer::new().add(EntryType::XHeader, "pax", "", content.as_bytes(), |_| {});
     let named = record("path", &name) + &record("SCHILY.xattr.trusted.overlay.opaque", "y") + &record("uid", "7");
     for layer in [gnu, pax(&named).file("short", "pax")] {
-        let mut ground = Ground::new();
-        ground.put(layer).unwrap();
-        assert!(ground.top(&name).is_file());
+        let mut stack = Stack::new();
+        stack.push(layer).unwrap();
+        assert!(stack.top(&name).is_file());
     }
     let large = vec![b'x'; usize::try_from(MAX_EXTENSION_BYTES).unwrap() + 1];
-    assert!(Ground::refusal(Layer::new().add(EntryType::GNULongName, "x", "", &large, |_| {})).contains("at most 1048576"));
-    assert!(Ground::refusal(pax(&record("size", "5")).file("x", "y")).contains("size"));
-    assert!(Ground::refusal(pax(&record("GNU.sparse.major", "1")).file("x", "y")).contains("sparse"));
-    assert!(Ground::refusal(pax(&record("path", "../victim")).file("x", "y")).contains(".."));
+    assert!(Stack::error_of(Layer::new().add(EntryType::GNULongName, "x", "", &large, |_| {})).contains("at most 1048576"));
+    assert!(Stack::error_of(pax(&record("size", "5")).file("x", "y")).contains("size"));
+    assert!(Stack::error_of(pax(&record("GNU.sparse.major", "1")).file("x", "y")).contains("sparse"));
+    assert!(Stack::error_of(pax(&record("path", "../victim")).file("x", "y")).contains(".."));
 }
 
 #[test]
 fn pax_records_are_split_by_length() {
     let pax = |records: &[u8]| Layer::new().add(EntryType::XHeader, "pax", "", records, |_| {}).file("short", "x");
-    let mut ground = Ground::new();
+    let mut stack = Stack::new();
     // cap_dac_override and cap_fowner together are the byte 0x0a.
-    ground.put(pax(b"42 SCHILY.xattr.security.capability=\x01\0\0\x02\n\n12 path=a\nb\n")).unwrap();
-    assert!(ground.top("a\nb").is_file());
+    stack.push(pax(b"42 SCHILY.xattr.security.capability=\x01\0\0\x02\n\n12 path=a\nb\n")).unwrap();
+    assert!(stack.top("a\nb").is_file());
     for malformed in ["0 a=b\n", "5 a=b\n", "7 a=b\n", "6 abc\n", "x a=b\n", "6 a=b\n1", "99999999999999999999 a=b\n"] {
-        assert!(Ground::refusal(pax(malformed.as_bytes())).contains("damaged"), "{malformed:?}");
+        assert!(Stack::error_of(pax(malformed.as_bytes())).contains("damaged"), "{malformed:?}");
     }
 }
 
@@ -169,7 +170,7 @@ fn a_file_of_8_gib_has_its_size_in_the_extended_header() {
     let tail = Layer::new().file("next", "x").bytes();
     let archive = head[..1536].chain(File::open("/dev/zero").unwrap().take(8 << 30)).chain(&*tail);
     let (mut seen, mut buffer) = (Vec::new(), vec![0; 1 << 20]);
-    let read = tarball::each(archive, |item| {
+    let read = tarball::for_each(archive, |item| {
         while item.content.read(&mut buffer).unwrap() > 0 {}
         seen.push((item.path, item.offset, item.size));
         Ok(())
@@ -179,9 +180,9 @@ fn a_file_of_8_gib_has_its_size_in_the_extended_header() {
 }
 
 #[test]
-fn what_is_taken_away_is_marked() {
-    let mut ground = Ground::new();
-    ground.put(Layer::new().file("a/one", "1").file("a/two", "2").file("b/x", "x").file("c/y", "y").file("gone/z", "z")).unwrap();
+fn whiteouts_become_overlayfs_markers() {
+    let mut stack = Stack::new();
+    stack.push(Layer::new().file("a/one", "1").file("a/two", "2").file("b/x", "x").file("c/y", "y").file("gone/z", "z")).unwrap();
     let layer = Layer::new()
         .file("a/.wh.one", "")
         .file("b/.wh..wh..opq", "")
@@ -191,92 +192,89 @@ fn what_is_taken_away_is_marked() {
         .file(".wh.gone", "")
         .file("gone/back", "b")
         .file(".wh..wh.aufs", "");
-    ground.put(layer).unwrap();
-    assert!(ground.is_whiteout("a/one") && !ground.top("a/two").exists());
-    assert!(ground.is_opaque("b") && ground.top("b/new").is_file());
+    stack.push(layer).unwrap();
+    assert!(stack.is_whiteout("a/one") && !stack.top("a/two").exists());
+    assert!(stack.is_opaque("b") && stack.top("b/new").is_file());
     // The layer's own entries stay: whiteouts only apply to lower layers.
-    assert!(ground.is_opaque("c") && ground.top("c/new").is_file());
-    assert!(ground.is_opaque("gone") && ground.top("gone/back").is_file());
-    assert!(!ground.is_opaque("a") && !ground.top(".wh..wh.aufs").exists());
+    assert!(stack.is_opaque("c") && stack.top("c/new").is_file());
+    assert!(stack.is_opaque("gone") && stack.top("gone/back").is_file());
+    assert!(!stack.is_opaque("a") && !stack.top(".wh..wh.aufs").exists());
 }
 
 #[test]
 fn an_opaque_root_hides_everything_by_name() {
-    let mut ground = Ground::new();
-    ground.put(Layer::new().file("a", "1").file("b/c", "2")).unwrap();
-    ground.put(Layer::new().file("b/d", "3").file(".wh..wh..opq", "")).unwrap();
-    assert!(ground.is_whiteout("a") && ground.is_opaque("b") && ground.top("b/d").is_file());
+    let mut stack = Stack::new();
+    stack.push(Layer::new().file("a", "1").file("b/c", "2")).unwrap();
+    stack.push(Layer::new().file("b/d", "3").file(".wh..wh..opq", "")).unwrap();
+    assert!(stack.is_whiteout("a") && stack.is_opaque("b") && stack.top("b/d").is_file());
 }
 
 #[test]
-fn folders_that_are_not_named_are_as_they_are_below() {
-    let mut ground = Ground::new();
-    let base = Layer::new().folder("tmp", 0o1777, 0).folder("home/me", 0o700, 1000).folder("usr/lib", 0o755, 0).link(
-        EntryType::Symlink,
-        "lib",
-        "/usr/lib",
-    );
-    ground.put(base).unwrap();
-    ground.put(Layer::new().file("tmp/x", "x").file("home/me/x", "x").file("lib/deep/x", "x")).unwrap();
-    let about = |path: &str| fs::symlink_metadata(ground.top(path)).unwrap();
-    assert_eq!(about("tmp").permissions().mode() & 0o7777, 0o1777);
-    assert_eq!((about("home/me").uid(), about("home/me").permissions().mode() & 0o7777), (1000, 0o700));
-    assert!(ground.top("usr/lib/deep/x").is_file() && !ground.top("lib").exists());
+fn implicit_dirs_inherit_from_lower_layers() {
+    let mut stack = Stack::new();
+    let base =
+        Layer::new().dir("tmp", 0o1777, 0).dir("home/me", 0o700, 1000).dir("usr/lib", 0o755, 0).link(EntryType::Symlink, "lib", "/usr/lib");
+    stack.push(base).unwrap();
+    stack.push(Layer::new().file("tmp/x", "x").file("home/me/x", "x").file("lib/deep/x", "x")).unwrap();
+    let metadata = |path: &str| fs::symlink_metadata(stack.top(path)).unwrap();
+    assert_eq!(metadata("tmp").permissions().mode() & 0o7777, 0o1777);
+    assert_eq!((metadata("home/me").uid(), metadata("home/me").permissions().mode() & 0o7777), (1000, 0o700));
+    assert!(stack.top("usr/lib/deep/x").is_file() && !stack.top("lib").exists());
 }
 
 #[test]
-fn links_lead_nowhere_else() {
+fn links_cannot_escape_the_layer() {
     // Each case tries to overwrite the `victim` file next to the layer.
     for target in ["../victim", "/../../victim", "../../../../../../../tmp"] {
-        let mut ground = Ground::new();
+        let mut stack = Stack::new();
         let through =
             Layer::new().link(EntryType::Symlink, "out", "..").link(EntryType::Symlink, "file", target).file("out/victim", "changed");
-        ground.put(through).unwrap();
+        stack.push(through).unwrap();
         // The root is its own parent.
-        assert_eq!(fs::read_to_string(ground.top("victim")).unwrap(), "changed");
-        ground.put(Layer::new().link(EntryType::Symlink, "file", target).file("file", "changed")).unwrap();
-        assert!(fs::symlink_metadata(ground.top("file")).unwrap().is_file(), "the link is replaced, not followed");
+        assert_eq!(fs::read_to_string(stack.top("victim")).unwrap(), "changed");
+        stack.push(Layer::new().link(EntryType::Symlink, "file", target).file("file", "changed")).unwrap();
+        assert!(fs::symlink_metadata(stack.top("file")).unwrap().is_file(), "the link is replaced, not followed");
     }
-    assert!(Ground::refusal(Layer::new().file("../victim", "changed")).contains(".."));
-    assert!(Ground::refusal(Layer::new().link(EntryType::Link, "x", "../victim")).contains(".."));
-    assert!(Ground::refusal(Layer::new().link(EntryType::Link, "x", "absent")).contains("not a file in the same layer"));
+    assert!(Stack::error_of(Layer::new().file("../victim", "changed")).contains(".."));
+    assert!(Stack::error_of(Layer::new().link(EntryType::Link, "x", "../victim")).contains(".."));
+    assert!(Stack::error_of(Layer::new().link(EntryType::Link, "x", "absent")).contains("not a file in the same layer"));
     assert!(
-        Ground::refusal(Layer::new().link(EntryType::Symlink, "a", "b").link(EntryType::Symlink, "b", "a").file("a/x", ""))
+        Stack::error_of(Layer::new().link(EntryType::Symlink, "a", "b").link(EntryType::Symlink, "b", "a").file("a/x", ""))
             .contains("links")
     );
-    assert!(Ground::refusal(Layer::new().file("a", "").file("a/b", "")).contains("not a directory"));
+    assert!(Stack::error_of(Layer::new().file("a", "").file("a/b", "")).contains("not a directory"));
     let own = Layer::new().link(EntryType::Symlink, "self", "..").link(EntryType::Link, "x", "self/victim");
-    assert!(Ground::refusal(own).contains("not a file in the same layer"));
+    assert!(Stack::error_of(own).contains("not a file in the same layer"));
     // An absolute path starts at the image's root.
-    let mut ground = Ground::new();
-    ground.put(Layer::new().file("/etc/passwd", "root")).unwrap();
-    assert!(ground.top("etc/passwd").is_file());
+    let mut stack = Stack::new();
+    stack.push(Layer::new().file("/etc/passwd", "root")).unwrap();
+    assert!(stack.top("etc/passwd").is_file());
 }
 
 #[test]
-fn a_later_entry_takes_the_place_of_an_earlier_one() {
-    let mut ground = Ground::new();
+fn later_entry_replaces_earlier_one() {
+    let mut stack = Stack::new();
     let layer = Layer::new()
         .file("a/b/c", "1")
         .link(EntryType::Symlink, "a", "z")
         .file("z/y", "2")
         .file("f", "old")
         .file("f", "new")
-        .folder("f2", 0o700, 0);
-    ground.put(layer.file("f2", "file")).unwrap();
-    assert_eq!(fs::read_link(ground.top("a")).unwrap(), Path::new("z"));
+        .dir("f2", 0o700, 0);
+    stack.push(layer.file("f2", "file")).unwrap();
+    assert_eq!(fs::read_link(stack.top("a")).unwrap(), Path::new("z"));
     assert_eq!(
-        (fs::read_to_string(ground.top("f")).unwrap(), fs::read_to_string(ground.top("f2")).unwrap()),
+        (fs::read_to_string(stack.top("f")).unwrap(), fs::read_to_string(stack.top("f2")).unwrap()),
         ("new".to_owned(), "file".to_owned())
     );
 }
 
 #[test]
-fn bombs_and_damage_are_told() {
+fn bombs_and_corruption_are_reported() {
     let layer = || Layer::new().file("a", "0123456789").bytes();
     let digest = Digest::of(&layer());
     let unpack =
-        |bytes: &[u8], digest, budget| Ground::new().unpack_bytes(bytes, Packing::Plain, digest, budget).map_err(|e| e.to_string());
+        |bytes: &[u8], digest, budget| Stack::new().unpack_bytes(bytes, LayerFormat::Plain, digest, budget).map_err(|e| e.to_string());
     // The size covers the entry, its content and the data after the end marker.
     let needed = unpack(&layer(), digest, 1 << 20).unwrap();
     assert_eq!(unpack(&layer(), digest, needed), Ok(needed));
@@ -292,33 +290,33 @@ fn bombs_and_damage_are_told() {
         std::io::copy(&mut std::io::repeat(0).take(8 << 20), &mut gzip).unwrap();
         gzip.finish().unwrap()
     };
-    let outcome = Ground::new().unpack_bytes(&zeros, Packing::Gzip, Digest::of(b""), 1 << 20);
-    assert!(outcome.unwrap_err().to_string().contains("bomb"), "what follows an archive's end has a bound, too");
+    let outcome = Stack::new().unpack_bytes(&zeros, LayerFormat::Gzip, Digest::of(b""), 1 << 20);
+    assert!(outcome.unwrap_err().to_string().contains("bomb"), "data after the end marker counts against the budget");
 }
 
 #[test]
-fn nobody_waits_for_what_is_given_up() {
-    let folder = tempfile::tempdir().unwrap();
+fn cancellation_stops_unpacking() {
+    let dir = tempfile::tempdir().unwrap();
     let bytes = Layer::new().file("a", "b").bytes();
     let stop = CancellationToken::new();
     stop.cancel();
-    let order = Order {
-        into: folder.path(),
+    let options = UnpackOptions {
+        dest: dir.path(),
         lowers: &[],
-        packing: Packing::Plain,
+        format: LayerFormat::Plain,
         diff_id: Digest::of(&bytes),
-        packed: None,
+        blob_digest: None,
         budget: 1 << 20,
         stop: &stop,
     };
-    assert!(matches!(unpack(bytes.as_slice(), &order), Err(LayerError::Cancelled)));
+    assert!(matches!(unpack(bytes.as_slice(), &options), Err(LayerError::Cancelled)));
 }
 
 #[test]
-fn entries_are_taken_up_to_the_bound() {
+fn entry_count_is_limited() {
     let layer = Layer::new().file("a", "").file("b", "").file("c", "").bytes();
-    assert!(tarball::up_to(3, &*layer, |_| Ok(())).is_ok());
-    assert!(matches!(tarball::up_to(2, &*layer, |_| Ok(())), Err(LayerError::Entries)));
+    assert!(tarball::for_each_up_to(3, &*layer, |_| Ok(())).is_ok());
+    assert!(matches!(tarball::for_each_up_to(2, &*layer, |_| Ok(())), Err(LayerError::TooManyEntries)));
 }
 
 /// Paths made of few distinct names, so that entries and links collide.
@@ -343,13 +341,13 @@ fn layer() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
     #[test]
-    fn no_generated_layer_leaves_its_folder(layers in proptest::collection::vec(layer(), 1..3), cut in 0usize..4_096) {
-        let mut ground = Ground::new();
+    fn no_generated_layer_escapes_its_dir(layers in proptest::collection::vec(layer(), 1..3), cut in 0usize..4_096) {
+        let mut stack = Stack::new();
         for bytes in &layers {
             // Some archives are truncated. Each is unpacked on top of the previous results, even of rejected layers.
             let bytes = &bytes[..bytes.len() - cut.saturating_sub(2_048).min(bytes.len())];
-            drop(ground.unpack_bytes(bytes, Packing::Plain, Digest::of(bytes), 1 << 20));
+            drop(stack.unpack_bytes(bytes, LayerFormat::Plain, Digest::of(bytes), 1 << 20));
         }
-        prop_assert_eq!(fs::read_dir(ground.folder.path()).unwrap().count(), 1 + layers.len());
+        prop_assert_eq!(fs::read_dir(stack.dir.path()).unwrap().count(), 1 + layers.len());
     }
 }

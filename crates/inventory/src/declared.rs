@@ -18,7 +18,7 @@ pub enum Role {
 
 impl Role {
     /// The role for the given flags; `None` if neither is set.
-    pub fn of(is_server: bool, is_client: bool) -> Option<Role> {
+    pub fn from_flags(is_server: bool, is_client: bool) -> Option<Role> {
         match (is_server, is_client) {
             (true, true) => Some(Role::Both),
             (true, false) => Some(Role::Server),
@@ -148,21 +148,21 @@ impl Host {
     }
 
     /// The SSH target, as `user@host`.
-    pub(crate) fn target(&self) -> String {
+    pub(crate) fn ssh_target(&self) -> String {
         format!("{}@{}", self.target_user, self.target_host)
     }
 }
 
 /// A validated inventory.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Declared {
+pub struct DeclaredCluster {
     /// Cluster-wide settings.
     pub cluster: Cluster,
     /// The hosts by name.
     pub hosts: BTreeMap<String, Host>,
 }
 
-impl Declared {
+impl DeclaredCluster {
     /// The server hosts, sorted by name.
     pub fn servers(&self) -> impl Iterator<Item = &Host> {
         self.hosts.values().filter(|h| h.role.is_server())
@@ -174,32 +174,32 @@ impl Declared {
     }
 
     /// The `host:port` of a host's agent as the cluster formats it, with IPv6 addresses in brackets.
-    pub fn place(&self, host: &Host) -> String {
-        self.place_at(&host.address)
+    pub fn endpoint(&self, host: &Host) -> String {
+        self.endpoint_at(&host.address)
     }
 
     /// Whether a host whose agent is at `endpoint` is about to move from its outer address to its tunnel address.
-    pub(crate) fn enters_tunnels(&self, host: &Host, place: &str) -> bool {
-        host.address != host.outer_address && is_same_place(place, &self.place_at(&host.outer_address))
+    pub(crate) fn enters_tunnels(&self, host: &Host, endpoint: &str) -> bool {
+        host.address != host.outer_address && is_same_endpoint(endpoint, &self.endpoint_at(&host.outer_address))
     }
 
-    fn place_at(&self, address: &str) -> String {
+    fn endpoint_at(&self, address: &str) -> String {
         let port = self.cluster.rpc_port;
         if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
     }
 }
 
 /// Compares two `host:port` strings, ignoring differences in IPv6 notation.
-pub(crate) fn is_same_place(a: &str, b: &str) -> bool {
+pub(crate) fn is_same_endpoint(a: &str, b: &str) -> bool {
     let parse = |text: &str| -> Option<(IpAddr, u16)> {
         let (host, port) = text.rsplit_once(':')?;
         Some((host.trim_matches(['[', ']']).parse().ok()?, port.parse().ok()?))
     };
-    a == b || parse(a).is_some_and(|place| Some(place) == parse(b))
+    a == b || parse(a).is_some_and(|endpoint| Some(endpoint) == parse(b))
 }
 
 /// How many more voters can fail without losing quorum, given that `healthy` of them are up.
-pub(crate) fn may_fail(voters: usize, healthy: usize) -> usize {
+pub(crate) fn failure_tolerance(voters: usize, healthy: usize) -> usize {
     healthy.saturating_sub(majority(voters))
 }
 
@@ -208,11 +208,11 @@ pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-impl Declared {
+impl DeclaredCluster {
     /// How many servers can fail once all of them are voters.
-    pub fn may_fail(&self) -> usize {
+    pub fn failure_tolerance(&self) -> usize {
         let servers = self.servers().count();
-        may_fail(servers, servers)
+        failure_tolerance(servers, servers)
     }
 }
 
@@ -221,17 +221,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_the_same_however_it_is_written() {
-        assert!(is_same_place("10.0.0.1:4647", "10.0.0.1:4647"));
-        assert!(is_same_place("[fd00::1]:4647", "[fd00:0:0::1]:4647"));
-        assert!(!is_same_place("[fd00::1]:4647", "[fd00::1]:4648"));
-        assert!(!is_same_place("10.0.0.1:4647", "10.0.0.11:4647"));
-        assert!(is_same_place("one:4647", "one:4647"));
+    fn endpoint_comparison_ignores_ipv6_notation() {
+        assert!(is_same_endpoint("10.0.0.1:4647", "10.0.0.1:4647"));
+        assert!(is_same_endpoint("[fd00::1]:4647", "[fd00:0:0::1]:4647"));
+        assert!(!is_same_endpoint("[fd00::1]:4647", "[fd00::1]:4648"));
+        assert!(!is_same_endpoint("10.0.0.1:4647", "10.0.0.11:4647"));
+        assert!(is_same_endpoint("one:4647", "one:4647"));
     }
 
     #[test]
-    fn three_tolerate_one_and_four_no_more() {
-        assert_eq!([0, 1, 2, 3, 4, 5, 7].map(|n| may_fail(n, n)), [0, 0, 0, 1, 1, 2, 3]);
-        assert_eq!(may_fail(3, 1), 0);
+    fn three_and_four_voters_tolerate_one_failure() {
+        assert_eq!([0, 1, 2, 3, 4, 5, 7].map(|n| failure_tolerance(n, n)), [0, 0, 0, 1, 1, 2, 3]);
+        assert_eq!(failure_tolerance(3, 1), 0);
     }
 }

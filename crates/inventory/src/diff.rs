@@ -1,9 +1,9 @@
 //! Differences between an inventory and a running cluster.
 
 use crate::{
-    declared::{Declared, Host, Role, is_same_place},
-    matching::{Matched, Pair},
-    running::{Node, Running, Server},
+    declared::{DeclaredCluster, Host, Role, is_same_endpoint},
+    matching::{HostPair, Matches},
+    running::{Node, RunningCluster, Server},
 };
 use serde::Serialize;
 
@@ -32,24 +32,24 @@ pub struct Difference {
 /// Returns all differences, sorted by host. An empty result means that the cluster matches the inventory.
 ///
 /// An undeclared node that is down does not count: the cluster garbage-collects it.
-pub fn diff(declared: &Declared, running: &Running) -> Vec<Difference> {
-    let mut found = Vec::new();
+pub fn diff(declared: &DeclaredCluster, running: &RunningCluster) -> Vec<Difference> {
+    let mut differences = Vec::new();
     if let Some(region) = running.region.as_ref().filter(|r| **r != declared.cluster.region) {
         let region = (declared.cluster.region.clone(), region.clone());
-        found.push(Difference { host: NONE.to_owned(), what: REGION.to_owned(), declared: region.0, running: region.1 });
+        differences.push(Difference { host: NONE.to_owned(), what: REGION.to_owned(), declared: region.0, running: region.1 });
     }
-    let matched = Matched::new(declared, running);
-    let mut of_hosts: Vec<Difference> = matched.pairs.iter().flat_map(|pair| of_host(declared, running, pair)).collect();
+    let matched = Matches::new(declared, running);
+    let mut host_differences: Vec<Difference> = matched.pairs.iter().flat_map(|pair| diff_host(declared, running, pair)).collect();
     for server in matched.servers {
-        of_hosts.push(unexpected(&server.name, "server", Some(&server.address)));
+        host_differences.push(unexpected(&server.name, "server", Some(&server.address)));
     }
     for node in matched.nodes {
-        of_hosts.push(unexpected(&node.name, "client", node.address.as_deref()));
+        host_differences.push(unexpected(&node.name, "client", node.address.as_deref()));
     }
     // The sort is stable, so each host's differences keep their order.
-    of_hosts.sort_by(|a, b| a.host.cmp(&b.host));
-    found.extend(of_hosts);
-    found
+    host_differences.sort_by(|a, b| a.host.cmp(&b.host));
+    differences.extend(host_differences);
+    differences
 }
 
 fn unexpected(name: &str, role: &str, address: Option<&str>) -> Difference {
@@ -58,45 +58,45 @@ fn unexpected(name: &str, role: &str, address: Option<&str>) -> Difference {
 }
 
 /// The differences of one host, including its absence and a role change that cannot be made in place.
-pub(crate) fn of_host(declared: &Declared, running: &Running, pair: &Pair<'_>) -> Vec<Difference> {
+pub(crate) fn diff_host(declared: &DeclaredCluster, running: &RunningCluster, pair: &HostPair<'_>) -> Vec<Difference> {
     let host = pair.host;
-    let mut found = Vec::new();
-    let mut note = |what: &str, declared: &str, running: &str| {
+    let mut differences = Vec::new();
+    let mut record = |attribute: &str, declared: &str, running: &str| {
         let [declared, running] = [declared, running].map(|t| if t.is_empty() { NONE } else { t }.to_owned());
-        found.push(Difference { host: host.name.clone(), what: what.to_owned(), declared, running });
+        differences.push(Difference { host: host.name.clone(), what: attribute.to_owned(), declared, running });
     };
-    let place = declared.place(host);
+    let endpoint = declared.endpoint(host);
     // A down node is only a leftover of a former client, unless the host is declared as a client.
     let node = pair.node.filter(|n| n.is_live() || host.role.is_client());
-    let Some(role) = Role::of(pair.server.is_some(), node.is_some()) else {
-        note(HOST, &format!("{} at {place}", host.role), NONE);
-        return found;
+    let Some(role) = Role::from_flags(pair.server.is_some(), node.is_some()) else {
+        record(HOST, &format!("{} at {endpoint}", host.role), NONE);
+        return differences;
     };
     if role != host.role {
-        note("role", &host.role.to_string(), &role.to_string());
+        record("role", &host.role.to_string(), &role.to_string());
     }
     let name = pair.server.map(|s| &s.name).or(node.map(|n| &n.name)).filter(|name| **name != host.name);
     if let Some(name) = name {
-        note("name", &host.name, name);
+        record("name", &host.name, name);
     }
-    if let Some(address) = address_of(pair.server, node).filter(|a| !is_same_place(a, &place)) {
-        note("address", &place, address);
+    if let Some(address) = address_of(pair.server, node).filter(|a| !is_same_endpoint(a, &endpoint)) {
+        record("address", &endpoint, address);
     }
     let server = pair.server.filter(|_| host.role.is_server());
     if let Some(server) = server {
-        of_server(server, &mut note);
+        diff_server(server, &mut record);
     }
     if let Some(node) = node.filter(|_| host.role.is_client()) {
-        of_node(host, node, &mut note);
+        diff_node(host, node, &mut record);
     }
     // The version of a down node is stale.
-    let live = node.filter(|n| host.role.is_client() && n.is_live()).map(|n| n.version.as_str());
-    if let (Some(newest), Some(own)) = (running.newest_version(), server.and_then(|s| s.version.as_deref()).or(live))
-        && own != newest
+    let node_version = node.filter(|n| host.role.is_client() && n.is_live()).map(|n| n.version.as_str());
+    if let (Some(newest), Some(version)) = (running.newest_version(), server.and_then(|s| s.version.as_deref()).or(node_version))
+        && version != newest
     {
-        note("version", newest, own);
+        record("version", newest, version);
     }
-    found
+    differences
 }
 
 /// The agent's endpoint. A host that is both server and client has only one.
@@ -104,35 +104,35 @@ pub(crate) fn address_of<'a>(server: Option<&'a Server>, node: Option<&'a Node>)
     server.map(|s| s.address.as_str()).or_else(|| node.filter(|n| n.is_live()).and_then(|n| n.address.as_deref()))
 }
 
-fn of_server(server: &Server, note: &mut impl FnMut(&str, &str, &str)) {
+fn diff_server(server: &Server, record: &mut impl FnMut(&str, &str, &str)) {
     if !server.is_voter {
-        note("vote", "voter", "does not vote yet");
+        record("vote", "voter", "does not vote yet");
     }
     if !server.is_healthy {
-        note("status", "healthy", "does not respond, or lags behind");
+        record("status", "healthy", "does not respond, or lags behind");
     }
 }
 
-fn of_node(host: &Host, node: &Node, note: &mut impl FnMut(&str, &str, &str)) {
+fn diff_node(host: &Host, node: &Node, record: &mut impl FnMut(&str, &str, &str)) {
     if node.status != floe_model::NodeStatus::Ready {
-        note("status", "ready", node.status.as_str());
+        record("status", "ready", node.status.as_str());
     }
     if !node.is_live() {
         return;
     }
-    for (what, declared, running) in [
+    for (attribute, declared, running) in [
         ("datacenter", host.datacenter.as_str(), node.datacenter.as_str()),
         ("pool", host.pool(), node.pool.as_str()),
         ("class", host.class(), node.class.as_str()),
     ] {
         if declared != running {
-            note(what, declared, running);
+            record(attribute, declared, running);
         }
     }
     for (key, value) in host.node_meta() {
-        let has = node.meta.get(key).map_or("", String::as_str);
-        if has != value {
-            note(&format!("meta.{key}"), &value, has);
+        let actual = node.meta.get(key).map_or("", String::as_str);
+        if actual != value {
+            record(&format!("meta.{key}"), &value, actual);
         }
     }
 }

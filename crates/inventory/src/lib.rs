@@ -21,8 +21,8 @@ pub mod plan;
 pub mod read;
 pub mod running;
 
-pub use declared::{Cluster, Declared, Host, Role, SecretDelivery, Tunnel};
+pub use declared::{Cluster, DeclaredCluster, Host, Role, SecretDelivery, Tunnel};
 pub use diff::{Difference, diff};
-pub use plan::{Plan, PlanError, Step, first_start, plan};
-pub use read::{Checked, Kind, ReadError, check_data, check_file, kind_of};
-pub use running::{Node, Running, Server};
+pub use plan::{Plan, PlanError, Step, bootstrap_plan, plan};
+pub use read::{FileKind, ReadError, Validation, check_data, check_file, file_kind};
+pub use running::{Node, RunningCluster, Server};

@@ -7,7 +7,7 @@
 //! A file that only Nix can evaluate yields [`ReadError::NeedsNix`]. A caller that has Nix evaluates the file with it and passes the result
 //! to [`check_data`], so the same rules apply.
 
-use crate::declared::Declared;
+use crate::declared::DeclaredCluster;
 use floe_nixlang::{ErrorKind, EvalError, Files, FilesError, Limits, NixPath, Request};
 use serde::Deserialize;
 use serde_json::Value;
@@ -32,13 +32,13 @@ in
 
 /// The result of validation.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Checked {
+pub struct Validation {
     /// All errors, each with the host's name and the remedy.
     pub errors: Vec<String>,
     /// Settings that are allowed but not advisable.
     pub warnings: Vec<String>,
     /// The inventory; `None` exactly when there are errors.
-    pub declared: Option<Declared>,
+    pub declared: Option<DeclaredCluster>,
 }
 
 /// Why a file could not be checked.
@@ -49,12 +49,12 @@ pub enum ReadError {
     NeedsNix(String),
     /// The file is invalid, for example a syntax error or infinite recursion. The message gives the error and its location.
     #[error("{0}")]
-    Wrong(String),
+    Invalid(String),
 }
 
 /// The kind of a Nix file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum FileKind {
     /// An attribute set with `hosts` or `cluster`.
     Inventory,
     /// A function, which may return an inventory.
@@ -67,18 +67,18 @@ pub enum Kind {
 ///
 /// # Errors
 /// If the file is not valid Nix, or its outermost expression cannot be evaluated.
-pub fn kind_of(name: &str, files: &dyn Files) -> Result<Kind, ReadError> {
+pub fn file_kind(name: &str, files: &dyn Files) -> Result<FileKind, ReadError> {
     let root = format!(
         "let file = import {}; in
          if builtins.isFunction file then \"function\"
          else if builtins.isAttrs file && (file ? hosts || file ? cluster) then \"inventory\" else \"other\"",
-        path_of(name)
+        nix_path(name)
     );
-    let kind = evaluate(&root, &Beside { files, data: "" }).map_err(|e| read_error(&e, false))?;
+    let kind = evaluate(&root, &OverlayFiles { files, data: "" }).map_err(|e| read_error(&e, false))?;
     Ok(match kind.as_str() {
-        Some("inventory") => Kind::Inventory,
-        Some("function") => Kind::Function,
-        _ => Kind::Other,
+        Some("inventory") => FileKind::Inventory,
+        Some("function") => FileKind::Function,
+        _ => FileKind::Other,
     })
 }
 
@@ -86,16 +86,18 @@ pub fn kind_of(name: &str, files: &dyn Files) -> Result<Kind, ReadError> {
 ///
 /// # Errors
 /// If the file is invalid, or only Nix can evaluate it.
-pub fn check_file(name: &str, files: &dyn Files) -> Result<Checked, ReadError> {
-    let files = Beside { files, data: "" };
-    let path = path_of(name);
-    let asks = "builtins.filter (a: a != \"lib\" && !args.${a}) (builtins.attrNames args)";
-    let root = format!("let file = import {path}; args = builtins.functionArgs file; in if builtins.isFunction file then {asks} else null");
-    let asked = evaluate(&root, &files).map_err(|e| read_error(&e, false))?;
-    if let Some(first) = asked.get(0).and_then(Value::as_str) {
+pub fn check_file(name: &str, files: &dyn Files) -> Result<Validation, ReadError> {
+    let files = OverlayFiles { files, data: "" };
+    let path = nix_path(name);
+    let required_args = "builtins.filter (a: a != \"lib\" && !args.${a}) (builtins.attrNames args)";
+    let root = format!(
+        "let file = import {path}; args = builtins.functionArgs file; in if builtins.isFunction file then {required_args} else null"
+    );
+    let required = evaluate(&root, &files).map_err(|e| read_error(&e, false))?;
+    if let Some(first) = required.get(0).and_then(Value::as_str) {
         return Err(ReadError::NeedsNix(format!("{name}: it is a function that asks for {first:?}")));
     }
-    let is_function = asked.is_array();
+    let is_function = required.is_array();
     let root = format!(
         "{{ lib }}:
 let
@@ -104,33 +106,33 @@ let
   all = {{ inherit lib; }};
   given = if builtins.isFunction file then file (if args == {{ }} then all else builtins.intersectAttrs args all) else file;{CHECK}"
     );
-    checked(evaluate(&root, &files).map_err(|e| read_error(&e, is_function))?)
+    decode_validation(evaluate(&root, &files).map_err(|e| read_error(&e, is_function))?)
 }
 
 /// Validates an inventory that was evaluated elsewhere, given as JSON of at most [`MAX_DATA_BYTES`].
 ///
 /// # Errors
 /// If the data is not JSON, or too large.
-pub fn check_data(json: &str) -> Result<Checked, ReadError> {
+pub fn check_data(json: &str) -> Result<Validation, ReadError> {
     let root = format!("let\n  given = builtins.fromJSON (builtins.readFile ./{DATA_FILE});{CHECK}");
-    let files = Beside { files: &floe_nixlang::MemoryFiles::default(), data: json };
-    checked(evaluate(&root, &files).map_err(|e| read_error(&e, false))?)
+    let files = OverlayFiles { files: &floe_nixlang::MemoryFiles::default(), data: json };
+    decode_validation(evaluate(&root, &files).map_err(|e| read_error(&e, false))?)
 }
 
-fn checked(found: Value) -> Result<Checked, ReadError> {
+fn decode_validation(value: Value) -> Result<Validation, ReadError> {
     #[derive(Deserialize)]
-    struct Found {
+    struct Diagnostics {
         errors: Vec<String>,
         warnings: Vec<String>,
     }
-    let unread = |e: serde_json::Error| ReadError::Wrong(format!("the inventory passed validation but cannot be decoded: {e}"));
-    let Found { errors, warnings } = Found::deserialize(&found).map_err(unread)?;
-    let declared = if errors.is_empty() { Some(Declared::deserialize(found).map_err(unread)?) } else { None };
-    Ok(Checked { errors, warnings, declared })
+    let decode_error = |e: serde_json::Error| ReadError::Invalid(format!("the inventory passed validation but cannot be decoded: {e}"));
+    let Diagnostics { errors, warnings } = Diagnostics::deserialize(&value).map_err(decode_error)?;
+    let declared = if errors.is_empty() { Some(DeclaredCluster::deserialize(value).map_err(decode_error)?) } else { None };
+    Ok(Validation { errors, warnings, declared })
 }
 
 /// A Nix path expression for the file `name`, with special characters escaped.
-fn path_of(name: &str) -> String {
+fn nix_path(name: &str) -> String {
     let mut text = String::from("(./. + \"/");
     for c in name.chars() {
         if matches!(c, '"' | '\\' | '$') {
@@ -142,7 +144,7 @@ fn path_of(name: &str) -> String {
     text
 }
 
-fn evaluate(root: &str, files: &Beside<'_>) -> Result<Value, EvalError> {
+fn evaluate(root: &str, files: &OverlayFiles<'_>) -> Result<Value, EvalError> {
     let limits = Limits { source_bytes: MAX_DATA_BYTES, ..Limits::default() };
     let request = Request { source_name: ROOT_FILE, source: root, files, limits: &limits, args: None };
     floe_nixlang::evaluate(&request).map(|evaluation| evaluation.value)
@@ -155,27 +157,27 @@ fn read_error(error: &EvalError, is_function: bool) -> ReadError {
     // floe reads no files outside the directory, but Nix does. An attribute missing from floe's `lib` may exist in nixpkgs' `lib`.
     let is_outside =
         error.kind == ErrorKind::File && error.message.contains("is refused:") || error.message.contains("leaves the job file's directory");
-    let is_of_lib = is_function && error.kind == ErrorKind::Evaluation && error.message.starts_with("attribute '");
-    match error.kind == ErrorKind::Unsupported || is_outside || is_of_lib {
+    let is_missing_from_lib = is_function && error.kind == ErrorKind::Evaluation && error.message.starts_with("attribute '");
+    match error.kind == ErrorKind::Unsupported || is_outside || is_missing_from_lib {
         true => ReadError::NeedsNix(text),
-        false => ReadError::Wrong(text),
+        false => ReadError::Invalid(text),
     }
 }
 
 /// The inventory's folder, with the rules and the data in it.
-struct Beside<'a> {
+struct OverlayFiles<'a> {
     files: &'a dyn Files,
     data: &'a str,
 }
 
-impl Files for Beside<'_> {
+impl Files for OverlayFiles<'_> {
     fn read(&self, path: &NixPath, max_bytes: usize) -> Result<String, FilesError> {
-        let own = match path.as_str() {
+        let content = match path.as_str() {
             RULES_FILE => RULES,
             DATA_FILE => self.data,
             _ => return self.files.read(path, max_bytes),
         };
-        if own.len() > max_bytes { Err(FilesError::TooLarge(max_bytes)) } else { Ok(own.to_owned()) }
+        if content.len() > max_bytes { Err(FilesError::TooLarge(max_bytes)) } else { Ok(content.to_owned()) }
     }
 
     fn exists(&self, path: &NixPath) -> bool {

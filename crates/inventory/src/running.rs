@@ -47,7 +47,7 @@ pub struct Node {
 
 impl Node {
     /// Whether the agent is sending heartbeats.
-    pub(crate) fn answers(&self) -> bool {
+    pub(crate) fn is_reachable(&self) -> bool {
         matches!(self.status, NodeStatus::Ready | NodeStatus::Initializing)
     }
 
@@ -59,7 +59,7 @@ impl Node {
 
 /// A running cluster. Before bootstrap it has no servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Running {
+pub struct RunningCluster {
     /// The region, if reported.
     pub region: Option<String>,
     /// The Raft members.
@@ -68,7 +68,7 @@ pub struct Running {
     pub nodes: Vec<Node>,
 }
 
-impl Running {
+impl RunningCluster {
     /// The Raft voters.
     pub fn voters(&self) -> impl Iterator<Item = &Server> {
         self.servers.iter().filter(|s| s.is_voter)

@@ -4,7 +4,7 @@
 use floe_jobspec::{Format, MemoryFiles, ParseInput, parse};
 use std::time::Instant;
 
-fn measure(what: &str, rounds: u32, source: &str, format: Format) {
+fn measure(label: &str, rounds: u32, source: &str, format: Format) {
     let page = include_bytes!("../../../examples/hello/index.html.tmpl").to_vec();
     let files = MemoryFiles([("hello/index.html.tmpl".to_owned(), page), ("big".to_owned(), vec![b'x'; 4 << 20])].into());
     let start = Instant::now();
@@ -16,7 +16,7 @@ fn measure(what: &str, rounds: u32, source: &str, format: Format) {
             |p| format!("{} groups", p.job.task_groups.len()),
         );
     }
-    println!("{what}: {:?}, {} bytes: {outcome}", start.elapsed() / rounds, source.len());
+    println!("{label}: {:?}, {} bytes: {outcome}", start.elapsed() / rounds, source.len());
 }
 
 fn main() {

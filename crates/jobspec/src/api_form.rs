@@ -4,7 +4,7 @@ use floe_model::{Job, wire};
 
 use crate::{
     data::{Data, Entry, Node},
-    diagnostic::{At, Fallible, Fault, Faults},
+    diagnostic::{Error, Errors, Fallible, Location},
 };
 
 /// Returns the job object if the file is in API format rather than the job language.
@@ -23,20 +23,20 @@ pub(crate) fn detect(data: &Data) -> Option<&Data> {
 }
 
 /// Decodes `job`, which is either `root` or its `Job` entry.
-pub(crate) fn decode(whole: &Data, job: &Data, faults: &mut Faults) -> Option<Job> {
-    if !std::ptr::eq(whole, job)
-        && let Node::Map(entries) = &whole.node
+pub(crate) fn decode(root: &Data, job: &Data, errors: &mut Errors) -> Option<Job> {
+    if !std::ptr::eq(root, job)
+        && let Node::Map(entries) = &root.node
     {
         for entry in entries.iter().filter(|e| !std::ptr::eq(&e.value, job)) {
-            faults.add(&entry.key_at, format!("unknown key {}: Job must be the only top-level key", entry.key));
+            errors.add(&entry.key_at, format!("unknown key {}: Job must be the only top-level key", entry.key));
         }
     }
-    let decoded = faults.take(decode_job(job))?;
+    let decoded = errors.take(decode_job(job))?;
     for unknown in decoded.unknown {
         let (path, hint) = unknown.split_once(" (").map_or((&*unknown, ""), |(path, hint)| (path, hint.trim_end_matches(')')));
         let key = path.rsplit_once('.').map_or(path, |(_, key)| key);
         let hint = if hint.is_empty() { String::new() } else { format!(": {hint}") };
-        faults.add(&place(job, path, true), format!("unknown key {key}{hint}"));
+        errors.add(&locate(job, path, true), format!("unknown key {key}{hint}"));
     }
     Some(decoded.value)
 }
@@ -44,15 +44,15 @@ pub(crate) fn decode(whole: &Data, job: &Data, faults: &mut Faults) -> Option<Jo
 fn decode_job(job: &Data) -> Fallible<wire::Decoded<Job>> {
     wire::from_value(job.to_json()).map_err(|error| {
         let name = error.path.rsplit_once('.').map_or(error.path.as_str(), |(_, name)| name);
-        let at = place(job, &error.path, false);
-        let message = plain(&error.message);
-        Fault::new(&at, if name.is_empty() { message } else { format!("{name}: {message}") })
+        let at = locate(job, &error.path, false);
+        let message = simplify_message(&error.message);
+        Error::new(&at, if name.is_empty() { message } else { format!("{name}: {message}") })
     })
 }
 
 /// Rewrites serde's type errors in user-facing terms.
-fn plain(message: &str) -> String {
-    const WORDS: &[(&str, &str)] = &[
+fn simplify_message(message: &str) -> String {
+    const REPLACEMENTS: &[(&str, &str)] = &[
         ("invalid type: string", "found"),
         ("invalid type: integer", "found the number"),
         ("invalid type: floating point", "found the number"),
@@ -62,24 +62,24 @@ fn plain(message: &str) -> String {
         ("expected a boolean", "expected true or false"),
         ("expected a string", "expected text"),
     ];
-    WORDS.iter().fold(message.to_owned(), |text, (from, to)| text.replace(from, to))
+    REPLACEMENTS.iter().fold(message.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
 /// Locates a path such as `TaskGroups[0].Tasks[1].Name`, or its longest prefix that exists in `data`.
-fn place(data: &Data, path: &str, of_key: bool) -> At {
-    let mut here = data;
+fn locate(data: &Data, path: &str, use_key: bool) -> Location {
+    let mut current = data;
     let mut at = data.at.clone();
     for part in path.split('.').filter(|p| !p.is_empty()) {
         let (name, indexes) = part.split_once('[').unwrap_or((part, ""));
-        let Node::Map(entries) = &here.node else { return at };
+        let Node::Map(entries) = &current.node else { return at };
         let Some(entry) = entries.iter().find(|e| e.key.eq_ignore_ascii_case(name)) else { return at };
-        here = &entry.value;
-        at = if of_key { entry.key_at.clone() } else { here.at.clone() };
+        current = &entry.value;
+        at = if use_key { entry.key_at.clone() } else { current.at.clone() };
         for index in indexes.split('[').filter_map(|i| i.trim_end_matches(']').parse::<usize>().ok()) {
-            let Node::List(items) = &here.node else { return at };
+            let Node::List(items) = &current.node else { return at };
             let Some(item) = items.get(index) else { return at };
-            here = item;
-            at = here.at.clone();
+            current = item;
+            at = current.at.clone();
         }
     }
     at

@@ -3,58 +3,58 @@
 use std::cell::Cell;
 
 use crate::{
-    diagnostic::{At, Fault},
+    diagnostic::{Error, Location},
     limits::Limits,
 };
 
 /// A limit was exceeded. The message names the limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Exhausted(pub(crate) String);
+pub(crate) struct LimitExceeded(pub(crate) String);
 
 /// A conversion or function error that has no source location yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum ValueError {
     /// The input is invalid.
     Message(String),
     /// A limit was exceeded.
-    Bound(String),
+    Limit(String),
 }
 
-impl Failure {
-    pub(crate) fn at(self, at: &At) -> Box<Fault> {
+impl ValueError {
+    pub(crate) fn at(self, at: &Location) -> Box<Error> {
         match self {
-            Self::Message(message) => Fault::new(at, message),
-            Self::Bound(message) => Fault::fatal(at, message),
+            Self::Message(message) => Error::new(at, message),
+            Self::Limit(message) => Error::fatal(at, message),
         }
     }
     /// Prefixes the message with `part`. Limit errors are left unchanged.
-    pub(crate) fn within(self, part: &str) -> Self {
+    pub(crate) fn context(self, part: &str) -> Self {
         match self {
             Self::Message(message) => Self::Message(format!("{part}: {message}")),
-            Self::Bound(message) => Self::Bound(message),
+            Self::Limit(message) => Self::Limit(message),
         }
     }
 }
 
-impl From<Exhausted> for Failure {
-    fn from(exhausted: Exhausted) -> Self {
-        Self::Bound(exhausted.0)
+impl From<LimitExceeded> for ValueError {
+    fn from(exceeded: LimitExceeded) -> Self {
+        Self::Limit(exceeded.0)
     }
 }
 
-impl From<String> for Failure {
+impl From<String> for ValueError {
     fn from(message: String) -> Self {
         Self::Message(message)
     }
 }
 
-impl From<&str> for Failure {
+impl From<&str> for ValueError {
     fn from(message: &str) -> Self {
         Self::Message(message.to_owned())
     }
 }
 
-pub(crate) type Spent<T> = Result<T, Exhausted>;
+pub(crate) type BudgetResult<T> = Result<T, LimitExceeded>;
 
 /// The maximum number of candidates compared for a spelling suggestion.
 const MAX_COMPARED: usize = 1_000;
@@ -84,57 +84,57 @@ impl Budget {
     }
 
     /// Charges `steps` evaluation steps.
-    pub(crate) fn work(&self, steps: usize) -> Spent<()> {
+    pub(crate) fn charge(&self, steps: usize) -> BudgetResult<()> {
         match self.steps.get().checked_sub(steps as u64) {
             Some(left) => {
                 self.steps.set(left);
                 Ok(())
             }
-            None => Err(Exhausted(format!("evaluating takes more than {} steps, the limit", self.limits.steps))),
+            None => Err(LimitExceeded(format!("evaluating takes more than {} steps, the limit", self.limits.steps))),
         }
     }
 
     /// Charges the memory for a new value of `bytes` bytes, and the steps to fill it.
-    pub(crate) fn allocate(&self, bytes: usize) -> Spent<()> {
+    pub(crate) fn allocate(&self, bytes: usize) -> BudgetResult<()> {
         if bytes > self.limits.value_bytes {
-            return Err(Exhausted(format!("a value has more than {} bytes, the limit", self.limits.value_bytes)));
+            return Err(LimitExceeded(format!("a value has more than {} bytes, the limit", self.limits.value_bytes)));
         }
-        self.work(bytes / 64 + 1)?;
+        self.charge(bytes / 64 + 1)?;
         match self.bytes.get().checked_sub(bytes as u64) {
             Some(left) => {
                 self.bytes.set(left);
                 Ok(())
             }
-            None => Err(Exhausted(format!("evaluating makes more than {} bytes, the limit", self.limits.allocated_bytes))),
+            None => Err(LimitExceeded(format!("evaluating makes more than {} bytes, the limit", self.limits.allocated_bytes))),
         }
     }
 
     /// Suggests the name that `name` is probably a misspelling of. The comparisons are charged to the budget.
     pub(crate) fn nearest<'n>(&self, name: &str, names: impl Iterator<Item = &'n str>) -> Option<&'n str> {
         let names: Vec<&str> = names.take(MAX_COMPARED).collect();
-        self.work(names.len() * 64).ok()?;
+        self.charge(names.len() * 64).ok()?;
         floe_model::wire::nearest(name, &names)
     }
 
     /// Charges `bytes` against the job's output size limit.
-    pub(crate) fn output(&self, bytes: usize) -> Spent<()> {
+    pub(crate) fn charge_output(&self, bytes: usize) -> BudgetResult<()> {
         match self.output.get().checked_sub(bytes) {
             Some(left) => {
                 self.output.set(left);
                 Ok(())
             }
-            None => Err(Exhausted(format!("the job has more than {} bytes, the limit", self.limits.output_bytes))),
+            None => Err(LimitExceeded(format!("the job has more than {} bytes, the limit", self.limits.output_bytes))),
         }
     }
 
     /// Charges one block against the block limit.
-    pub(crate) fn block(&self) -> Spent<()> {
+    pub(crate) fn charge_block(&self) -> BudgetResult<()> {
         match self.blocks.get().checked_sub(1) {
             Some(left) => {
                 self.blocks.set(left);
                 Ok(())
             }
-            None => Err(Exhausted(format!("the job has more than {} blocks, the limit", self.limits.blocks))),
+            None => Err(LimitExceeded(format!("the job has more than {} blocks, the limit", self.limits.blocks))),
         }
     }
 }

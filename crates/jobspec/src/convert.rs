@@ -6,8 +6,8 @@ use floe_model::Nanos;
 use serde_json::{Map, Value as Json};
 
 use crate::{
-    diagnostic::{Faults, quoted},
-    schema::{Attr, Child, Kind, Label, Schema, Shape},
+    diagnostic::{Errors, quoted},
+    schema::{Attr, Cardinality, Child, Kind, Label, Schema},
     tree::{Attribute, Block, Body},
     value::{Number, Value},
 };
@@ -16,15 +16,15 @@ use crate::{
 pub(crate) type Output = Map<String, Json>;
 
 /// The context passed to a schema's `finish` hook.
-pub(crate) struct Finish<'f> {
-    faults: &'f mut Faults,
+pub(crate) struct FinishContext<'f> {
+    errors: &'f mut Errors,
     body: &'f Body,
 }
 
-impl Finish<'_> {
+impl FinishContext<'_> {
     /// Reports an error at the block itself.
-    pub(crate) fn fault(&mut self, message: &str) {
-        self.faults.add(&self.body.at, message);
+    pub(crate) fn error(&mut self, message: &str) {
+        self.errors.add(&self.body.at, message);
     }
     /// Whether the block sets `name`.
     pub(crate) fn has(&self, name: &str) -> bool {
@@ -43,7 +43,7 @@ pub(crate) enum Syntax {
 
 pub(crate) struct Converter<'f> {
     pub(crate) syntax: Syntax,
-    pub(crate) faults: &'f mut Faults,
+    pub(crate) errors: &'f mut Errors,
 }
 
 impl Converter<'_> {
@@ -65,10 +65,10 @@ impl Converter<'_> {
         }
         for name in schema.required {
             if body.attribute(name).is_none() {
-                self.faults.add(&body.at, format!("{name} is missing"));
+                self.errors.add(&body.at, format!("{name} is missing"));
             }
         }
-        (schema.finish)(&mut out, &mut Finish { faults: self.faults, body });
+        (schema.finish)(&mut out, &mut FinishContext { errors: self.errors, body });
         out
     }
 
@@ -76,7 +76,7 @@ impl Converter<'_> {
         let mut seen = BTreeSet::new();
         for attribute in &body.attributes {
             if !seen.insert(&*attribute.name) {
-                self.faults.add(&attribute.name_at, format!("{} is set twice: remove one", attribute.name));
+                self.errors.add(&attribute.name_at, format!("{} is set twice: remove one", attribute.name));
                 continue;
             }
             match schema.attr(&attribute.name) {
@@ -94,19 +94,19 @@ impl Converter<'_> {
             Ok(json) => {
                 out.insert(attr.wire.to_owned(), json);
             }
-            Err(message) => self.faults.add(&attribute.value_at, format!("{}: {message}", attr.name)),
+            Err(message) => self.errors.add(&attribute.value_at, format!("{}: {message}", attr.name)),
         }
     }
 
     fn unknown_attribute(&mut self, schema: &Schema, attribute: &Attribute) {
         let name = &*attribute.name;
         if let Some(child) = schema.child(name) {
-            let message = format!("{name} is a block: write {} without =", block_form(child));
-            self.faults.add(&attribute.name_at, message);
+            let message = format!("{name} is a block: write {} without =", block_syntax(child));
+            self.errors.add(&attribute.name_at, message);
             return;
         }
         let what = if self.syntax == Syntax::Hcl { "attribute" } else { "key" };
-        self.faults.add(&attribute.name_at, format!("unknown {what} {name}{}", suggestion(schema, name)));
+        self.errors.add(&attribute.name_at, format!("unknown {what} {name}{}", suggestion(schema, name)));
     }
 
     fn unknown_blocks(&mut self, schema: &Schema, body: &Body) {
@@ -117,8 +117,8 @@ impl Converter<'_> {
             }
             match schema.attr(name) {
                 Some(attr) if attr.kind.is_map() => {}
-                Some(_) => self.faults.add(&block.kind_at, format!("{name} is an attribute: write {name} = ...")),
-                None => self.faults.add(&block.kind_at, format!("unknown block {name}{}", suggestion(schema, name))),
+                Some(_) => self.errors.add(&block.kind_at, format!("{name} is an attribute: write {name} = ...")),
+                None => self.errors.add(&block.kind_at, format!("unknown block {name}{}", suggestion(schema, name))),
             }
         }
     }
@@ -126,15 +126,15 @@ impl Converter<'_> {
     /// Converts maps that are written as blocks: `env { A = "b" }`.
     fn maps(&mut self, schema: &Schema, body: &Body, out: &mut Output) {
         for attr in schema.attrs.iter().filter(|a| a.kind.is_map()) {
-            let mut set = body.attribute(attr.name).is_some();
+            let mut is_set = body.attribute(attr.name).is_some();
             for block in body.blocks.iter().filter(|b| &*b.kind == attr.name) {
-                if set {
-                    self.faults.add(&block.kind_at, format!("{} is set twice: merge it into the first", attr.name));
+                if is_set {
+                    self.errors.add(&block.kind_at, format!("{} is set twice: merge it into the first", attr.name));
                     continue;
                 }
-                set = true;
+                is_set = true;
                 if let Some(label) = block.labels.first() {
-                    self.faults.add(&label.at, format!("{} takes no label: remove {}", attr.name, quoted(&label.text)));
+                    self.errors.add(&label.at, format!("{} takes no label: remove {}", attr.name, quoted(&label.text)));
                 }
                 let map = self.map_block(attr, block);
                 out.insert(attr.wire.to_owned(), Json::Object(map));
@@ -143,24 +143,24 @@ impl Converter<'_> {
     }
 
     fn map_block(&mut self, attr: &Attr, block: &Block) -> Output {
-        if matches!(attr.kind, Kind::Free) {
-            return free(&block.body);
+        if matches!(attr.kind, Kind::Untyped) {
+            return untyped_body(&block.body);
         }
         for inner in &block.body.blocks {
             let message = format!("{} accepts name = value, not blocks like {}", attr.name, inner.kind);
-            self.faults.add(&inner.kind_at, message);
+            self.errors.add(&inner.kind_at, message);
         }
         let mut map = Output::new();
         for attribute in &block.body.attributes {
             let entry = match attr.kind {
-                Kind::TextsMap => texts(&attribute.value),
+                Kind::TextListMap => text_list(&attribute.value),
                 _ => text(&attribute.value),
             };
             match entry {
                 Ok(json) => {
                     map.insert(attribute.name.to_string(), json);
                 }
-                Err(message) => self.faults.add(&attribute.value_at, format!("{}: {message}", attribute.name)),
+                Err(message) => self.errors.add(&attribute.value_at, format!("{}: {message}", attribute.name)),
             }
         }
         map
@@ -170,17 +170,17 @@ impl Converter<'_> {
         let mut list = Vec::new();
         let mut labels: BTreeMap<&str, ()> = BTreeMap::new();
         for block in body.blocks.iter().filter(|b| &*b.kind == child.name) {
-            if self.faults.is_fatal() {
+            if self.errors.is_fatal() {
                 return;
             }
             let Some(label) = self.label(child, block) else { continue };
             if matches!(child.label, Label::Unique(_)) && labels.insert(label, ()).is_some() {
                 let at = block.labels.first().map_or(&block.kind_at, |l| &l.at);
-                self.faults.add(at, format!("two {} blocks are called {}: rename one", child.name, quoted(label)));
+                self.errors.add(at, format!("two {} blocks are called {}: rename one", child.name, quoted(label)));
                 continue;
             }
-            if child.shape == Shape::One && !list.is_empty() {
-                self.faults.add(&block.kind_at, format!("only one {} block is allowed here: merge it into the first", child.name));
+            if child.cardinality == Cardinality::One && !list.is_empty() {
+                self.errors.add(&block.kind_at, format!("only one {} block is allowed here: merge it into the first", child.name));
                 continue;
             }
             let object = self.labelled_body(child.schema, &block.body, child.label, label);
@@ -189,10 +189,10 @@ impl Converter<'_> {
         if list.is_empty() {
             return;
         }
-        let json = match child.shape {
-            Shape::One => list.into_iter().next().map(|(_, object)| object).unwrap_or_default(),
-            Shape::Many => Json::Array(list.into_iter().map(|(_, object)| object).collect()),
-            Shape::ByLabel => Json::Object(list.into_iter().collect()),
+        let json = match child.cardinality {
+            Cardinality::One => list.into_iter().next().map(|(_, object)| object).unwrap_or_default(),
+            Cardinality::Many => Json::Array(list.into_iter().map(|(_, object)| object).collect()),
+            Cardinality::ByLabel => Json::Object(list.into_iter().collect()),
         };
         out.insert(child.wire.to_owned(), json);
     }
@@ -202,27 +202,27 @@ impl Converter<'_> {
         match (child.label, block.labels.as_slice()) {
             (Label::None, []) => Some(""),
             (Label::None, [first, ..]) => {
-                self.faults.add(&first.at, format!("{} takes no label: remove {}", child.name, quoted(&first.text)));
+                self.errors.add(&first.at, format!("{} takes no label: remove {}", child.name, quoted(&first.text)));
                 None
             }
             (_, [one]) if one.text.is_empty() => {
-                self.faults.add(&one.at, format!("the label of {} is empty: give it a name", child.name));
+                self.errors.add(&one.at, format!("the label of {} is empty: give it a name", child.name));
                 None
             }
             (_, [one]) => Some(&one.text),
             (_, []) => {
-                self.faults.add(&block.kind_at, format!("{} needs a label: write {}", child.name, block_form(child)));
+                self.errors.add(&block.kind_at, format!("{} needs a label: write {}", child.name, block_syntax(child)));
                 None
             }
             (_, [_, second, ..]) => {
-                self.faults.add(&second.at, format!("{} takes one label: remove {}", child.name, quoted(&second.text)));
+                self.errors.add(&second.at, format!("{} takes one label: remove {}", child.name, quoted(&second.text)));
                 None
             }
         }
     }
 }
 
-fn block_form(child: &Child) -> String {
+fn block_syntax(child: &Child) -> String {
     match child.label {
         Label::None => format!("{} {{ ... }}", child.name),
         _ => format!("{} \"name\" {{ ... }}", child.name),
@@ -243,10 +243,10 @@ fn suggestion(schema: &Schema, name: &str) -> String {
 }
 
 /// Converts a body without a schema. Blocks become lists of objects and labels become enclosing objects, as Nomad clients expect.
-fn free(body: &Body) -> Output {
+fn untyped_body(body: &Body) -> Output {
     let mut out: Output = body.attributes.iter().map(|a| (a.name.to_string(), a.value.to_json())).collect();
     for block in &body.blocks {
-        let mut value = Json::Object(free(&block.body));
+        let mut value = Json::Object(untyped_body(&block.body));
         for label in block.labels.iter().rev() {
             value = Json::Object([(label.text.to_string(), Json::Array(vec![value]))].into_iter().collect());
         }
@@ -257,7 +257,7 @@ fn free(body: &Body) -> Output {
     out
 }
 
-fn wrong(expected: &str, value: &Value) -> String {
+fn type_error(expected: &str, value: &Value) -> String {
     format!("expected {expected}, found {}", value.describe())
 }
 
@@ -266,38 +266,38 @@ fn coerce(kind: Kind, value: &Value) -> Result<Json, String> {
     match kind {
         Kind::Text => text(value),
         Kind::Int(min, max) => int(value, min, max),
-        Kind::Bool => value.to_bool().map(Json::from).ok_or_else(|| wrong("true or false", value)),
+        Kind::Bool => value.to_bool().map(Json::from).ok_or_else(|| type_error("true or false", value)),
         Kind::Duration => duration(value),
-        Kind::Texts => texts(value),
-        Kind::Ints(min, max) => {
-            let Value::List(list) = value else { return Err(wrong("a list of numbers", value)) };
+        Kind::TextList => text_list(value),
+        Kind::IntList(min, max) => {
+            let Value::List(list) = value else { return Err(type_error("a list of numbers", value)) };
             list.items.iter().map(|item| int(item, min, max)).collect::<Result<Vec<_>, _>>().map(Json::Array)
         }
         Kind::TextMap => map(value, text),
-        Kind::TextsMap => map(value, texts),
-        Kind::Free => match value {
+        Kind::TextListMap => map(value, text_list),
+        Kind::Untyped => match value {
             Value::Map(_) => Ok(value.to_json()),
-            _ => Err(wrong("a map", value)),
+            _ => Err(type_error("a map", value)),
         },
-        Kind::Word(check) => {
-            let word = value.to_text().ok_or_else(|| wrong("text", value))?;
+        Kind::Enum(check) => {
+            let word = value.to_text().ok_or_else(|| type_error("text", value))?;
             check(&word).map(|()| Json::from(&*word))
         }
-        Kind::Refused(reason) => Err(format!("not supported: {reason}")),
+        Kind::Unsupported(reason) => Err(format!("not supported: {reason}")),
     }
 }
 
 fn text(value: &Value) -> Result<Json, String> {
-    value.to_text().map(|text| Json::from(&*text)).ok_or_else(|| wrong("text", value))
+    value.to_text().map(|text| Json::from(&*text)).ok_or_else(|| type_error("text", value))
 }
 
 fn int(value: &Value, min: i64, max: i64) -> Result<Json, String> {
     match value.to_number() {
         Some(Number::Int(i)) if (min..=max).contains(&i) => Ok(Json::from(i)),
-        Some(Number::Int(_)) if max == i64::MAX => Err(wrong("a number that is not negative", value)),
-        Some(Number::Int(_)) => Err(wrong(&format!("a number from {min} to {max}"), value)),
-        Some(Number::Float(_)) => Err(wrong("a whole number", value)),
-        None => Err(wrong("a number", value)),
+        Some(Number::Int(_)) if max == i64::MAX => Err(type_error("a number that is not negative", value)),
+        Some(Number::Int(_)) => Err(type_error(&format!("a number from {min} to {max}"), value)),
+        Some(Number::Float(_)) => Err(type_error("a whole number", value)),
+        None => Err(type_error("a number", value)),
     }
 }
 
@@ -306,23 +306,23 @@ fn duration(value: &Value) -> Result<Json, String> {
         Value::Number(Number::Int(0)) => Ok(Json::from(0)),
         Value::Text(text) => Nanos::parse(text).map(|nanos| Json::from(nanos.0)).map_err(|e| e.to_string()),
         Value::Number(n) => Err(format!("expected a duration, found the number {n}: add a unit, for example \"{n}s\"")),
-        _ => Err(wrong("a duration like \"30s\"", value)),
+        _ => Err(type_error("a duration like \"30s\"", value)),
     }
 }
 
-fn texts(value: &Value) -> Result<Json, String> {
+fn text_list(value: &Value) -> Result<Json, String> {
     match value {
         Value::List(list) => {
             let item = |(i, item): (usize, &Value)| text(item).map_err(|message| format!("element {i}: {message}"));
             list.items.iter().enumerate().map(item).collect::<Result<Vec<_>, _>>().map(Json::Array)
         }
         Value::Text(text) => Err(format!("expected a list of text, found {0}: write [{0}]", quoted(text))),
-        _ => Err(wrong("a list of text", value)),
+        _ => Err(type_error("a list of text", value)),
     }
 }
 
 fn map(value: &Value, item: fn(&Value) -> Result<Json, String>) -> Result<Json, String> {
-    let Value::Map(map) = value else { return Err(wrong("a map", value)) };
+    let Value::Map(map) = value else { return Err(type_error("a map", value)) };
     let entry = |(key, value): (&std::rc::Rc<str>, &Value)| match value {
         Value::Null => None,
         value => Some(item(value).map(|json| (key.to_string(), json)).map_err(|message| format!("{key}: {message}"))),

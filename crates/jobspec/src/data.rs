@@ -3,14 +3,14 @@
 use std::rc::Rc;
 
 use crate::{
-    diagnostic::{At, Fallible},
-    hcl::eval::{Context, Env, spend},
+    diagnostic::{Fallible, Location},
+    hcl::eval::{Context, Env, check_limit},
     value::{Entries, Number, Value},
 };
 
 #[derive(Clone, Debug)]
 pub(crate) struct Data {
-    pub(crate) at: At,
+    pub(crate) at: Location,
     pub(crate) node: Node,
 }
 
@@ -27,13 +27,13 @@ pub(crate) enum Node {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) key: Rc<str>,
-    pub(crate) key_at: At,
+    pub(crate) key_at: Location,
     pub(crate) value: Data,
 }
 
 /// How strings in the data are interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Strings {
+pub(crate) enum StringMode {
     /// As templates, in HCL's JSON syntax.
     Templates,
     /// Literally, because Nix has its own interpolation.
@@ -61,44 +61,44 @@ impl Data {
     }
 
     /// Evaluates the data, rendering templates if `strings` is `Templates`.
-    pub(crate) fn eval(&self, cx: &Context<'_>, strings: Strings, env: &Env<'_>) -> Fallible<Value> {
-        spend(&self.at, cx.budget.work(1))?;
+    pub(crate) fn eval(&self, cx: &Context<'_>, strings: StringMode, env: &Env<'_>) -> Fallible<Value> {
+        check_limit(&self.at, cx.budget.charge(1))?;
         match &self.node {
             Node::Null => Ok(Value::Null),
             Node::Bool(b) => Ok(Value::Bool(*b)),
             Node::Number(n) => Ok(Value::Number(*n)),
-            Node::Text(text) if strings == Strings::Templates && (text.contains("${") || text.contains("%{")) => {
+            Node::Text(text) if strings == StringMode::Templates && (text.contains("${") || text.contains("%{")) => {
                 self.template(text, cx, env)
             }
             Node::Text(text) => cx.text(text.clone(), &self.at),
             Node::List(items) => {
                 let items = items.iter().map(|item| item.eval(cx, strings, env)).collect::<Fallible<Vec<_>>>()?;
-                spend(&self.at, Value::list(items, cx.budget))
+                check_limit(&self.at, Value::list(items, cx.budget))
             }
             Node::Map(entries) => {
                 let mut map = Entries::new();
                 for entry in entries {
                     map.insert(entry.key.clone(), entry.value.eval(cx, strings, env)?);
                 }
-                spend(&self.at, Value::map(map, cx.budget))
+                check_limit(&self.at, Value::map(map, cx.budget))
             }
         }
     }
 
     fn template(&self, text: &str, cx: &Context<'_>, env: &Env<'_>) -> Fallible<Value> {
-        let (source, fixed) = match self.at {
-            At::Text(span) => (span.source, Some(span)),
-            At::Path(_) | At::File(_) => (0, None),
+        let (source, error_span) = match self.at {
+            Location::Text(span) => (span.source, Some(span)),
+            Location::Path(_) | Location::File(_) => (0, None),
         };
-        let unit = crate::hcl::eval::Unit { source, text, fixed };
-        spend(&self.at, cx.budget.work(text.len()))?;
+        let unit = crate::hcl::eval::SourceUnit { source, text, error_span };
+        check_limit(&self.at, cx.budget.charge(text.len()))?;
         match crate::hcl::parse_template(text, source) {
             Ok(template) => crate::hcl::template::quoted(cx, &template, unit, env, &self.at),
             // Generated JSON, such as a rendered Nix job, declares no names and does not escape a shell's `${PORT:-80}`.
-            Err(fault) if !fault.fatal && cx.scope.is_empty_job() => cx.text(text.to_owned(), &self.at),
-            Err(mut fault) => {
-                fault.at = self.at.clone();
-                Err(fault)
+            Err(error) if !error.fatal && cx.scope.is_empty_job() => cx.text(text.to_owned(), &self.at),
+            Err(mut error) => {
+                error.at = self.at.clone();
+                Err(error)
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt, rc::Rc};
 
-use crate::{limits::MAX_ERRORS, nix_places::Places};
+use crate::{limits::MAX_ERRORS, nix_source_map::SourceMap};
 
 /// The longest source line that an error shows, in characters.
 const MAX_LINE_CHARS: usize = 120;
@@ -11,7 +11,7 @@ const CONTEXT_CHARS: usize = 40;
 
 /// A position in a job file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Position {
     /// 1-based line number.
     pub line: usize,
     /// 1-based column, in characters.
@@ -32,18 +32,18 @@ pub struct Diagnostic {
     /// The file name as given by the caller.
     pub file: String,
     /// `None` if the diagnostic applies to the whole file or to a computed Nix value.
-    pub place: Option<Place>,
+    pub position: Option<Position>,
     /// The problem and how to fix it, without a trailing period.
     pub message: String,
 }
 
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(place) = &self.place else { return write!(f, "{}: {}", self.file, self.message) };
-        write!(f, "{}:{}:{}: {}", self.file, place.line, place.column, self.message)?;
+        let Some(position) = &self.position else { return write!(f, "{}: {}", self.file, self.message) };
+        write!(f, "{}:{}:{}: {}", self.file, position.line, position.column, self.message)?;
         // Preserve tabs so that the caret lines up with its character.
-        let indent: String = place.line_text.chars().take(place.caret).map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
-        write!(f, "\n    {}\n    {indent}{}", place.line_text, "^".repeat(place.caret_len.max(1)))
+        let indent: String = position.line_text.chars().take(position.caret).map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
+        write!(f, "\n    {}\n    {indent}{}", position.line_text, "^".repeat(position.caret_len.max(1)))
     }
 }
 
@@ -90,7 +90,7 @@ impl Span {
 
 /// A source location: a span of text, or a path into computed data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum At {
+pub(crate) enum Location {
     Text(Span),
     Path(Rc<str>),
     /// The whole source file with this index.
@@ -99,24 +99,24 @@ pub(crate) enum At {
 
 /// An error whose location has not been resolved to a line and column yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Fault {
-    pub(crate) at: At,
+pub(crate) struct Error {
+    pub(crate) at: Location,
     pub(crate) message: String,
     /// A limit was exceeded: the error cannot be caught and parsing stops.
     pub(crate) fatal: bool,
 }
 
-pub(crate) type Fallible<T> = Result<T, Box<Fault>>;
+pub(crate) type Fallible<T> = Result<T, Box<Error>>;
 
-impl Fault {
-    pub(crate) fn new(at: &At, message: impl Into<String>) -> Box<Self> {
+impl Error {
+    pub(crate) fn new(at: &Location, message: impl Into<String>) -> Box<Self> {
         Box::new(Self { at: at.clone(), message: message.into(), fatal: false })
     }
     /// A follow-on error from one that was already reported. It is not shown.
-    pub(crate) fn echo(at: &At) -> Box<Self> {
+    pub(crate) fn already_reported(at: &Location) -> Box<Self> {
         Self::new(at, "")
     }
-    pub(crate) fn fatal(at: &At, message: impl Into<String>) -> Box<Self> {
+    pub(crate) fn fatal(at: &Location, message: impl Into<String>) -> Box<Self> {
         Box::new(Self { at: at.clone(), message: message.into(), fatal: true })
     }
 }
@@ -126,7 +126,7 @@ impl Fault {
 pub(crate) struct Sources<'a> {
     texts: Vec<(String, std::borrow::Cow<'a, str>)>,
     /// The known spans of attribute paths in source 0.
-    places: Places,
+    source_map: SourceMap,
 }
 
 impl<'a> Sources<'a> {
@@ -137,80 +137,80 @@ impl<'a> Sources<'a> {
     }
 
     /// Sets the spans of attribute paths in source 0.
-    pub(crate) fn place_paths(&mut self, places: Places) {
-        self.places = places;
+    pub(crate) fn set_source_map(&mut self, source_map: SourceMap) {
+        self.source_map = source_map;
     }
 
-    pub(crate) fn locate(&self, fault: Fault) -> Diagnostic {
-        let message = printable(&fault.message);
-        let (source, span, path) = match &fault.at {
-            At::Text(span) => (span.source, Some(*span), None),
-            At::Path(path) => (0, self.places.find(path).map(|place| Span::new(0, place)), Some(path)),
-            At::File(source) => (*source, None, None),
+    pub(crate) fn locate(&self, error: Error) -> Diagnostic {
+        let message = printable(&error.message);
+        let (source, span, path) = match &error.at {
+            Location::Text(span) => (span.source, Some(*span), None),
+            Location::Path(path) => (0, self.source_map.find(path).map(|range| Span::new(0, range)), Some(path)),
+            Location::File(source) => (*source, None, None),
         };
         let (file, text) = self.texts.get(source as usize).map(|(n, t)| (n.clone(), &**t)).unwrap_or_default();
         let message = match path {
             // Do not repeat the attribute name if it both ends the path and starts the message.
             Some(path) if !path.is_empty() => {
-                let own = path.rsplit('.').next().map(|name| format!("{name}: "));
-                format!("{path}: {}", own.and_then(|own| message.strip_prefix(&*own)).unwrap_or(&message))
+                let name_prefix = path.rsplit('.').next().map(|name| format!("{name}: "));
+                format!("{path}: {}", name_prefix.and_then(|name_prefix| message.strip_prefix(&*name_prefix)).unwrap_or(&message))
             }
             _ => message,
         };
-        Diagnostic { file, place: span.map(|span| place(text, span)), message }
+        Diagnostic { file, position: span.map(|span| position(text, span)), message }
     }
 }
 
 /// The errors of one parse, in the order they were found.
 #[derive(Debug, Default)]
-pub(crate) struct Faults {
-    found: Vec<Fault>,
+pub(crate) struct Errors {
+    errors: Vec<Error>,
     truncated: bool,
     fatal: bool,
 }
 
-impl Faults {
-    #[allow(clippy::boxed_local, reason = "faults travel in boxes, and this is where they arrive")]
-    pub(crate) fn push(&mut self, fault: Box<Fault>) {
-        if fault.message.is_empty() && !self.found.is_empty() {
+impl Errors {
+    #[allow(clippy::boxed_local, reason = "callers hold errors boxed")]
+    pub(crate) fn push(&mut self, error: Box<Error>) {
+        if error.message.is_empty() && !self.errors.is_empty() {
             return;
         }
-        self.fatal |= fault.fatal;
-        if self.found.len() < MAX_ERRORS {
-            self.found.push(*fault);
+        self.fatal |= error.fatal;
+        if self.errors.len() < MAX_ERRORS {
+            self.errors.push(*error);
         } else {
             // Stop, or a file could make the parser format errors indefinitely.
             self.truncated = true;
             self.fatal = true;
         }
     }
-    pub(crate) fn add(&mut self, at: &At, message: impl Into<String>) {
-        self.push(Fault::new(at, message));
+    pub(crate) fn add(&mut self, at: &Location, message: impl Into<String>) {
+        self.push(Error::new(at, message));
     }
     /// Returns the value, or records the error.
     pub(crate) fn take<T>(&mut self, result: Fallible<T>) -> Option<T> {
-        result.map_err(|fault| self.push(fault)).ok()
+        result.map_err(|error| self.push(error)).ok()
     }
     /// Whether parsing should stop.
     pub(crate) fn is_fatal(&self) -> bool {
         self.fatal
     }
     pub(crate) fn is_empty(&self) -> bool {
-        self.found.is_empty()
+        self.errors.is_empty()
     }
     /// Resolves the errors' positions and sorts them in source order. Errors without a position come last in their file.
     pub(crate) fn report(self, sources: &Sources<'_>) -> ParseErrors {
-        let source_of = |fault: &Fault| match &fault.at {
-            At::Text(span) => (span.source, 0, *span),
-            At::File(source) => (*source, 1, Span { source: 0, start: 0, end: 0 }),
-            At::Path(path) => {
-                let place = sources.places.find(path).map(|place| Span::new(0, place));
-                place.map_or((0, 1, Span { source: 0, start: 0, end: 0 }), |span| (0, 0, span))
+        let sort_key = |error: &Error| match &error.at {
+            Location::Text(span) => (span.source, 0, *span),
+            Location::File(source) => (*source, 1, Span { source: 0, start: 0, end: 0 }),
+            Location::Path(path) => {
+                let range = sources.source_map.find(path).map(|range| Span::new(0, range));
+                range.map_or((0, 1, Span { source: 0, start: 0, end: 0 }), |span| (0, 0, span))
             }
         };
-        let mut found = self.found;
-        found.sort_by_cached_key(source_of);
-        ParseErrors { errors: found.into_iter().map(|fault| sources.locate(fault)).collect(), truncated: self.truncated }
+        let mut errors = self.errors;
+        errors.sort_by_cached_key(sort_key);
+        ParseErrors { errors: errors.into_iter().map(|error| sources.locate(error)).collect(), truncated: self.truncated }
     }
 }
 
@@ -226,7 +226,7 @@ pub(crate) fn quoted(text: &str) -> String {
     if chars.next().is_some() { format!("{head:?}...") } else { format!("{head:?}") }
 }
 
-fn place(text: &str, span: Span) -> Place {
+fn position(text: &str, span: Span) -> Position {
     let mut start = (span.start as usize).min(text.len());
     while !text.is_char_boundary(start) {
         start -= 1;
@@ -244,7 +244,7 @@ fn place(text: &str, span: Span) -> Place {
     let body: String = line.chars().skip(skipped).take(MAX_LINE_CHARS).collect();
     let tail = if line.chars().count() > skipped + MAX_LINE_CHARS { "..." } else { "" };
     let caret_len = width.min(body.chars().count().saturating_sub(column - skipped)).max(1);
-    Place {
+    Position {
         line: before.matches('\n').count() + 1,
         column: column + 1,
         line_text: printable(&format!("{head}{body}{tail}")),
@@ -254,11 +254,11 @@ fn place(text: &str, span: Span) -> Place {
 }
 
 /// Builds the report for a single error in a single file.
-pub(crate) fn report_file(fault: Box<Fault>, name: &str, text: &str) -> ParseErrors {
-    let (mut sources, mut faults) = (Sources::default(), Faults::default());
+pub(crate) fn report_file(error: Box<Error>, name: &str, text: &str) -> ParseErrors {
+    let (mut sources, mut errors) = (Sources::default(), Errors::default());
     sources.add(name, text);
-    faults.push(fault);
-    faults.report(&sources)
+    errors.push(error);
+    errors.report(&sources)
 }
 
 #[cfg(test)]
@@ -266,39 +266,39 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn shown(text: &str, range: std::ops::Range<usize>) -> String {
+    fn render(text: &str, range: std::ops::Range<usize>) -> String {
         let mut sources = Sources::default();
         let source = sources.add("x.hcl", text.to_owned());
-        sources.locate(*Fault::new(&At::Text(Span::new(source, range)), "it is wrong")).to_string()
+        sources.locate(*Error::new(&Location::Text(Span::new(source, range)), "it is wrong")).to_string()
     }
 
     #[test]
-    fn the_caret_stands_below_the_place() {
-        assert_eq!(shown("a = 1\n\tb = é2\r\n", 11..14), "x.hcl:2:6: it is wrong\n    \tb = é2\n    \t    ^^");
+    fn caret_points_at_the_span() {
+        assert_eq!(render("a = 1\n\tb = é2\r\n", 11..14), "x.hcl:2:6: it is wrong\n    \tb = é2\n    \t    ^^");
     }
 
     #[test]
     fn long_lines_are_cut_and_ranges_past_the_end_are_harmless() {
         let text = "x".repeat(1_000);
-        let out = shown(&text, 500..10_000);
+        let out = render(&text, 500..10_000);
         assert!(out.lines().all(|line| line.chars().count() < 140), "{out}");
-        assert!(shown("é", 1..99).contains(":1:1:"));
-        assert!(shown("", 7..9).contains(":1:1:"));
+        assert!(render("é", 1..99).contains(":1:1:"));
+        assert!(render("", 7..9).contains(":1:1:"));
     }
 
     #[test]
     fn errors_beyond_the_limit_stop_the_parse() {
-        let mut faults = Faults::default();
+        let mut errors = Errors::default();
         for _ in 0..=MAX_ERRORS {
-            faults.add(&At::File(0), "no");
+            errors.add(&Location::File(0), "no");
         }
-        let report = faults.report(&Sources::default());
+        let report = errors.report(&Sources::default());
         assert_eq!((report.errors.len(), report.truncated), (MAX_ERRORS, true));
         assert!(report.to_string().ends_with("stopped after 20 errors"));
     }
 
     #[test]
     fn control_characters_do_not_reach_the_terminal() {
-        assert!(!shown("\u{1b}[31mred", 0..1).contains('\u{1b}'));
+        assert!(!render("\u{1b}[31mred", 0..1).contains('\u{1b}'));
     }
 }

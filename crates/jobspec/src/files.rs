@@ -10,7 +10,7 @@ pub enum FilesError {
     NotFound,
     /// The path is a directory.
     #[error("it is a directory")]
-    IsFolder,
+    IsDir,
     /// The file exceeds the requested size limit.
     #[error("it has more than {0} bytes")]
     TooLarge(usize),
@@ -53,7 +53,7 @@ pub trait Files: Sync {
     }
 
     /// Resolves a path from an HCL function to the form that the other methods take. Returns `None` if the path is not allowed.
-    fn locate(&self, path: &str) -> Option<String> {
+    fn resolve(&self, path: &str) -> Option<String> {
         normalise(path)
     }
 
@@ -113,7 +113,7 @@ impl Files for NoFiles {
 pub struct MemoryFiles(pub BTreeMap<String, Vec<u8>>);
 
 impl MemoryFiles {
-    fn is_folder(&self, path: &str) -> bool {
+    fn is_dir(&self, path: &str) -> bool {
         path.is_empty() || self.0.keys().any(|file| file.strip_prefix(path).is_some_and(|tail| tail.starts_with('/')))
     }
 }
@@ -123,12 +123,12 @@ impl Files for MemoryFiles {
         match self.0.get(path) {
             Some(bytes) if bytes.len() > max_bytes => Err(FilesError::TooLarge(max_bytes)),
             Some(bytes) => Ok(bytes.clone()),
-            None if self.is_folder(path) => Err(FilesError::IsFolder),
+            None if self.is_dir(path) => Err(FilesError::IsDir),
             None => Err(FilesError::NotFound),
         }
     }
     fn exists(&self, path: &str) -> Result<bool, FilesError> {
-        Ok(self.0.contains_key(path) || self.is_folder(path))
+        Ok(self.0.contains_key(path) || self.is_dir(path))
     }
     fn list(&self, max: usize) -> Result<Vec<String>, FilesError> {
         if self.0.len() > max {
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_stay_inside() {
+    fn paths_cannot_escape_the_directory() {
         assert_eq!(normalise("./a//b/../c").as_deref(), Some("a/c"));
         assert_eq!(normalise(".").as_deref(), Some(""));
         for path in ["/etc/passwd", "~/x", "..", "a/../../b", "a\0"] {

@@ -30,7 +30,7 @@ mod hcl;
 mod json;
 pub mod limits;
 mod nix;
-mod nix_places;
+mod nix_source_map;
 mod parse;
 mod schema;
 mod specification;
@@ -38,7 +38,7 @@ mod text;
 mod tree;
 mod value;
 
-pub use diagnostic::{Diagnostic, ParseErrors, Place};
+pub use diagnostic::{Diagnostic, ParseErrors, Position};
 pub use files::{Files, FilesError, MemoryFiles, NoFiles, RandomOnly};
 pub use hcl::variables::{VariableFile, Variables};
 pub use hcl::{format::format_hcl, legacy::parse_hcl1};
@@ -64,7 +64,7 @@ pub enum Format {
 impl Format {
     /// Chooses the format by file extension: `.nix`, `.json`, and HCL for anything else (`.hcl`, `.nomad`).
     pub fn from_path(path: &str) -> Format {
-        match path.rsplit_once('.').map(|(_, end)| end.to_ascii_lowercase()).as_deref() {
+        match path.rsplit_once('.').map(|(_, extension)| extension.to_ascii_lowercase()).as_deref() {
             Some("nix") => Format::Nix,
             Some("json") => Format::Json,
             _ => Format::Hcl2,

@@ -8,28 +8,28 @@ use serde_json::{Map, Value as Json};
 use crate::{
     ParseInput,
     data::{Data, Entry, Node},
-    diagnostic::{At, Diagnostic, Fallible, Fault, ParseErrors, Place, quoted},
+    diagnostic::{Diagnostic, Error, Fallible, Location, ParseErrors, Position, quoted},
     files::{Files, FilesError},
     limits::{Limits, MAX_DEPTH, MAX_VARIABLES},
     value::Number,
 };
 
 /// Adapts the job's directory, including the job file itself, to the evaluator's file interface.
-struct Folder<'a> {
+struct JobDir<'a> {
     files: &'a dyn Files,
     name: &'a str,
     source: &'a str,
 }
 
-impl floe_nixlang::Files for Folder<'_> {
+impl floe_nixlang::Files for JobDir<'_> {
     fn read(&self, path: &NixPath, max_bytes: usize) -> Result<String, floe_nixlang::FilesError> {
         if path.as_str() == self.name {
             return Ok(self.source.to_owned());
         }
         let bytes = self.files.read(path.as_str(), max_bytes).map_err(|error| match error {
             FilesError::NotFound => floe_nixlang::FilesError::NotFound,
-            FilesError::IsFolder => floe_nixlang::FilesError::IsFolder,
-            FilesError::TooLarge(most) => floe_nixlang::FilesError::TooLarge(most),
+            FilesError::IsDir => floe_nixlang::FilesError::IsDir,
+            FilesError::TooLarge(max) => floe_nixlang::FilesError::TooLarge(max),
             other @ (FilesError::Refused | FilesError::Other(_)) => floe_nixlang::FilesError::Other(other.to_string()),
         })?;
         crate::decode_text(bytes).map_err(|_| floe_nixlang::FilesError::NotText)
@@ -54,35 +54,35 @@ fn limits(ours: &Limits) -> floe_nixlang::Limits {
 pub(crate) fn evaluate(input: &ParseInput<'_>) -> Result<(Json, Vec<String>), ParseErrors> {
     // Paths are relative to the job file's directory, so only the base name is needed.
     let name = input.name.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("job.nix");
-    let folder = Folder { files: input.files, name, source: input.source };
+    let dir = JobDir { files: input.files, name, source: input.source };
     let mut warnings = Vec::new();
-    let args = arguments(input, &folder, &mut warnings)?;
+    let args = arguments(input, &dir, &mut warnings)?;
     let run = |source: &str, args: Option<&Map<String, Json>>| -> Result<Evaluation, EvalError> {
-        floe_nixlang::evaluate(&Request { source_name: name, source, files: &folder, limits: &limits(&input.limits), args })
+        floe_nixlang::evaluate(&Request { source_name: name, source, files: &dir, limits: &limits(&input.limits), args })
     };
     let evaluation = run(input.source, (!args.is_empty()).then_some(&args)).map_err(|error| report(&error, name, input.name))?;
     warnings.extend(evaluation.messages);
     Ok((evaluation.value, warnings))
 }
 
-fn refuse(input: &ParseInput<'_>, message: String) -> ParseErrors {
-    ParseErrors { errors: vec![Diagnostic { file: input.name.to_owned(), place: None, message }], truncated: false }
+fn file_error(input: &ParseInput<'_>, message: String) -> ParseErrors {
+    ParseErrors { errors: vec![Diagnostic { file: input.name.to_owned(), position: None, message }], truncated: false }
 }
 
 /// Converts the job's variables to arguments, for a file that evaluates to a function.
-fn arguments(input: &ParseInput<'_>, folder: &Folder<'_>, warnings: &mut Vec<String>) -> Result<Map<String, Json>, ParseErrors> {
+fn arguments(input: &ParseInput<'_>, dir: &JobDir<'_>, warnings: &mut Vec<String>) -> Result<Map<String, Json>, ParseErrors> {
     let (mut args, variables) = (Map::new(), &input.variables);
     if variables.flags.len() + variables.environment.len() > MAX_VARIABLES {
-        return Err(refuse(input, format!("more than {MAX_VARIABLES} variables are given, the limit")));
+        return Err(file_error(input, format!("more than {MAX_VARIABLES} variables are given, the limit")));
     }
     if variables.flags.is_empty() && variables.environment.is_empty() && variables.files.is_empty() {
         return Ok(args);
     }
-    let request = Request { source_name: folder.name, source: input.source, files: folder, limits: &limits(&input.limits), args: None };
-    let parameters = floe_nixlang::parameters(&request).map_err(|error| report(&error, folder.name, input.name))?;
+    let request = Request { source_name: dir.name, source: input.source, files: dir, limits: &limits(&input.limits), args: None };
+    let parameters = floe_nixlang::parameters(&request).map_err(|error| report(&error, dir.name, input.name))?;
     let typed = |(name, text): (&String, &String)| match argument(text, parameters.named.get(name).copied()) {
         Ok(value) => Ok((name.clone(), value)),
-        Err(expected) => Err(refuse(input, format!("variable {name}: expected {expected}, like its default, found {}", quoted(text)))),
+        Err(expected) => Err(file_error(input, format!("variable {name}: expected {expected}, like its default, found {}", quoted(text)))),
     };
     for pair in variables.environment.iter().filter(|(name, _)| parameters.named.contains_key(*name)) {
         args.extend([typed(pair)?]);
@@ -90,11 +90,11 @@ fn arguments(input: &ParseInput<'_>, folder: &Folder<'_>, warnings: &mut Vec<Str
     for file in &variables.files {
         if !file.is_json() {
             let message = format!("not supported yet: the variable file {} in HCL for a job in Nix: write it in JSON", file.name);
-            return Err(refuse(input, message));
+            return Err(file_error(input, message));
         }
         match serde_json::from_str::<Map<String, Json>>(file.content()) {
             Ok(map) => args.extend(map),
-            Err(error) => return Err(refuse(input, format!("the variable file {}: {error}", file.name))),
+            Err(error) => return Err(file_error(input, format!("the variable file {}: {error}", file.name))),
         }
     }
     for pair in &variables.flags {
@@ -102,7 +102,7 @@ fn arguments(input: &ParseInput<'_>, folder: &Folder<'_>, warnings: &mut Vec<Str
     }
     for message in args.keys().filter_map(|name| parameters.ignored(name)) {
         if variables.strict {
-            return Err(refuse(input, message));
+            return Err(file_error(input, message));
         }
         warnings.push(message);
     }
@@ -119,18 +119,19 @@ fn argument(text: &str, default: Option<DefaultType>) -> Result<Json, &'static s
     }
 }
 
-fn report(error: &EvalError, name: &str, given: &str) -> ParseErrors {
-    let file = if error.file == name { given.to_owned() } else { error.file.clone() };
+fn report(error: &EvalError, name: &str, display_name: &str) -> ParseErrors {
+    let file = if error.file == name { display_name.to_owned() } else { error.file.clone() };
     let mut message = error.message.clone();
-    for step in &error.trace {
-        message.push_str(&format!("; {} ({}:{}:{})", step.message, step.file, step.line, step.column));
+    for frame in &error.trace {
+        message.push_str(&format!("; {} ({}:{}:{})", frame.message, frame.file, frame.line, frame.column));
     }
     let caret = error.column.saturating_sub(1);
     // If the evaluator truncated the line, the column no longer indexes into it.
-    let shown = error.line_text.chars().count() >= error.column && !error.line_text.starts_with("...");
-    let place = shown.then(|| Place { line: error.line, column: error.column, line_text: error.line_text.clone(), caret, caret_len: 1 });
-    let message = if shown { message } else { format!("line {}: {message}", error.line) };
-    ParseErrors { errors: vec![Diagnostic { file, place, message }], truncated: false }
+    let has_position = error.line_text.chars().count() >= error.column && !error.line_text.starts_with("...");
+    let position =
+        has_position.then(|| Position { line: error.line, column: error.column, line_text: error.line_text.clone(), caret, caret_len: 1 });
+    let message = if has_position { message } else { format!("line {}: {message}", error.line) };
+    ParseErrors { errors: vec![Diagnostic { file, position, message }], truncated: false }
 }
 
 /// Converts an evaluated Nix value to `Data`.
@@ -139,9 +140,9 @@ pub(crate) fn data(json: &Json) -> Fallible<Data> {
 }
 
 fn convert(json: &Json, path: &str, depth: usize) -> Fallible<Data> {
-    let at = At::Path(path.into());
+    let at = Location::Path(path.into());
     if depth > MAX_DEPTH {
-        return Err(Fault::fatal(&at, format!("nested deeper than {MAX_DEPTH} levels, the limit")));
+        return Err(Error::fatal(&at, format!("nested deeper than {MAX_DEPTH} levels, the limit")));
     }
     let node = match json {
         Json::Null => Node::Null,
@@ -149,7 +150,7 @@ fn convert(json: &Json, path: &str, depth: usize) -> Fallible<Data> {
         Json::String(text) => Node::Text(text.as_str().into()),
         Json::Number(n) => match n.as_i64().map(Number::Int).or_else(|| n.as_f64().and_then(Number::from_f64)) {
             Some(number) => Node::Number(number),
-            None => return Err(Fault::new(&at, "this number is too large")),
+            None => return Err(Error::new(&at, "this number is too large")),
         },
         Json::Array(items) => {
             let item = |(i, item): (usize, &Json)| convert(item, &format!("{path}[{i}]"), depth + 1);
@@ -159,7 +160,11 @@ fn convert(json: &Json, path: &str, depth: usize) -> Fallible<Data> {
             let sorted: BTreeMap<&String, &Json> = map.iter().collect();
             let entry = |(key, value): (&String, &Json)| {
                 let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-                Ok(Entry { key: key.as_str().into(), key_at: At::Path(path.as_str().into()), value: convert(value, &path, depth + 1)? })
+                Ok(Entry {
+                    key: key.as_str().into(),
+                    key_at: Location::Path(path.as_str().into()),
+                    value: convert(value, &path, depth + 1)?,
+                })
             };
             Node::Map(sorted.into_iter().map(entry).collect::<Fallible<_>>()?)
         }

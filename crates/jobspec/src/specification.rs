@@ -11,16 +11,16 @@ use crate::{
     Format, ParseErrors, ParseInput,
     budget::Budget,
     convert::{Converter, Syntax},
-    data::{Data, Node, Strings},
+    data::{Data, Node, StringMode},
     data_body::Reader,
-    diagnostic::{At, Fallible, Fault, Faults, Sources},
+    diagnostic::{Error, Errors, Fallible, Location, Sources},
     hcl::{
         self,
-        eval::{Context, Env, Unit},
+        eval::{Context, Env, SourceUnit},
         scope::Scope,
     },
     nix,
-    nix_places::Places,
+    nix_source_map::SourceMap,
     schema::{ACL_POLICY_FILE, HOST_VOLUME_FILE, Schema, csi::CSI_VOLUME_FILE},
     tree::Body,
 };
@@ -116,15 +116,15 @@ fn parse_with<T: DeserializeOwned>(
     let evaluated = if input.format == Format::Nix { Some(nix::evaluate(input)?.0) } else { None };
     let mut sources = Sources::default();
     sources.add(input.name, input.source);
-    let mut faults = Faults::default();
-    let found = read(input, evaluated.as_ref(), schema, &mut faults, inspect);
-    match faults.take(found) {
-        Some(found) if faults.is_empty() => Ok(found),
+    let mut errors = Errors::default();
+    let parsed = read(input, evaluated.as_ref(), schema, &mut errors, inspect);
+    match errors.take(parsed) {
+        Some(parsed) if errors.is_empty() => Ok(parsed),
         _ => {
             if evaluated.is_some() {
-                sources.place_paths(Places::of(input.source));
+                sources.set_source_map(SourceMap::scan(input.source));
             }
-            Err(faults.report(&sources))
+            Err(errors.report(&sources))
         }
     }
 }
@@ -133,38 +133,38 @@ fn read<T: DeserializeOwned>(
     input: &ParseInput<'_>,
     evaluated: Option<&Json>,
     schema: &'static Schema,
-    faults: &mut Faults,
+    errors: &mut Errors,
     inspect: &mut dyn FnMut(&Body),
 ) -> Fallible<T> {
     if input.source.len() > input.limits.source_bytes {
-        return Err(Fault::fatal(&At::File(0), format!("the file has more than {} bytes, the limit", input.limits.source_bytes)));
+        return Err(Error::fatal(&Location::File(0), format!("the file has more than {} bytes, the limit", input.limits.source_bytes)));
     }
     let budget = Budget::new(input.limits.clone());
     let cx = Context { budget: &budget, files: input.files, scope: Scope::default(), depth: Cell::new(0), warnings: RefCell::default() };
     let (body, syntax) = match (evaluated, input.format) {
-        (Some(json), _) => (data_body(&cx, &nix::data(json)?, (Strings::Verbatim, schema), faults)?, Syntax::Data),
+        (Some(json), _) => (data_body(&cx, &nix::data(json)?, (StringMode::Verbatim, schema), errors)?, Syntax::Data),
         (None, Format::Json) => {
-            (data_body(&cx, &crate::json::parse(input.source, 0)?, (Strings::Templates, schema), faults)?, Syntax::Data)
+            (data_body(&cx, &crate::json::parse(input.source, 0)?, (StringMode::Templates, schema), errors)?, Syntax::Data)
         }
-        (None, _) => (hcl_body(&cx, input.source, faults)?, Syntax::Hcl),
+        (None, _) => (hcl_body(&cx, input.source, errors)?, Syntax::Hcl),
     };
     inspect(&body);
-    let out = Converter { syntax, faults }.body(schema, &body);
-    wire::from_value::<T>(Json::Object(out)).map(|decoded| decoded.value).map_err(|e| Fault::new(&At::File(0), e.to_string()))
+    let out = Converter { syntax, errors }.body(schema, &body);
+    wire::from_value::<T>(Json::Object(out)).map(|decoded| decoded.value).map_err(|e| Error::new(&Location::File(0), e.to_string()))
 }
 
-fn hcl_body(cx: &Context<'_>, text: &str, faults: &mut Faults) -> Fallible<Body> {
+fn hcl_body(cx: &Context<'_>, text: &str, errors: &mut Errors) -> Fallible<Body> {
     let file = hcl::parse_body(text, 0)?;
-    let unit = Unit { source: 0, text, fixed: None };
+    let unit = SourceUnit { source: 0, text, error_span: None };
     for block in file.blocks().filter(|b| matches!(b.ident.as_str(), "variable" | "variables" | "locals")) {
-        faults.add(&unit.at_node(&block.ident), format!("not supported yet: {} outside of job files", block.ident.as_str()));
+        errors.add(&unit.at_node(&block.ident), format!("not supported yet: {} outside of job files", block.ident.as_str()));
     }
-    Ok(hcl::body::file(cx, &file, unit, faults))
+    Ok(hcl::body::file(cx, &file, unit, errors))
 }
 
-fn data_body(cx: &Context<'_>, data: &Data, (strings, schema): (Strings, &'static Schema), faults: &mut Faults) -> Fallible<Body> {
+fn data_body(cx: &Context<'_>, data: &Data, (strings, schema): (StringMode, &'static Schema), errors: &mut Errors) -> Fallible<Body> {
     let Node::Map(entries) = &data.node else {
-        return Err(Fault::new(&data.at, format!("expected a map, found {}", data.describe())));
+        return Err(Error::new(&data.at, format!("expected a map, found {}", data.describe())));
     };
-    Ok(Reader { cx, strings, faults }.body(schema, entries, &data.at, &Env::EMPTY))
+    Ok(Reader { cx, strings, errors }.body(schema, entries, &data.at, &Env::EMPTY))
 }

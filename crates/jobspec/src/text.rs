@@ -30,9 +30,9 @@ pub(crate) fn crlf_warning(job: &Json, source: &str, format: Format) -> Option<S
     if format != Format::Json && source.contains("\\r\\n") {
         return None;
     }
-    let what = find_crlf(job, "the job")?;
+    let description = find_crlf(job, "the job")?;
     Some(format!(
-        "{what} has CRLF (Windows) line endings, which shells and most programs reject: save the job file, and the files that it reads, with \
+        "{description} has CRLF (Windows) line endings, which shells and most programs reject: save the job file, and the files that it reads, with \
          LF line endings"
     ))
 }

@@ -2,22 +2,22 @@
 
 use std::rc::Rc;
 
-use crate::{diagnostic::At, value::Value};
+use crate::{diagnostic::Location, value::Value};
 
 /// `name = value`.
 #[derive(Clone, Debug)]
 pub(crate) struct Attribute {
     pub(crate) name: Rc<str>,
-    pub(crate) name_at: At,
+    pub(crate) name_at: Location,
     pub(crate) value: Value,
-    pub(crate) value_at: At,
+    pub(crate) value_at: Location,
 }
 
 /// `kind "label" { ... }`.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
     pub(crate) kind: Rc<str>,
-    pub(crate) kind_at: At,
+    pub(crate) kind_at: Location,
     pub(crate) labels: Vec<Label>,
     pub(crate) body: Body,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Block {
 #[derive(Clone, Debug)]
 pub(crate) struct Label {
     pub(crate) text: Rc<str>,
-    pub(crate) at: At,
+    pub(crate) at: Location,
 }
 
 /// The content of a file or block. Blocks and attributes keep their source order.
@@ -34,11 +34,11 @@ pub(crate) struct Label {
 pub(crate) struct Body {
     pub(crate) attributes: Vec<Attribute>,
     pub(crate) blocks: Vec<Block>,
-    pub(crate) at: At,
+    pub(crate) at: Location,
 }
 
 impl Body {
-    pub(crate) fn new(at: At) -> Self {
+    pub(crate) fn new(at: Location) -> Self {
         Self { attributes: Vec::new(), blocks: Vec::new(), at }
     }
     pub(crate) fn attribute(&self, name: &str) -> Option<&Attribute> {

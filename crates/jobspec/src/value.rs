@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt, rc::Rc};
 
-use crate::budget::{Budget, Exhausted, Spent};
+use crate::budget::{Budget, BudgetResult, LimitExceeded};
 
 /// Maximum nesting depth of a value.
 pub(crate) const MAX_VALUE_DEPTH: usize = 48;
@@ -19,16 +19,16 @@ impl Number {
     /// Converts a finite float, to an integer if it is whole and exactly representable.
     #[allow(clippy::cast_possible_truncation, reason = "the range was checked")]
     pub(crate) fn from_f64(value: f64) -> Option<Self> {
-        const EXACT: f64 = 9_007_199_254_740_992.0;
+        const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
         if !value.is_finite() {
             None
-        } else if value.fract() == 0.0 && value.abs() <= EXACT {
+        } else if value.fract() == 0.0 && value.abs() <= MAX_EXACT {
             Some(Self::Int(value as i64))
         } else {
             Some(Self::Float(value))
         }
     }
-    #[allow(clippy::cast_precision_loss, reason = "floats are what is asked for")]
+    #[allow(clippy::cast_precision_loss, reason = "the caller wants a float")]
     pub(crate) fn as_f64(self) -> f64 {
         match self {
             Self::Int(i) => i as f64,
@@ -90,33 +90,33 @@ pub(crate) struct Map {
     depth: usize,
 }
 
-fn nest(depth: usize) -> Spent<usize> {
+fn nest(depth: usize) -> BudgetResult<usize> {
     if depth >= MAX_VALUE_DEPTH {
-        return Err(Exhausted(format!("a value nests deeper than {MAX_VALUE_DEPTH} levels")));
+        return Err(LimitExceeded(format!("a value nests deeper than {MAX_VALUE_DEPTH} levels")));
     }
     Ok(depth + 1)
 }
 
 impl Value {
-    pub(crate) fn text(text: impl Into<Rc<str>>, budget: &Budget) -> Spent<Self> {
+    pub(crate) fn text(text: impl Into<Rc<str>>, budget: &Budget) -> BudgetResult<Self> {
         let text: Rc<str> = text.into();
         budget.allocate(text.len())?;
         Ok(Self::Text(text))
     }
 
-    pub(crate) fn list(items: Vec<Value>, budget: &Budget) -> Spent<Self> {
+    pub(crate) fn list(items: Vec<Value>, budget: &Budget) -> BudgetResult<Self> {
         Self::sequence(items, false, budget)
     }
 
     /// A set of distinct `items`. Scalars are sorted.
-    pub(crate) fn set(mut items: Vec<Value>, budget: &Budget) -> Spent<Self> {
-        budget.work(items.len())?;
+    pub(crate) fn set(mut items: Vec<Value>, budget: &Budget) -> BudgetResult<Self> {
+        budget.charge(items.len())?;
         let number = |value: &Value| if let Self::Number(number) = value { number.as_f64() } else { f64::INFINITY };
         items.sort_by(|a, b| number(a).total_cmp(&number(b)).then_with(|| a.to_text().cmp(&b.to_text())));
         Self::sequence(items, true, budget)
     }
 
-    fn sequence(items: Vec<Value>, is_set: bool, budget: &Budget) -> Spent<Self> {
+    fn sequence(items: Vec<Value>, is_set: bool, budget: &Budget) -> BudgetResult<Self> {
         let bytes = items.iter().fold(2_usize, |sum, item| sum.saturating_add(item.bytes() + 1));
         let depth = nest(items.iter().map(Value::depth).max().unwrap_or(0))?;
         check_size(bytes, budget)?;
@@ -124,7 +124,7 @@ impl Value {
         Ok(Self::List(Rc::new(List { items, is_set, bytes, depth })))
     }
 
-    pub(crate) fn map(entries: Entries, budget: &Budget) -> Spent<Self> {
+    pub(crate) fn map(entries: Entries, budget: &Budget) -> BudgetResult<Self> {
         let bytes = entries.iter().fold(2_usize, |sum, (key, value)| sum.saturating_add(key.len() + value.bytes() + 4));
         let depth = nest(entries.values().map(Value::depth).max().unwrap_or(0))?;
         check_size(bytes, budget)?;
@@ -210,7 +210,7 @@ impl Value {
     }
 
     /// Converts from JSON, for `jsondecode` and `yamldecode`.
-    pub(crate) fn from_json(json: &serde_json::Value, budget: &Budget) -> Spent<Self> {
+    pub(crate) fn from_json(json: &serde_json::Value, budget: &Budget) -> BudgetResult<Self> {
         use serde_json::Value as Json;
         Ok(match json {
             Json::Null => Self::Null,
@@ -219,49 +219,50 @@ impl Value {
                 Some(int) => Self::Number(Number::Int(int)),
                 None if n.is_u64() => Self::text(n.to_string(), budget)?,
                 None if n.as_f64().is_some_and(|float| float.abs() >= i64::MAX as f64) => {
-                    return Err(Exhausted(format!("the number {n} has too many digits to be exact: put it in quotes")));
+                    return Err(LimitExceeded(format!("the number {n} has too many digits to be exact: put it in quotes")));
                 }
                 None => n.as_f64().and_then(Number::from_f64).map_or(Self::Null, Self::Number),
             },
             Json::String(text) => Self::text(text.as_str(), budget)?,
             Json::Array(items) => {
-                let items = items.iter().map(|item| Self::from_json(item, budget)).collect::<Spent<_>>()?;
+                let items = items.iter().map(|item| Self::from_json(item, budget)).collect::<BudgetResult<_>>()?;
                 Self::list(items, budget)?
             }
             Json::Object(map) => {
-                let entries = map.iter().map(|(k, v)| Ok((k.as_str().into(), Self::from_json(v, budget)?))).collect::<Spent<_>>()?;
+                let entries = map.iter().map(|(k, v)| Ok((k.as_str().into(), Self::from_json(v, budget)?))).collect::<BudgetResult<_>>()?;
                 Self::map(entries, budget)?
             }
         })
     }
 
     /// Implements `==`, without type conversion. The comparison is charged to the budget.
-    pub(crate) fn equals(&self, other: &Value, budget: &Budget) -> Spent<bool> {
-        budget.work(1 + self.bytes().min(other.bytes()) / 16)?;
-        Ok(self.same(other))
+    pub(crate) fn equals(&self, other: &Value, budget: &Budget) -> BudgetResult<bool> {
+        budget.charge(1 + self.bytes().min(other.bytes()) / 16)?;
+        Ok(self.deep_eq(other))
     }
 
-    fn same(&self, other: &Value) -> bool {
+    fn deep_eq(&self, other: &Value) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) => true,
             (Self::Bool(a), Self::Bool(b)) => a == b,
             (Self::Number(a), Self::Number(b)) => a == b,
             (Self::Text(a), Self::Text(b)) => a == b,
             (Self::List(a), Self::List(b)) => {
-                Rc::ptr_eq(a, b) || (a.items.len() == b.items.len() && a.items.iter().zip(&b.items).all(|(x, y)| x.same(y)))
+                Rc::ptr_eq(a, b) || (a.items.len() == b.items.len() && a.items.iter().zip(&b.items).all(|(x, y)| x.deep_eq(y)))
             }
             (Self::Map(a), Self::Map(b)) => {
                 Rc::ptr_eq(a, b)
-                    || (a.entries.len() == b.entries.len() && a.entries.iter().zip(&b.entries).all(|((k, x), (l, y))| k == l && x.same(y)))
+                    || (a.entries.len() == b.entries.len()
+                        && a.entries.iter().zip(&b.entries).all(|((k, x), (l, y))| k == l && x.deep_eq(y)))
             }
             _ => false,
         }
     }
 }
 
-fn check_size(bytes: usize, budget: &Budget) -> Spent<()> {
+fn check_size(bytes: usize, budget: &Budget) -> BudgetResult<()> {
     if bytes > budget.limits().value_bytes {
-        return Err(Exhausted(format!("a value has more than {} bytes, the limit", budget.limits().value_bytes)));
+        return Err(LimitExceeded(format!("a value has more than {} bytes, the limit", budget.limits().value_bytes)));
     }
     Ok(())
 }
@@ -273,7 +274,7 @@ mod tests {
     use crate::limits::Limits;
 
     #[test]
-    fn doubling_is_refused_when_it_is_built() {
+    fn exponential_growth_is_rejected_at_construction() {
         let budget = Budget::new(Limits::default());
         let mut value = Value::text("0123456789", &budget).unwrap();
         let mut doublings = 0;
@@ -294,8 +295,10 @@ mod tests {
 
     #[test]
     fn numbers_are_exact_where_they_can_be() {
-        for (text, shown) in [("3", "3"), ("3.0", "3"), ("-0.5", "-0.5"), ("9223372036854775807", "9223372036854775807"), ("1e3", "1000")] {
-            assert_eq!(Number::parse(text).unwrap().to_string(), shown);
+        for (text, expected) in
+            [("3", "3"), ("3.0", "3"), ("-0.5", "-0.5"), ("9223372036854775807", "9223372036854775807"), ("1e3", "1000")]
+        {
+            assert_eq!(Number::parse(text).unwrap().to_string(), expected);
         }
         for text in ["", "three", "inf", "NaN", "1e999", "0x10", " 1"] {
             assert_eq!(Number::parse(text), None, "{text}");

@@ -12,7 +12,7 @@ use keys::{Identity, KeysError};
 use std::path::{Path, PathBuf};
 
 /// Prefix of the KEK IDs of age recipients.
-pub(crate) const KIND: &str = "age:";
+pub(crate) const ID_PREFIX: &str = "age:";
 /// Maximum number of recipients per block, and of identities per file.
 pub(crate) const MAX_KEYS: usize = 16;
 /// Maximum size of an identity file.
@@ -27,17 +27,17 @@ pub(crate) struct AgeKek {
 
 impl AgeKek {
     /// Parses the recipients and reads the identity file. Errors name the offending option.
-    pub(crate) fn open(recipients: &[String], identity_file: Option<&Path>) -> Result<Self, String> {
+    pub(crate) fn load(recipients: &[String], identity_file: Option<&Path>) -> Result<Self, String> {
         if recipients.len() > MAX_KEYS {
             return Err(format!("recipients has {} entries: at most {MAX_KEYS} are allowed", recipients.len()));
         }
         // Do not quote an entry that is a secret key.
         let parse = |(number, text): (usize, &String)| match text.parse::<Recipient>() {
-            Err(why @ KeysError::SecretRecipient) => Err(format!("recipients: number {} {why}", number + 1)),
-            parsed => parsed.map_err(|why| format!("recipients: {text:?} {why}")),
+            Err(error @ KeysError::SecretRecipient) => Err(format!("recipients: number {} {error}", number + 1)),
+            parsed => parsed.map_err(|error| format!("recipients: {text:?} {error}")),
         };
         let recipients = recipients.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
-        let identities = identity_file.map_or(Ok(Vec::new()), identities)?;
+        let identities = identity_file.map_or(Ok(Vec::new()), read_identities)?;
         Ok(Self { recipients, identities, identity_file: identity_file.map(Path::to_owned) })
     }
 
@@ -50,31 +50,31 @@ impl AgeKek {
     }
 
     /// Whether this block is responsible for the KEK ID `kek`, even if it cannot unwrap the key.
-    pub(crate) fn knows(&self, kek: &str) -> bool {
-        let Some(recipient) = kek.strip_prefix(KIND) else { return false };
+    pub(crate) fn handles(&self, kek: &str) -> bool {
+        let Some(recipient) = kek.strip_prefix(ID_PREFIX) else { return false };
         self.has_identities() || self.recipients.iter().any(|r| r.to_string() == recipient)
     }
 
     /// Wraps a root key's payload for `recipient`.
     pub(crate) fn wrap(recipient: &Recipient, payload: &[u8]) -> Result<Vec<u8>, String> {
-        format::encrypt(recipient, payload).map_err(|why| why.to_string())
+        format::encrypt(recipient, payload).map_err(|error| error.to_string())
     }
 
     /// Unwraps root key `id` with the identity that `kek` names.
-    pub(crate) fn unwrap(&self, id: &KeyId, kek: &str, wrap: &[u8]) -> Result<RootKey, String> {
+    pub(crate) fn unwrap(&self, id: &KeyId, kek: &str, wrapped: &[u8]) -> Result<RootKey, String> {
         let Some(file) = &self.identity_file else {
             return Err("there is no identity_file for it here".to_owned());
         };
-        let of = |identity: &&Identity| kek.strip_prefix(KIND) == Some(identity.recipient().to_string().as_str());
+        let is_match = |identity: &&Identity| kek.strip_prefix(ID_PREFIX) == Some(identity.recipient().to_string().as_str());
         let identity =
-            self.identities.iter().find(of).ok_or_else(|| format!("identity_file {} contains no identity for it", file.display()))?;
-        let opened = format::decrypt(identity, wrap).map_err(|why| why.to_string())?;
-        payload::read(id, &opened).map_err(|why| why.to_string())
+            self.identities.iter().find(is_match).ok_or_else(|| format!("identity_file {} contains no identity for it", file.display()))?;
+        let plaintext = format::decrypt(identity, wrapped).map_err(|error| error.to_string())?;
+        payload::decode(id, &plaintext).map_err(|error| error.to_string())
     }
 }
 
-fn identities(path: &Path) -> Result<Vec<Identity>, String> {
-    let what = |why: &dyn std::fmt::Display| format!("identity_file {}: {why}", path.display());
-    let bytes = secret_file::read(path, Readers::Owner, MAX_FILE_BYTES).map_err(|why| what(&why))?;
-    keys::identities(&bytes).map_err(|why| what(&why))
+fn read_identities(path: &Path) -> Result<Vec<Identity>, String> {
+    let describe = |error: &dyn std::fmt::Display| format!("identity_file {}: {error}", path.display());
+    let bytes = secret_file::read(path, Readers::Owner, MAX_FILE_BYTES).map_err(|error| describe(&error))?;
+    keys::parse_identities(&bytes).map_err(|error| describe(&error))
 }

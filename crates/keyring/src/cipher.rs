@@ -22,35 +22,35 @@ pub(crate) type Key = Zeroizing<[u8; KEY_BYTES]>;
 
 /// Returns `N` random bytes from the kernel, zeroed on drop.
 pub(crate) fn random<const N: usize>() -> Result<Zeroizing<[u8; N]>, getrandom::Error> {
-    let mut drawn = Zeroizing::new([0; N]);
-    getrandom::fill(drawn.as_mut_slice()).map(|()| drawn)
+    let mut bytes = Zeroizing::new([0; N]);
+    getrandom::fill(bytes.as_mut_slice()).map(|()| bytes)
 }
 
 /// Encrypts `plaintext` under `key` and `salt`, bound to `context`. The salt must be freshly generated for every message.
-pub(crate) fn seal(key: &Key, salt: &[u8; SALT_BYTES], bound: &[&[u8]], plain: &[u8]) -> Vec<u8> {
-    seal_once(&derive(key.as_slice(), salt, bound), NONCE, plain)
+pub(crate) fn seal(key: &Key, salt: &[u8; SALT_BYTES], context: &[&[u8]], plaintext: &[u8]) -> Vec<u8> {
+    seal_once(&derive(key.as_slice(), salt, context), NONCE, plaintext)
 }
 
 /// Decrypts the output of [`seal`] for the same arguments. Returns `None` for any other input.
-pub(crate) fn open(key: &Key, salt: &[u8], bound: &[&[u8]], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+pub(crate) fn open(key: &Key, salt: &[u8], context: &[&[u8]], ciphertext: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let salt: &[u8; SALT_BYTES] = salt.try_into().ok()?;
-    open_once(&derive(key.as_slice(), salt, bound), NONCE, sealed)
+    open_once(&derive(key.as_slice(), salt, context), NONCE, ciphertext)
 }
 
 /// Encrypts `plaintext` with ChaCha20-Poly1305. The key and nonce pair must never be reused.
-pub(crate) fn seal_once(key: &Key, nonce: [u8; aead::NONCE_LEN], plain: &[u8]) -> Vec<u8> {
+pub(crate) fn seal_once(key: &Key, nonce: [u8; aead::NONCE_LEN], plaintext: &[u8]) -> Vec<u8> {
     // Reserve space for the tag up front: a growing buffer leaves a copy of the plaintext behind.
-    let mut bytes = Vec::with_capacity(plain.len() + TAG_BYTES);
-    bytes.extend_from_slice(plain);
+    let mut bytes = Vec::with_capacity(plaintext.len() + TAG_BYTES);
+    bytes.extend_from_slice(plaintext);
     let nonce = aead::Nonce::assume_unique_for_key(nonce);
-    let done = cipher(key).seal_in_place_append_tag(nonce, aead::Aad::empty(), &mut bytes);
-    done.expect("invariant: what is sealed is shorter than the cipher's limit of 256 GiB");
+    let result = cipher(key).seal_in_place_append_tag(nonce, aead::Aad::empty(), &mut bytes);
+    result.expect("invariant: the plaintext is below the cipher's limit of 256 GiB");
     bytes
 }
 
 /// Decrypts the output of [`seal_once`].
-pub(crate) fn open_once(key: &Key, nonce: [u8; aead::NONCE_LEN], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    let mut bytes = Zeroizing::new(sealed.to_vec());
+pub(crate) fn open_once(key: &Key, nonce: [u8; aead::NONCE_LEN], ciphertext: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    let mut bytes = Zeroizing::new(ciphertext.to_vec());
     let nonce = aead::Nonce::assume_unique_for_key(nonce);
     let length = cipher(key).open_in_place(nonce, aead::Aad::empty(), &mut bytes).ok()?.len();
     bytes.truncate(length);
@@ -59,16 +59,16 @@ pub(crate) fn open_once(key: &Key, nonce: [u8; aead::NONCE_LEN], sealed: &[u8]) 
 
 fn cipher(key: &Key) -> aead::LessSafeKey {
     let key = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, key.as_slice());
-    aead::LessSafeKey::new(key.expect("invariant: a key of ChaCha20 has 32 bytes"))
+    aead::LessSafeKey::new(key.expect("invariant: a ChaCha20 key has 32 bytes"))
 }
 
 /// Derives `N` bytes from `key` with HKDF-SHA256. They reveal nothing about the key.
-pub(crate) fn derive<const N: usize>(key: &[u8], salt: &[u8], bound: &[&[u8]]) -> Zeroizing<[u8; N]> {
-    let mut into = Zeroizing::new([0; N]);
+pub(crate) fn derive<const N: usize>(key: &[u8], salt: &[u8], context: &[&[u8]]) -> Zeroizing<[u8; N]> {
+    let mut output = Zeroizing::new([0; N]);
     let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(key);
-    let expanded = extracted.expand(bound, Length(N)).and_then(|okm| okm.fill(into.as_mut_slice()));
-    expanded.expect("invariant: at most 32 bytes are asked of a hash that gives 8160");
-    into
+    let expanded = extracted.expand(context, Length(N)).and_then(|okm| okm.fill(output.as_mut_slice()));
+    expanded.expect("invariant: at most 32 bytes are derived, and HKDF-SHA256 allows 8160");
+    output
 }
 
 /// The HKDF output length.

@@ -5,47 +5,47 @@ use std::fmt;
 
 /// An encryption failure.
 #[derive(Debug, thiserror::Error)]
-pub enum SealError {
+pub enum EncryptError {
     /// The kernel's random number generator failed.
     #[error("generate random numbers for a key")]
     Random(#[from] getrandom::Error),
     /// The plaintext exceeds the size limit.
-    #[error("at most {} bytes can be encrypted at once", crate::root::MAX_PLAIN_BYTES)]
+    #[error("at most {} bytes can be encrypted at once", crate::root::MAX_PLAINTEXT_BYTES)]
     TooLarge,
 }
 
 /// A decryption failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OpenError {
+pub enum DecryptError {
     /// The ciphertext names another root key.
-    #[error("encrypted with root key {sealed}, not {key}")]
-    OtherKey {
+    #[error("encrypted with root key {encrypted_with}, not {key}")]
+    WrongKey {
         /// The key that the ciphertext names.
-        sealed: KeyId,
+        encrypted_with: KeyId,
         /// The key used for the attempt.
         key: KeyId,
     },
     /// The ciphertext was not encrypted with this key and context, or was modified.
     #[error("not encrypted with root key {0} for this purpose, or modified since")]
-    Refused(KeyId),
+    AuthFailed(KeyId),
 }
 
 /// Why a key-encryption key cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KekError {
     /// The configuration is invalid, or the key cannot be loaded.
-    #[error("{what}: {why}")]
+    #[error("{label}: {reason}")]
     Unusable {
         /// The key-encryption key or file concerned.
-        what: String,
+        label: String,
         /// What is wrong, and how to fix it.
-        why: String,
+        reason: String,
     },
     /// Two blocks configure the same key.
-    #[error("{what}: the same key-encryption key as {other}: leave one of them out")]
+    #[error("{label}: the same key-encryption key as {other}: leave one of them out")]
     Duplicate {
         /// The later block.
-        what: String,
+        label: String,
         /// The earlier block.
         other: String,
     },
@@ -53,24 +53,24 @@ pub enum KekError {
     #[error("no key-encryption key is active: configure one (keyring \"file\", \"credential\", \"age\" or \"transit\") on every server")]
     NoneActive,
     /// An active key failed to wrap. Wrapping is all or nothing, so no wrapped keys are returned.
-    #[error("wrap root key {key} with {kek}: {why}")]
+    #[error("wrap root key {key} with {kek}: {reason}")]
     Wrap {
         /// The root key.
         key: KeyId,
         /// The key-encryption key.
         kek: String,
         /// The cause.
-        why: String,
+        reason: String,
         /// Whether a later retry may succeed.
         transient: bool,
     },
     /// No wrapped copy could be unwrapped.
-    #[error("{}", describe(key, tried))]
+    #[error("{}", describe(key, failures))]
     Unwrap {
         /// The root key.
         key: KeyId,
         /// The failure for each wrapped copy.
-        tried: Vec<UnwrapFailure>,
+        failures: Vec<UnwrapFailure>,
     },
 }
 
@@ -80,7 +80,7 @@ pub struct UnwrapFailure {
     /// The key-encryption key that wrapped it.
     pub kek: String,
     /// The cause.
-    pub why: String,
+    pub reason: String,
     /// Whether a later retry may succeed.
     pub transient: bool,
 }
@@ -91,27 +91,27 @@ impl KekError {
         match self {
             Self::Unusable { .. } | Self::Duplicate { .. } | Self::NoneActive => false,
             Self::Wrap { transient, .. } => *transient,
-            Self::Unwrap { tried, .. } => tried.iter().any(|failure| failure.transient),
+            Self::Unwrap { failures, .. } => failures.iter().any(|failure| failure.transient),
         }
     }
 }
 
 impl fmt::Display for UnwrapFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.kek, self.why)
+        write!(f, "{}: {}", self.kek, self.reason)
     }
 }
 
-fn describe(key: &KeyId, tried: &[UnwrapFailure]) -> String {
-    if tried.is_empty() {
+fn describe(key: &KeyId, failures: &[UnwrapFailure]) -> String {
+    if failures.is_empty() {
         return format!(
             "root key {key} has no wrapped copy: it was redacted or never stored; restore a snapshot that has it, or remove the key and \
              the data it encrypted"
         );
     }
-    let tried: Vec<String> = tried.iter().map(ToString::to_string).collect();
+    let failures: Vec<String> = failures.iter().map(ToString::to_string).collect();
     format!(
         "no key-encryption key of this agent decrypts root key {key}; configure one of these with a keyring block ({})",
-        tried.join("; ")
+        failures.join("; ")
     )
 }

@@ -38,7 +38,7 @@ impl RootKey {
     pub fn generate_signing_key(&self) -> Result<SigningKey, SignError> {
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new()).map_err(|e| self.error(e))?;
         let public = self.key_pair(pkcs8.as_ref())?.public_key().as_ref().to_vec();
-        Ok(SigningKey { public, private: self.seal(CONTEXT, pkcs8.as_ref()).map_err(|e| self.error(e))? })
+        Ok(SigningKey { public, private: self.encrypt(CONTEXT, pkcs8.as_ref()).map_err(|e| self.error(e))? })
     }
 
     /// Signs claims. The token's `kid` is this root key's ID.
@@ -46,7 +46,7 @@ impl RootKey {
     /// # Errors
     /// When `key` does not belong to this root key.
     pub fn sign_jwt(&self, key: &SigningKey, claims: &impl Serialize) -> Result<String, SignError> {
-        let pair = self.key_pair(&self.open(CONTEXT, &key.private).map_err(|e| self.error(e))?)?;
+        let pair = self.key_pair(&self.decrypt(CONTEXT, &key.private).map_err(|e| self.error(e))?)?;
         let header = Header { alg: ALGORITHM.to_owned(), kid: self.id().clone(), typ: "JWT".to_owned() };
         let encode = |json: serde_json::Result<Vec<u8>>| json.map(|json| BASE64.encode(json)).map_err(|e| self.error(e));
         let signed = format!("{}.{}", encode(serde_json::to_vec(&header))?, encode(serde_json::to_vec(claims))?);

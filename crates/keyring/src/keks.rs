@@ -21,7 +21,7 @@ pub struct Keks {
 
 struct Kek {
     /// The name used in messages: the configuration block and the key's location.
-    what: String,
+    label: String,
     active: bool,
     kind: Kind,
 }
@@ -38,16 +38,16 @@ impl Keks {
     ///
     /// # Errors
     /// If a key is unreadable, invalid, readable by other users, inside `data_dir`, or configured twice.
-    pub fn open(configs: Vec<KekConfig>, data_dir: Option<&Path>) -> Result<Self, KekError> {
+    pub fn load(configs: Vec<KekConfig>, data_dir: Option<&Path>) -> Result<Self, KekError> {
         if configs.len() > MAX_KEKS {
             return Err(unusable("keyring", format!("{} key-encryption keys: at most {MAX_KEKS} are allowed", configs.len())));
         }
-        let keks = configs.iter().map(|config| Kek::open(config, data_dir)).collect::<Result<Vec<_>, _>>()?;
+        let keks = configs.iter().map(|config| Kek::load(config, data_dir)).collect::<Result<Vec<_>, _>>()?;
         let mut seen: BTreeMap<String, &str> = BTreeMap::new();
         for kek in &keks {
             for id in kek.ids() {
-                if let Some(other) = seen.insert(id, &kek.what) {
-                    return Err(KekError::Duplicate { what: kek.what.clone(), other: other.to_owned() });
+                if let Some(other) = seen.insert(id, &kek.label) {
+                    return Err(KekError::Duplicate { label: kek.label.clone(), other: other.to_owned() });
                 }
             }
         }
@@ -58,11 +58,11 @@ impl Keks {
     ///
     /// # Errors
     /// If the kernel's random number generator fails.
-    pub fn throwaway() -> Result<Self, KekError> {
-        let what = "the key of this process";
-        let drawn = symmetric::draw_key_file().map_err(|error| unusable(what, format!("generate random numbers: {error}")))?;
-        let kek = SymmetricKek::parse(drawn.as_bytes()).map_err(|error| unusable(what, error.to_string()))?;
-        Ok(Self { keks: vec![Kek { what: what.to_owned(), active: true, kind: Kind::Symmetric(kek) }] })
+    pub fn ephemeral() -> Result<Self, KekError> {
+        let label = "the key of this process";
+        let key_file = symmetric::generate_key_file().map_err(|error| unusable(label, format!("generate random numbers: {error}")))?;
+        let kek = SymmetricKek::parse(key_file.as_bytes()).map_err(|error| unusable(label, error.to_string()))?;
+        Ok(Self { keks: vec![Kek { label: label.to_owned(), active: true, kind: Kind::Symmetric(kek) }] })
     }
 
     /// The IDs of the active keys, in order. A root key is up to date when it is wrapped by exactly these.
@@ -75,12 +75,12 @@ impl Keks {
     /// # Errors
     /// If no key is active, or any active key fails.
     pub async fn wrap(&self, key: &RootKey) -> Result<Vec<Wrapped>, KekError> {
-        let payload = payload::of(key).expect("invariant: a root key was generated or unwrapped, and both see to its id");
-        let mut wraps = Vec::new();
+        let payload = payload::encode(key).expect("invariant: generating and unwrapping a root key both ensure a valid ID");
+        let mut wrapped = Vec::new();
         for kek in self.keks.iter().filter(|kek| kek.active) {
-            wraps.extend(kek.wrap(key.id(), &payload).await?);
+            wrapped.extend(kek.wrap(key.id(), &payload).await?);
         }
-        if wraps.is_empty() { Err(KekError::NoneActive) } else { Ok(wraps) }
+        if wrapped.is_empty() { Err(KekError::NoneActive) } else { Ok(wrapped) }
     }
 
     /// Unwraps root key `id` from the first usable wrapped copy, trying the key-encryption keys in configuration order.
@@ -88,93 +88,95 @@ impl Keks {
     /// # Errors
     /// If no copy can be unwrapped. The error lists the cause for each.
     pub async fn unwrap(&self, id: &KeyId, wrapped: &[Wrapped]) -> Result<RootKey, KekError> {
-        let mut tried = Vec::new();
+        let mut failures = Vec::new();
         for kek in &self.keks {
-            for wrap in wrapped.iter().filter(|wrap| kek.knows(&wrap.kek)) {
+            for wrap in wrapped.iter().filter(|wrap| kek.handles(&wrap.kek)) {
                 match kek.unwrap(id, wrap).await {
                     Ok(key) => return Ok(key),
-                    Err(failure) => tried.push(failure),
+                    Err(failure) => failures.push(failure),
                 }
             }
         }
-        let unknown = wrapped.iter().filter(|wrap| !self.keks.iter().any(|kek| kek.knows(&wrap.kek)));
-        tried.extend(unknown.map(|wrap| failure(&wrap.kek, missing(&wrap.kek), false)));
-        Err(KekError::Unwrap { key: id.clone(), tried })
+        let unknown = wrapped.iter().filter(|wrap| !self.keks.iter().any(|kek| kek.handles(&wrap.kek)));
+        failures.extend(unknown.map(|wrap| failure(&wrap.kek, missing_kek_hint(&wrap.kek), false)));
+        Err(KekError::Unwrap { key: id.clone(), failures })
     }
 }
 
 impl Kek {
-    fn open(config: &KekConfig, data_dir: Option<&Path>) -> Result<Self, KekError> {
-        let what = config.provider.to_string();
-        let kind = Kind::open(config, data_dir).map_err(|why| unusable(&what, why))?;
-        Ok(Self { what, active: config.active, kind })
+    fn load(config: &KekConfig, data_dir: Option<&Path>) -> Result<Self, KekError> {
+        let label = config.provider.to_string();
+        let kind = Kind::load(config, data_dir).map_err(|reason| unusable(&label, reason))?;
+        Ok(Self { label, active: config.active, kind })
     }
 
     fn ids(&self) -> Vec<String> {
         match &self.kind {
             Kind::Symmetric(kek) => vec![kek.id().to_owned()],
-            Kind::Age(kek) => kek.recipients().iter().map(|recipient| format!("{}{recipient}", age::KIND)).collect(),
+            Kind::Age(kek) => kek.recipients().iter().map(|recipient| format!("{}{recipient}", age::ID_PREFIX)).collect(),
             Kind::Transit(kek) => vec![kek.id().to_owned()],
         }
     }
 
     /// Whether this key is responsible for the KEK ID `kek`, and thus for explaining a failure to unwrap.
-    fn knows(&self, kek: &str) -> bool {
+    fn handles(&self, kek: &str) -> bool {
         match &self.kind {
             Kind::Symmetric(symmetric) => symmetric.id() == kek,
-            Kind::Age(age) => age.knows(kek),
-            Kind::Transit(transit) => transit.knows(kek),
+            Kind::Age(age) => age.handles(kek),
+            Kind::Transit(transit) => transit.handles(kek),
         }
     }
 
     async fn wrap(&self, id: &KeyId, payload: &[u8]) -> Result<Vec<Wrapped>, KekError> {
-        let failed = |kek: &str, why: String, transient| KekError::Wrap { key: id.clone(), kek: kek.to_owned(), why, transient };
-        let done = |kek: &str, bytes| Wrapped { kek: kek.to_owned(), bytes };
+        let failed = |kek: &str, reason: String, transient| KekError::Wrap { key: id.clone(), kek: kek.to_owned(), reason, transient };
+        let wrapped = |kek: &str, bytes| Wrapped { kek: kek.to_owned(), bytes };
         match &self.kind {
             Kind::Symmetric(kek) => {
-                let bytes = kek.wrap(id, payload).map_err(|why| failed(kek.id(), format!("generate random numbers: {why}"), false))?;
-                Ok(vec![done(kek.id(), bytes)])
+                let bytes =
+                    kek.wrap(id, payload).map_err(|reason| failed(kek.id(), format!("generate random numbers: {reason}"), false))?;
+                Ok(vec![wrapped(kek.id(), bytes)])
             }
             Kind::Age(kek) => {
                 let wrap = |recipient| {
-                    let name = format!("{}{recipient}", age::KIND);
-                    AgeKek::wrap(recipient, payload).map(|bytes| done(&name, bytes)).map_err(|why| failed(&name, why, false))
+                    let name = format!("{}{recipient}", age::ID_PREFIX);
+                    AgeKek::wrap(recipient, payload).map(|bytes| wrapped(&name, bytes)).map_err(|reason| failed(&name, reason, false))
                 };
                 kek.recipients().iter().map(wrap).collect()
             }
             Kind::Transit(kek) => {
-                let bytes = kek.wrap(id, payload).await.map_err(|error| failed(kek.id(), error.why, error.transient))?;
-                Ok(vec![done(kek.id(), bytes)])
+                let bytes = kek.wrap(id, payload).await.map_err(|error| failed(kek.id(), error.reason, error.transient))?;
+                Ok(vec![wrapped(kek.id(), bytes)])
             }
         }
     }
 
     async fn unwrap(&self, id: &KeyId, wrap: &Wrapped) -> Result<RootKey, UnwrapFailure> {
-        let failed = |why: String, transient| failure(&wrap.kek, format!("{why} ({})", self.what), transient);
+        let failed = |reason: String, transient| failure(&wrap.kek, format!("{reason} ({})", self.label), transient);
         match &self.kind {
-            Kind::Symmetric(kek) => kek.unwrap(id, &wrap.bytes).map_err(|why| failed(why.to_string(), false)),
-            Kind::Age(kek) => kek.unwrap(id, &wrap.kek, &wrap.bytes).map_err(|why| failed(why, false)),
-            Kind::Transit(kek) => kek.unwrap(id, &wrap.bytes).await.map_err(|error| failed(error.why, error.transient)),
+            Kind::Symmetric(kek) => kek.unwrap(id, &wrap.bytes).map_err(|reason| failed(reason.to_string(), false)),
+            Kind::Age(kek) => kek.unwrap(id, &wrap.kek, &wrap.bytes).map_err(|reason| failed(reason, false)),
+            Kind::Transit(kek) => kek.unwrap(id, &wrap.bytes).await.map_err(|error| failed(error.reason, error.transient)),
         }
     }
 }
 
 impl Kind {
-    fn open(config: &KekConfig, data_dir: Option<&Path>) -> Result<Self, String> {
-        let away = |path: &Path| secret_file::refuse_in(data_dir, path).map_err(|why| format!("{} {why}", path.display()));
+    fn load(config: &KekConfig, data_dir: Option<&Path>) -> Result<Self, String> {
+        let check_location =
+            |path: &Path| secret_file::ensure_outside(data_dir, path).map_err(|reason| format!("{} {reason}", path.display()));
         match &config.provider {
             Provider::File { path } => {
                 // The error is printed after the block's label, which already includes the path.
-                secret_file::refuse_in(data_dir, path).map_err(|why| why.to_string())?;
-                symmetric(path, Readers::Owner)
+                secret_file::ensure_outside(data_dir, path).map_err(|reason| reason.to_string())?;
+                load_symmetric(path, Readers::Owner)
             }
             Provider::Credential { name, directory } => {
-                let path = credential(name, directory.as_deref())?;
-                symmetric(&path, Readers::Group).map_err(|why| format!("{} {why}", path.display()))
+                let path = credential_path(name, directory.as_deref())?;
+                load_symmetric(&path, Readers::Group).map_err(|reason| format!("{} {reason}", path.display()))
             }
             Provider::Age { recipients, identity_file } => {
-                identity_file.as_deref().map_or(Ok(()), away)?;
-                let kek = AgeKek::open(recipients, identity_file.as_deref())?;
+                identity_file.as_deref().map_or(Ok(()), check_location)?;
+                let kek = AgeKek::load(recipients, identity_file.as_deref())?;
                 if kek.recipients().is_empty() && config.active {
                     return Err("recipients is missing: list the public keys (age1...) to encrypt to, or set active = false".to_owned());
                 }
@@ -184,21 +186,21 @@ impl Kind {
                 Ok(Self::Age(kek))
             }
             Provider::Transit(transit) => {
-                away(&transit.token_file)?;
-                Ok(Self::Transit(Box::new(TransitKek::open(transit)?)))
+                check_location(&transit.token_file)?;
+                Ok(Self::Transit(Box::new(TransitKek::load(transit)?)))
             }
         }
     }
 }
 
-fn symmetric(path: &Path, readers: Readers) -> Result<Kind, String> {
-    let file = secret_file::read(path, readers, symmetric::MAX_FILE_BYTES).map_err(|why| why.to_string())?;
-    SymmetricKek::parse(&file).map(Kind::Symmetric).map_err(|why| why.to_string())
+fn load_symmetric(path: &Path, readers: Readers) -> Result<Kind, String> {
+    let file = secret_file::read(path, readers, symmetric::MAX_FILE_BYTES).map_err(|reason| reason.to_string())?;
+    SymmetricKek::parse(&file).map(Kind::Symmetric).map_err(|reason| reason.to_string())
 }
 
-fn credential(name: &str, directory: Option<&Path>) -> Result<std::path::PathBuf, String> {
-    let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c)) && !matches!(name, "." | "..");
-    if !is_name {
+fn credential_path(name: &str, directory: Option<&Path>) -> Result<std::path::PathBuf, String> {
+    let is_valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c)) && !matches!(name, "." | "..");
+    if !is_valid {
         return Err("name is not a valid credential name: use letters, digits, ., _, - and @".to_owned());
     }
     let unit = format!(
@@ -211,26 +213,26 @@ fn credential(name: &str, directory: Option<&Path>) -> Result<std::path::PathBuf
 }
 
 /// Says what to configure for a wrapped copy that none of this agent's key-encryption keys handles.
-fn missing(kek: &str) -> String {
+fn missing_kek_hint(kek: &str) -> String {
     let kind = kek.split_once(':').map(|(kind, _)| format!("{kind}:"));
     match kind.as_deref() {
-        Some(symmetric::KIND) => "not configured here: give keyring \"file\" or \"credential\" the key with this id".to_owned(),
-        Some(age::KIND) => "not configured here: give keyring \"age\" an identity_file with its identity".to_owned(),
-        Some(transit::KIND) => "not configured here: give keyring \"transit\" the engine that has this key".to_owned(),
+        Some(symmetric::ID_PREFIX) => "not configured here: give keyring \"file\" or \"credential\" the key with this id".to_owned(),
+        Some(age::ID_PREFIX) => "not configured here: give keyring \"age\" an identity_file with its identity".to_owned(),
+        Some(transit::ID_PREFIX) => "not configured here: give keyring \"transit\" the engine that has this key".to_owned(),
         _ => "of a kind that this version does not know".to_owned(),
     }
 }
 
-fn unusable(what: &str, why: String) -> KekError {
-    KekError::Unusable { what: what.to_owned(), why }
+fn unusable(label: &str, reason: String) -> KekError {
+    KekError::Unusable { label: label.to_owned(), reason }
 }
 
-fn failure(kek: &str, why: String, transient: bool) -> UnwrapFailure {
-    UnwrapFailure { kek: kek.to_owned(), why, transient }
+fn failure(kek: &str, reason: String, transient: bool) -> UnwrapFailure {
+    UnwrapFailure { kek: kek.to_owned(), reason, transient }
 }
 
 impl fmt::Debug for Keks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.keks.iter().map(|kek| &kek.what)).finish()
+        f.debug_list().entries(self.keks.iter().map(|kek| &kek.label)).finish()
     }
 }

@@ -26,8 +26,8 @@ mod symmetric;
 mod transit;
 
 pub use config::{KekConfig, Provider, Transit};
-pub use error::{KekError, OpenError, SealError, UnwrapFailure};
+pub use error::{DecryptError, EncryptError, KekError, UnwrapFailure};
 pub use floe_model::keyring::{KeyId, Sealed, Wrapped};
 pub use keks::Keks;
 pub use root::RootKey;
-pub use symmetric::{KeyFileError, draw_key_file};
+pub use symmetric::{KeyFileError, generate_key_file};

@@ -1,7 +1,7 @@
 //! [`RootKey`]: 32 random bytes with an ID, which encrypt the cluster's secrets. Treats the plaintext as opaque.
 
 use crate::{
-    OpenError, SealError,
+    DecryptError, EncryptError,
     cipher::{self, Key, SALT_BYTES},
 };
 use floe_model::keyring::{KeyId, Sealed};
@@ -9,10 +9,10 @@ use std::fmt;
 use zeroize::Zeroizing;
 
 /// Domain separator for messages encrypted with a root key.
-const SEAL: &[u8] = b"floe root key seal 1\0";
+const DOMAIN: &[u8] = b"floe root key seal 1\0";
 
 /// Maximum plaintext size per call: 16 MiB. Raft log entries are much smaller.
-pub const MAX_PLAIN_BYTES: usize = 16 << 20;
+pub const MAX_PLAINTEXT_BYTES: usize = 16 << 20;
 
 /// A root key. Zeroed on drop; its bytes are never printed or exposed.
 pub struct RootKey {
@@ -25,7 +25,7 @@ impl RootKey {
     ///
     /// # Errors
     /// If the kernel's random number generator fails.
-    pub fn generate() -> Result<Self, SealError> {
+    pub fn generate() -> Result<Self, EncryptError> {
         let id = uuid::Builder::from_random_bytes(*cipher::random()?).into_uuid();
         Ok(Self { id: KeyId::new(id.hyphenated().to_string()), key: cipher::random()? })
     }
@@ -39,13 +39,13 @@ impl RootKey {
     /// for example the secret's path.
     ///
     /// # Errors
-    /// If `plaintext` is larger than [`MAX_PLAIN_BYTES`], or the kernel's random number generator fails.
-    pub fn seal(&self, context: &[u8], plain: &[u8]) -> Result<Sealed, SealError> {
-        if plain.len() > MAX_PLAIN_BYTES {
-            return Err(SealError::TooLarge);
+    /// If `plaintext` is larger than [`MAX_PLAINTEXT_BYTES`], or the kernel's random number generator fails.
+    pub fn encrypt(&self, context: &[u8], plaintext: &[u8]) -> Result<Sealed, EncryptError> {
+        if plaintext.len() > MAX_PLAINTEXT_BYTES {
+            return Err(EncryptError::TooLarge);
         }
         let salt = cipher::random::<SALT_BYTES>()?;
-        let bytes = cipher::seal(&self.key, &salt, &self.bound(context), plain);
+        let bytes = cipher::seal(&self.key, &salt, &self.kdf_info(context), plaintext);
         Ok(Sealed { key: self.id.clone(), nonce: salt.to_vec(), bytes })
     }
 
@@ -53,11 +53,12 @@ impl RootKey {
     ///
     /// # Errors
     /// If the data was encrypted with another key or context, or was modified.
-    pub fn open(&self, context: &[u8], sealed: &Sealed) -> Result<Zeroizing<Vec<u8>>, OpenError> {
-        if sealed.key != self.id {
-            return Err(OpenError::OtherKey { sealed: sealed.key.clone(), key: self.id.clone() });
+    pub fn decrypt(&self, context: &[u8], encrypted: &Sealed) -> Result<Zeroizing<Vec<u8>>, DecryptError> {
+        if encrypted.key != self.id {
+            return Err(DecryptError::WrongKey { encrypted_with: encrypted.key.clone(), key: self.id.clone() });
         }
-        cipher::open(&self.key, &sealed.nonce, &self.bound(context), &sealed.bytes).ok_or_else(|| OpenError::Refused(self.id.clone()))
+        cipher::open(&self.key, &encrypted.nonce, &self.kdf_info(context), &encrypted.bytes)
+            .ok_or_else(|| DecryptError::AuthFailed(self.id.clone()))
     }
 
     pub(crate) fn from_parts(id: KeyId, key: Key) -> Self {
@@ -70,8 +71,8 @@ impl RootKey {
 
     /// The HKDF info that a message is bound to. The ID is terminated by a zero byte, which no ID contains, so the boundary between ID and
     /// context is unambiguous.
-    fn bound<'a>(&'a self, context: &'a [u8]) -> [&'a [u8]; 4] {
-        [SEAL, self.id.as_str().as_bytes(), b"\0", context]
+    fn kdf_info<'a>(&'a self, context: &'a [u8]) -> [&'a [u8]; 4] {
+        [DOMAIN, self.id.as_str().as_bytes(), b"\0", context]
     }
 }
 

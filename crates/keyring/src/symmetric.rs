@@ -13,12 +13,12 @@ use base64::{
 use floe_model::keyring::KeyId;
 use zeroize::Zeroizing;
 
-const WRAP: &[u8] = b"floe root key wrap 1\0";
-const ID: &[u8] = b"floe key-encryption key id 1\0";
+const WRAP_DOMAIN: &[u8] = b"floe root key wrap 1\0";
+const ID_DOMAIN: &[u8] = b"floe key-encryption key id 1\0";
 /// Format version: the first byte of a wrapped key.
-const FORM: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 /// Prefix of the IDs of symmetric keys.
-pub(crate) const KIND: &str = "key:";
+pub(crate) const ID_PREFIX: &str = "key:";
 /// Maximum size of a key file.
 pub(crate) const MAX_FILE_BYTES: usize = 256;
 
@@ -37,9 +37,9 @@ pub enum KeyFileError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UnwrapError {
     #[error("the wrapped key has an unknown format: was it written by a newer version?")]
-    Form,
+    Malformed,
     #[error("the wrapped key was modified, or belongs to another root key")]
-    Refused,
+    AuthFailed,
     #[error(transparent)]
     Payload(#[from] PayloadError),
 }
@@ -57,8 +57,8 @@ impl SymmetricKek {
         if key.windows(2).all(|pair| pair.first() == pair.last()) {
             return Err(KeyFileError::NotRandom);
         }
-        let id = cipher::derive::<8>(key.as_slice(), b"", &[ID]);
-        Ok(Self { id: format!("{KIND}{:016x}", u64::from_be_bytes(*id)), key })
+        let id = cipher::derive::<8>(key.as_slice(), b"", &[ID_DOMAIN]);
+        Ok(Self { id: format!("{ID_PREFIX}{:016x}", u64::from_be_bytes(*id)), key })
     }
 
     pub(crate) fn id(&self) -> &str {
@@ -68,16 +68,17 @@ impl SymmetricKek {
     /// Wraps the payload of root key `id`.
     pub(crate) fn wrap(&self, id: &KeyId, payload: &[u8]) -> Result<Vec<u8>, getrandom::Error> {
         let salt = cipher::random::<SALT_BYTES>()?;
-        let sealed = cipher::seal(&self.key, &salt, &[WRAP, id.as_str().as_bytes()], payload);
-        Ok([&[FORM], salt.as_slice(), &sealed].concat())
+        let ciphertext = cipher::seal(&self.key, &salt, &[WRAP_DOMAIN, id.as_str().as_bytes()], payload);
+        Ok([&[FORMAT_VERSION], salt.as_slice(), &ciphertext].concat())
     }
 
     /// Unwraps root key `id`.
-    pub(crate) fn unwrap(&self, id: &KeyId, wrap: &[u8]) -> Result<RootKey, UnwrapError> {
-        let (form, rest) = wrap.split_first().ok_or(UnwrapError::Form)?;
-        let (salt, sealed) = rest.split_first_chunk::<SALT_BYTES>().filter(|_| *form == FORM).ok_or(UnwrapError::Form)?;
-        let opened = cipher::open(&self.key, salt, &[WRAP, id.as_str().as_bytes()], sealed).ok_or(UnwrapError::Refused)?;
-        Ok(payload::read(id, &opened)?)
+    pub(crate) fn unwrap(&self, id: &KeyId, wrapped: &[u8]) -> Result<RootKey, UnwrapError> {
+        let (version, rest) = wrapped.split_first().ok_or(UnwrapError::Malformed)?;
+        let (salt, ciphertext) =
+            rest.split_first_chunk::<SALT_BYTES>().filter(|_| *version == FORMAT_VERSION).ok_or(UnwrapError::Malformed)?;
+        let plaintext = cipher::open(&self.key, salt, &[WRAP_DOMAIN, id.as_str().as_bytes()], ciphertext).ok_or(UnwrapError::AuthFailed)?;
+        Ok(payload::decode(id, &plaintext)?)
     }
 }
 
@@ -85,7 +86,7 @@ impl SymmetricKek {
 ///
 /// # Errors
 /// If the kernel's random number generator fails.
-pub fn draw_key_file() -> Result<Zeroizing<String>, getrandom::Error> {
+pub fn generate_key_file() -> Result<Zeroizing<String>, getrandom::Error> {
     Ok(Zeroizing::new(STANDARD.encode(cipher::random::<KEY_BYTES>()?.as_slice())))
 }
 
@@ -116,28 +117,28 @@ mod tests {
     use super::*;
 
     /// The bytes 0 to 31.
-    fn counted() -> Vec<u8> {
+    fn sequential_key() -> Vec<u8> {
         (0..32).collect()
     }
 
     #[test]
-    fn a_key_is_the_same_in_every_spelling() {
-        let id = SymmetricKek::parse(&counted()).unwrap().id;
-        assert_eq!(id, "key:e683cb0b67ab4d0b", "ids stay, or every cluster would wrap its keys anew");
-        let hex: String = counted().iter().map(|b| format!("{b:02x}")).collect();
-        let base64 = STANDARD.encode(counted());
+    fn key_id_is_independent_of_encoding() {
+        let id = SymmetricKek::parse(&sequential_key()).unwrap().id;
+        assert_eq!(id, "key:e683cb0b67ab4d0b", "IDs must be stable, or every cluster would rewrap its keys");
+        let hex: String = sequential_key().iter().map(|b| format!("{b:02x}")).collect();
+        let base64 = STANDARD.encode(sequential_key());
         for text in [hex.clone(), hex.to_uppercase(), format!(" {hex}\n"), base64.clone(), format!("{base64}\n"), base64.replace('=', "")] {
             assert_eq!(SymmetricKek::parse(text.as_bytes()).unwrap().id, id, "{text}");
         }
-        assert_ne!(SymmetricKek::parse(draw_key_file().unwrap().as_bytes()).unwrap().id, id);
+        assert_ne!(SymmetricKek::parse(generate_key_file().unwrap().as_bytes()).unwrap().id, id);
     }
 
     #[test]
-    fn what_is_no_key_is_refused() {
-        let with_newline = [counted().as_slice(), b"\n"].concat();
+    fn invalid_key_files_are_rejected() {
+        let with_newline = [sequential_key().as_slice(), b"\n"].concat();
         let short = STANDARD.encode([7; 31]);
-        let refused: [&[u8]; 7] = [b"", &[1; 31], &with_newline, short.as_bytes(), &[b'g'; 64], &[b'!'; 44], &[b'A'; 86]];
-        for file in refused {
+        let invalid: [&[u8]; 7] = [b"", &[1; 31], &with_newline, short.as_bytes(), &[b'g'; 64], &[b'!'; 44], &[b'A'; 86]];
+        for file in invalid {
             assert_eq!(SymmetricKek::parse(file).err(), Some(KeyFileError::NotAKey), "{file:?}");
         }
         for same in [&[0; 32][..], &[b'0'; 64], &[b'A'; 43]] {

@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-words! {
+string_enum! {
     /// The status that the servers want an allocation to have.
     pub enum AllocDesiredStatus { Run = "run", Stop = "stop", Evict = "evict" }
     /// The status that the client reports for an allocation. `lost` and `unknown` are set by the servers.
@@ -195,7 +195,7 @@ pub const MAX_TASK_EVENTS: usize = 10;
 
 /// Task event types. API clients match these strings.
 pub mod event {
-    #![allow(missing_docs, reason = "each constant is the word that it holds")]
+    #![allow(missing_docs, reason = "each constant is named after its value")]
     pub const RECEIVED: &str = "Received";
     pub const TASK_SETUP: &str = "Task Setup";
     pub const SETUP_FAILURE: &str = "Setup Failure";
@@ -288,17 +288,17 @@ impl Allocation {
     /// Whether the node prefetches this allocation's images, packages and (if `with_artifacts`) artifacts before the previous allocation
     /// stops.
     /// False if the previous allocation failed, since there is nothing to keep running.
-    pub fn fetches_first(&self, with_artifacts: bool) -> bool {
+    pub fn needs_prefetch(&self, with_artifacts: bool) -> bool {
         let previous = &self.previous_allocation;
         let failed = self.reschedule_tracker.as_ref().and_then(|t| t.events.last()).is_some_and(|e| e.prev_alloc_id == *previous);
         let group = || self.job.as_deref()?.group(&self.task_group);
-        let is_fetched = |task: &Task| task.is_fetched() || (with_artifacts && !task.artifacts.is_empty());
-        !previous.is_empty() && !failed && group().is_some_and(|g| g.tasks.iter().any(is_fetched))
+        let needs_fetch = |task: &Task| task.needs_fetch() || (with_artifacts && !task.artifacts.is_empty());
+        !previous.is_empty() && !failed && group().is_some_and(|g| g.tasks.iter().any(needs_fetch))
     }
     /// Whether the node has reported that the allocation's directories are set up, including any data kept from the previous allocation.
     pub fn was_prepared(&self) -> bool {
-        let is_told = |s: &TaskState| s.events.iter().any(|e| e.event_type == event::TASK_SETUP);
-        self.task_states.values().any(|s| !s.started_at.is_never() || s.restarts > 0 || is_told(s))
+        let has_setup_event = |s: &TaskState| s.events.iter().any(|e| e.event_type == event::TASK_SETUP);
+        self.task_states.values().any(|s| !s.started_at.is_never() || s.restarts > 0 || has_setup_event(s))
     }
     /// Whether the node has reported that prefetching is complete.
     pub fn has_fetched(&self) -> bool {

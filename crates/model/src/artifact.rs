@@ -29,17 +29,17 @@ pub struct Source {
     /// A URL or file path, without the options that floe handles itself.
     pub address: String,
     /// The subdirectory to take from the repository or archive; empty for all of it.
-    pub folder: String,
+    pub subdir: String,
     /// The options that floe handles itself, by name.
     pub options: StringMap,
 }
 
 /// An unusable artifact source.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadSource {
+pub enum SourceError {
     /// Valid in Nomad, but not supported by floe yet.
     #[error("not supported yet: {what}: {remedy}")]
-    NotYet {
+    Unsupported {
         /// The unsupported feature.
         what: String,
         /// What to do instead.
@@ -47,15 +47,15 @@ pub enum BadSource {
     },
     /// The source is invalid.
     #[error("{0}")]
-    Wrong(String),
+    Invalid(String),
 }
 
-fn not_yet(what: impl Into<String>, remedy: &'static str) -> BadSource {
-    BadSource::NotYet { what: what.into(), remedy }
+fn unsupported(what: impl Into<String>, remedy: &'static str) -> SourceError {
+    SourceError::Unsupported { what: what.into(), remedy }
 }
 
-fn wrong(why: impl Into<String>) -> BadSource {
-    BadSource::Wrong(why.into())
+fn invalid(reason: impl Into<String>) -> SourceError {
+    SourceError::Invalid(reason.into())
 }
 
 /// Git hosts whose repositories may be written without a scheme.
@@ -80,18 +80,18 @@ impl Getter {
 ///
 /// # Errors
 /// If the source is invalid or not supported yet.
-pub fn parse(source: &str, options: &StringMap) -> Result<Source, BadSource> {
+pub fn parse(source: &str, options: &StringMap) -> Result<Source, SourceError> {
     if source.len() > MAX_SOURCE_BYTES {
-        return Err(wrong(format!("the source has {} bytes, and at most {MAX_SOURCE_BYTES} are allowed", source.len())));
+        return Err(invalid(format!("the source has {} bytes, and at most {MAX_SOURCE_BYTES} are allowed", source.len())));
     }
     if source.chars().any(|c| c.is_control() || c == ' ') {
-        return Err(wrong("the source contains a space or a control character; write %20 for a space"));
+        return Err(invalid("the source contains a space or a control character; write %20 for a space"));
     }
     let (getter, address) = getter(source)?;
-    let (place, query) = address.split_once('?').unwrap_or((&address, ""));
-    let (place, folder) = folder(place);
-    let mut kept = Vec::new();
-    let mut acted_on = StringMap::new();
+    let (location, query) = address.split_once('?').unwrap_or((&address, ""));
+    let (location, subdir) = split_subdir(location);
+    let mut query_pairs = Vec::new();
+    let mut handled = StringMap::new();
     let decoded = |text: &str| percent_decode_str(&text.replace('+', "%20")).decode_utf8_lossy().into_owned();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -100,24 +100,24 @@ pub fn parse(source: &str, options: &StringMap) -> Result<Source, BadSource> {
         }
         match getter.options().contains(&name) {
             // Base64 keys contain plus signs, which users may leave unescaped.
-            true if name == "sshkey" => _ = acted_on.insert(name.to_owned(), percent_decode_str(value).decode_utf8_lossy().into_owned()),
-            true => _ = acted_on.insert(name.to_owned(), decoded(value)),
-            false => kept.push(pair.to_owned()),
+            true if name == "sshkey" => _ = handled.insert(name.to_owned(), percent_decode_str(value).decode_utf8_lossy().into_owned()),
+            true => _ = handled.insert(name.to_owned(), decoded(value)),
+            false => query_pairs.push(pair.to_owned()),
         }
     }
     for (name, value) in options {
         match getter.options().contains(&name.as_str()) {
-            true => _ = acted_on.insert(name.clone(), value.clone()),
-            false if getter == Getter::Http => kept.push(format!("{}={}", encoded(name), encoded(value))),
-            false => return Err(unknown(getter, name)),
+            true => _ = handled.insert(name.clone(), value.clone()),
+            false if getter == Getter::Http => query_pairs.push(format!("{}={}", encoded(name), encoded(value))),
+            false => return Err(unknown_option(getter, name)),
         }
     }
-    if let Some(name) = kept.iter().map(|pair| pair.split('=').next().unwrap_or_default()).find(|_| getter != Getter::Http) {
-        return Err(unknown(getter, name));
+    if let Some(name) = query_pairs.iter().map(|pair| pair.split('=').next().unwrap_or_default()).find(|_| getter != Getter::Http) {
+        return Err(unknown_option(getter, name));
     }
-    let question = if kept.is_empty() { "" } else { "?" };
-    let address = format!("{place}{question}{}", kept.join("&"));
-    let source = Source { getter, address, folder: folder.to_owned(), options: acted_on };
+    let separator = if query_pairs.is_empty() { "" } else { "?" };
+    let address = format!("{location}{separator}{}", query_pairs.join("&"));
+    let source = Source { getter, address, subdir: subdir.to_owned(), options: handled };
     source.check()?;
     Ok(source)
 }
@@ -126,52 +126,52 @@ fn encoded(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
-fn unknown(getter: Getter, name: &str) -> BadSource {
+fn unknown_option(getter: Getter, name: &str) -> SourceError {
     let remedy = match (getter, name) {
         (Getter::Git, "checksum") => "a repository has none; name the commit as ref",
         (Getter::S3, "aws_profile") => "set the access keys directly",
         _ => "remove it",
     };
-    not_yet(format!("option {}", quoted(name)), remedy)
+    unsupported(format!("option {}", quoted(name)), remedy)
 }
 
 /// Removes user names and passwords from the URLs in `text`.
-pub fn without_users(text: &str) -> String {
+pub fn strip_credentials(text: &str) -> String {
     let mut parts = text.split("://");
-    let mut shown = parts.next().unwrap_or_default().to_owned();
+    let mut stripped = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let end = part.find(|c: char| c == '/' || c.is_whitespace()).unwrap_or(part.len());
         let user = part.get(..end).and_then(|host| host.rfind('@')).map_or(0, |at| at + 1);
-        shown.push_str("://");
-        shown.push_str(part.get(user..).unwrap_or_default());
+        stripped.push_str("://");
+        stripped.push_str(part.get(user..).unwrap_or_default());
     }
-    shown
+    stripped
 }
 
 /// Detects the getter of a source, and normalizes its address.
-fn getter(source: &str) -> Result<(Getter, String), BadSource> {
+fn getter(source: &str) -> Result<(Getter, String), SourceError> {
     let forced = source.split_once("::").filter(|(name, _)| !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric()));
     let (name, rest) = forced.map_or((None, source), |(name, rest)| (Some(name), rest));
     let scheme = rest.split_once("://").map(|(scheme, _)| scheme);
-    let as_it_is = |getter| Ok((getter, rest.to_owned()));
+    let unchanged = |getter| Ok((getter, rest.to_owned()));
     match (name, scheme) {
-        (None | Some("http" | "https"), Some("http" | "https")) => as_it_is(Getter::Http),
-        (Some("s3"), Some("http" | "https")) => as_it_is(Getter::S3),
-        (None | Some("git"), Some("git" | "ssh")) | (Some("git"), Some("http" | "https")) => as_it_is(Getter::Git),
+        (None | Some("http" | "https"), Some("http" | "https")) => unchanged(Getter::Http),
+        (Some("s3"), Some("http" | "https")) => unchanged(Getter::S3),
+        (None | Some("git"), Some("git" | "ssh")) | (Some("git"), Some("http" | "https")) => unchanged(Getter::Git),
         (None | Some("file"), Some("file")) => Ok((Getter::File, rest.trim_start_matches("file://").to_owned())),
-        (None | Some("file"), None) if rest.starts_with('/') => as_it_is(Getter::File),
-        (None | Some("git"), None) if FORGES.iter().any(|forge| rest.starts_with(forge)) => Ok((Getter::Git, repository(rest))),
+        (None | Some("file"), None) if rest.starts_with('/') => unchanged(Getter::File),
+        (None | Some("git"), None) if FORGES.iter().any(|forge| rest.starts_with(forge)) => Ok((Getter::Git, repo_url(rest))),
         (None | Some("git"), None) if rest.starts_with("git@") => match rest.split_once(':') {
             Some((host, path)) => Ok((Getter::Git, format!("ssh://{host}/{path}"))),
-            None => Err(wrong("a source such as git@host:path/of/repository.git needs the colon")),
+            None => Err(invalid("a source such as git@host:path/of/repository.git needs the colon")),
         },
         (Some("gcs"), Some("https")) => match rest.strip_prefix(GCS_API).filter(|object| object.contains('/')) {
             Some(object) => Ok((Getter::Http, format!("{GCS_OBJECTS}{object}"))),
-            None => Err(wrong(format!("a source of Google Cloud Storage is written gcs::{GCS_API}BUCKET/OBJECT"))),
+            None => Err(invalid(format!("a source of Google Cloud Storage is written gcs::{GCS_API}BUCKET/OBJECT"))),
         },
-        (Some("hg"), _) | (None, Some("hg")) => Err(not_yet("source hg::", "serve the files over https, s3 or git")),
-        _ if source.is_empty() => Err(wrong("source is missing; write for example \"https://example.org/app.tar.gz\"")),
-        _ => Err(wrong(format!(
+        (Some("hg"), _) | (None, Some("hg")) => Err(unsupported("source hg::", "serve the files over https, s3 or git")),
+        _ if source.is_empty() => Err(invalid("source is missing; write for example \"https://example.org/app.tar.gz\"")),
+        _ => Err(invalid(format!(
             "source {} has no known scheme; write https://, s3::https://, git::https://, git::ssh:// or file://",
             quoted(source)
         ))),
@@ -179,34 +179,35 @@ fn getter(source: &str) -> Result<(Getter, String), BadSource> {
 }
 
 /// Expands the shorthand `github.com/owner/name//subdir` to a URL.
-fn repository(bare: &str) -> String {
-    let (place, query) = bare.split_once('?').map_or((bare, String::new()), |(place, query)| (place, format!("?{query}")));
-    let (repository, folder) = place.split_once("//").map_or((place, String::new()), |(place, folder)| (place, format!("//{folder}")));
-    format!("https://{}.git{folder}{query}", repository.trim_end_matches('/').trim_end_matches(".git"))
+fn repo_url(bare: &str) -> String {
+    let (location, query) = bare.split_once('?').map_or((bare, String::new()), |(location, query)| (location, format!("?{query}")));
+    let (repo_url, subdir) =
+        location.split_once("//").map_or((location, String::new()), |(location, subdir)| (location, format!("//{subdir}")));
+    format!("https://{}.git{subdir}{query}", repo_url.trim_end_matches('/').trim_end_matches(".git"))
 }
 
 /// Splits off the subdirectory: the part after the first `//` that does not belong to the scheme.
-fn folder(place: &str) -> (&str, &str) {
-    let start = place.find("://").map_or(0, |at| at + 3);
-    match place.get(start..).and_then(|rest| rest.find("//")) {
-        Some(at) => (place.get(..start + at).unwrap_or(place), place.get(start + at + 2..).unwrap_or("").trim_matches('/')),
-        None => (place, ""),
+fn split_subdir(location: &str) -> (&str, &str) {
+    let start = location.find("://").map_or(0, |at| at + 3);
+    match location.get(start..).and_then(|rest| rest.find("//")) {
+        Some(at) => (location.get(..start + at).unwrap_or(location), location.get(start + at + 2..).unwrap_or("").trim_matches('/')),
+        None => (location, ""),
     }
 }
 
 impl Source {
     /// Validates everything that can be checked before fetching.
-    fn check(&self) -> Result<(), BadSource> {
-        self.packing()?;
+    fn check(&self) -> Result<(), SourceError> {
+        self.archive_format()?;
         self.checksum()?;
-        if self.folder.split('/').any(|part| part == "..") {
-            return Err(wrong(format!("{} escapes the downloaded directory; remove the ..", quoted(&self.folder))));
+        if self.subdir.split('/').any(|part| part == "..") {
+            return Err(invalid(format!("{} escapes the downloaded directory; remove the ..", quoted(&self.subdir))));
         }
         if self.options.get("filename").is_some_and(|name| !is_file_name(name)) {
-            return Err(wrong("option filename must be the name of a file, without a path"));
+            return Err(invalid("option filename must be the name of a file, without a path"));
         }
         match self.options.get("depth") {
-            Some(depth) if !depth.parse::<u32>().is_ok_and(|n| n > 0) => Err(wrong("option depth must be a number of commits")),
+            Some(depth) if !depth.parse::<u32>().is_ok_and(|n| n > 0) => Err(invalid("option depth must be a number of commits")),
             _ => Ok(()),
         }
     }
@@ -216,9 +217,9 @@ impl Source {
         if let Some(name) = self.options.get("filename") {
             return name.clone();
         }
-        let place = self.address.split(['?', '#']).next().unwrap_or_default();
-        let place = place.split_once("://").map_or(place, |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
-        let name = percent_decode_str(place.rsplit('/').next().unwrap_or_default()).decode_utf8_lossy().into_owned();
+        let location = self.address.split(['?', '#']).next().unwrap_or_default();
+        let location = location.split_once("://").map_or(location, |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
+        let name = percent_decode_str(location.rsplit('/').next().unwrap_or_default()).decode_utf8_lossy().into_owned();
         if is_file_name(&name) { name } else { String::new() }
     }
 
@@ -226,15 +227,17 @@ impl Source {
     ///
     /// # Errors
     /// If the `archive` option names an unknown format.
-    pub fn packing(&self) -> Result<Packing, BadSource> {
-        let place = self.address.split(['?', '#']).next().unwrap_or_default();
+    pub fn archive_format(&self) -> Result<ArchiveFormat, SourceError> {
+        let location = self.address.split(['?', '#']).next().unwrap_or_default();
         match self.options.get("archive").map(String::as_str) {
-            _ if self.getter == Getter::Git => Ok(Packing::File),
-            None | Some("" | "true" | "1") => Ok(Packing::of(place)),
-            Some("false" | "0") => Ok(Packing::File),
-            Some(kind) => match Packing::of(&format!(".{kind}")) {
-                Packing::File => Err(wrong(format!("option archive {} must be false, or a format such as tar.gz or zip", quoted(kind)))),
-                packing => Ok(packing),
+            _ if self.getter == Getter::Git => Ok(ArchiveFormat::File),
+            None | Some("" | "true" | "1") => Ok(ArchiveFormat::from_extension(location)),
+            Some("false" | "0") => Ok(ArchiveFormat::File),
+            Some(kind) => match ArchiveFormat::from_extension(&format!(".{kind}")) {
+                ArchiveFormat::File => {
+                    Err(invalid(format!("option archive {} must be false, or a format such as tar.gz or zip", quoted(kind))))
+                }
+                archive_format => Ok(archive_format),
             },
         }
     }
@@ -243,7 +246,7 @@ impl Source {
     ///
     /// # Errors
     /// If the `checksum` option is malformed.
-    pub fn checksum(&self) -> Result<Option<Checksum>, BadSource> {
+    pub fn checksum(&self) -> Result<Option<Checksum>, SourceError> {
         self.options.get("checksum").map(|text| Checksum::parse(text)).transpose()
     }
 }
@@ -269,7 +272,7 @@ pub enum Compression {
 
 /// The archive format of a downloaded file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Packing {
+pub enum ArchiveFormat {
     /// A plain file, used as is.
     File,
     /// A single compressed file.
@@ -280,39 +283,39 @@ pub enum Packing {
     Zip,
 }
 
-impl Packing {
+impl ArchiveFormat {
     /// Detects the format from a file extension.
-    fn of(name: &str) -> Packing {
-        let ends = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
-        if ends(&[".tar"]) {
-            Packing::Tar(Compression::None)
-        } else if ends(&[".tar.gz", ".tgz"]) {
-            Packing::Tar(Compression::Gzip)
-        } else if ends(&[".tar.bz2", ".tbz2"]) {
-            Packing::Tar(Compression::Bzip2)
-        } else if ends(&[".tar.xz", ".txz"]) {
-            Packing::Tar(Compression::Xz)
-        } else if ends(&[".tar.zst", ".tzst"]) {
-            Packing::Tar(Compression::Zstd)
-        } else if ends(&[".zip"]) {
-            Packing::Zip
-        } else if ends(&[".gz"]) {
-            Packing::Single(Compression::Gzip)
-        } else if ends(&[".bz2"]) {
-            Packing::Single(Compression::Bzip2)
-        } else if ends(&[".xz"]) {
-            Packing::Single(Compression::Xz)
-        } else if ends(&[".zst"]) {
-            Packing::Single(Compression::Zstd)
+    fn from_extension(name: &str) -> ArchiveFormat {
+        let ends_with_any = |extensions: &[&str]| extensions.iter().any(|extension| name.ends_with(extension));
+        if ends_with_any(&[".tar"]) {
+            ArchiveFormat::Tar(Compression::None)
+        } else if ends_with_any(&[".tar.gz", ".tgz"]) {
+            ArchiveFormat::Tar(Compression::Gzip)
+        } else if ends_with_any(&[".tar.bz2", ".tbz2"]) {
+            ArchiveFormat::Tar(Compression::Bzip2)
+        } else if ends_with_any(&[".tar.xz", ".txz"]) {
+            ArchiveFormat::Tar(Compression::Xz)
+        } else if ends_with_any(&[".tar.zst", ".tzst"]) {
+            ArchiveFormat::Tar(Compression::Zstd)
+        } else if ends_with_any(&[".zip"]) {
+            ArchiveFormat::Zip
+        } else if ends_with_any(&[".gz"]) {
+            ArchiveFormat::Single(Compression::Gzip)
+        } else if ends_with_any(&[".bz2"]) {
+            ArchiveFormat::Single(Compression::Bzip2)
+        } else if ends_with_any(&[".xz"]) {
+            ArchiveFormat::Single(Compression::Xz)
+        } else if ends_with_any(&[".zst"]) {
+            ArchiveFormat::Single(Compression::Zstd)
         } else {
-            Packing::File
+            ArchiveFormat::File
         }
     }
 
     /// Strips the compression extension from the name of a single compressed file.
     pub fn unpacked_name(self, name: &str) -> &str {
-        let endings: &[&str] = if matches!(self, Packing::Single(_)) { &[".gz", ".bz2", ".xz", ".zst"] } else { &[] };
-        endings.iter().find_map(|ending| name.strip_suffix(ending)).filter(|name| !name.is_empty()).unwrap_or(name)
+        let extensions: &[&str] = if matches!(self, ArchiveFormat::Single(_)) { &[".gz", ".bz2", ".xz", ".zst"] } else { &[] };
+        extensions.iter().find_map(|extension| name.strip_suffix(extension)).filter(|name| !name.is_empty()).unwrap_or(name)
     }
 }
 
@@ -353,19 +356,19 @@ impl Checksum {
     ///
     /// # Errors
     /// If the text has none of these forms.
-    pub fn parse(text: &str) -> Result<Checksum, BadSource> {
+    pub fn parse(text: &str) -> Result<Checksum, SourceError> {
         if let Some(address) = text.strip_prefix("file:") {
             let is_http = address.starts_with("http://") || address.starts_with("https://");
-            let bad = || wrong("option checksum: file: must be followed by the http or https URL of a checksum list");
+            let bad = || invalid("option checksum: file: must be followed by the http or https URL of a checksum list");
             return if is_http { Ok(Checksum::Listed(address.to_owned())) } else { Err(bad()) };
         }
         let (name, digest) = text.split_once(':').map_or((None, text), |(name, digest)| (Some(name), digest));
-        let fits = |(known, digits, _): &&(&str, usize, Algorithm)| name.is_none_or(|name| name == *known) && digest.len() == *digits;
-        match Algorithm::ALL.iter().find(fits) {
+        let matches = |(known, digits, _): &&(&str, usize, Algorithm)| name.is_none_or(|name| name == *known) && digest.len() == *digits;
+        match Algorithm::ALL.iter().find(matches) {
             Some((_, _, algorithm)) if digest.bytes().all(|b| b.is_ascii_hexdigit()) => {
                 Ok(Checksum::Digest(*algorithm, digest.to_ascii_lowercase()))
             }
-            _ => Err(wrong(format!(
+            _ => Err(invalid(format!(
                 "option checksum {} must be md5:, sha1:, sha256: or sha512: with a digest of its length in hexadecimal digits, or file: with an address",
                 quoted(text)
             ))),
@@ -393,37 +396,37 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::panic)]
     use super::*;
 
-    fn read(source: &str) -> Source {
+    fn parsed(source: &str) -> Source {
         parse(source, &StringMap::new()).unwrap_or_else(|e| panic!("{source}: {e}"))
     }
 
-    fn refusal(source: &str) -> String {
+    fn parse_error(source: &str) -> String {
         parse(source, &StringMap::new()).unwrap_err().to_string()
     }
 
     #[test]
-    fn sources_are_known_by_prefix_and_scheme() {
-        let is = |source: &str| {
-            let source = read(source);
-            (source.getter, source.address, source.folder)
+    fn getter_is_detected_from_prefix_and_scheme() {
+        let parts = |source: &str| {
+            let source = parsed(source);
+            (source.getter, source.address, source.subdir)
         };
-        let want = |getter, address: &str, folder: &str| (getter, address.to_owned(), folder.to_owned());
-        assert_eq!(is("https://x/a.tgz"), want(Getter::Http, "https://x/a.tgz", ""));
-        assert_eq!(is("https://x/a.tgz//bin/?archive=tgz&sig=a%2Fb"), want(Getter::Http, "https://x/a.tgz?sig=a%2Fb", "bin"));
-        assert_eq!(is("s3::http://h:9000/b/k"), want(Getter::S3, "http://h:9000/b/k", ""));
-        assert_eq!(is("git::https://h/r.git//sub?ref=v1"), want(Getter::Git, "https://h/r.git", "sub"));
-        assert_eq!(is("github.com/o/r//sub?ref=v1"), want(Getter::Git, "https://github.com/o/r.git", "sub"));
-        assert_eq!(is("git@h:o/r.git"), want(Getter::Git, "ssh://git@h/o/r.git", ""));
-        assert_eq!(is("git::ssh://git@h/o/r.git"), want(Getter::Git, "ssh://git@h/o/r.git", ""));
+        let want = |getter, address: &str, subdir: &str| (getter, address.to_owned(), subdir.to_owned());
+        assert_eq!(parts("https://x/a.tgz"), want(Getter::Http, "https://x/a.tgz", ""));
+        assert_eq!(parts("https://x/a.tgz//bin/?archive=tgz&sig=a%2Fb"), want(Getter::Http, "https://x/a.tgz?sig=a%2Fb", "bin"));
+        assert_eq!(parts("s3::http://h:9000/b/k"), want(Getter::S3, "http://h:9000/b/k", ""));
+        assert_eq!(parts("git::https://h/r.git//sub?ref=v1"), want(Getter::Git, "https://h/r.git", "sub"));
+        assert_eq!(parts("github.com/o/r//sub?ref=v1"), want(Getter::Git, "https://github.com/o/r.git", "sub"));
+        assert_eq!(parts("git@h:o/r.git"), want(Getter::Git, "ssh://git@h/o/r.git", ""));
+        assert_eq!(parts("git::ssh://git@h/o/r.git"), want(Getter::Git, "ssh://git@h/o/r.git", ""));
         let object = "gcs::https://www.googleapis.com/storage/v1/bucket/a/b.tgz//bin?archive=tgz";
-        assert_eq!(is(object), want(Getter::Http, "https://storage.googleapis.com/bucket/a/b.tgz", "bin"));
-        assert_eq!(is("file:///srv/a"), want(Getter::File, "/srv/a", ""));
-        assert_eq!(is("/srv/a"), want(Getter::File, "/srv/a", ""));
+        assert_eq!(parts(object), want(Getter::Http, "https://storage.googleapis.com/bucket/a/b.tgz", "bin"));
+        assert_eq!(parts("file:///srv/a"), want(Getter::File, "/srv/a", ""));
+        assert_eq!(parts("/srv/a"), want(Getter::File, "/srv/a", ""));
     }
 
     #[test]
-    fn what_is_not_fetched_is_refused_by_name() {
-        for (source, words) in [
+    fn invalid_and_unsupported_sources_are_rejected() {
+        for (source, expected) in [
             ("hg::https://x/r", "not supported yet: source hg::"),
             (
                 "gcs::https://example.com/b/o",
@@ -443,41 +446,41 @@ mod tests {
             ("https://x/a?checksum=md5:12", "hexadecimal digits"),
             ("https://x/a?checksum=file:/etc/passwd", "http or https"),
         ] {
-            assert!(refusal(source).contains(words), "{source}: {}", refusal(source));
+            assert!(parse_error(source).contains(expected), "{source}: {}", parse_error(source));
         }
         assert!(parse(&format!("https://x/{}", "a".repeat(MAX_SOURCE_BYTES - 10)), &StringMap::new()).is_ok());
-        assert!(refusal(&format!("https://x/{}", "a".repeat(MAX_SOURCE_BYTES - 9))).contains("at most 8192"));
+        assert!(parse_error(&format!("https://x/{}", "a".repeat(MAX_SOURCE_BYTES - 9))).contains("at most 8192"));
     }
 
     #[test]
-    fn options_count_more_than_the_address() {
+    fn options_override_query_parameters() {
         let options: StringMap =
             [("archive", "false"), ("token", "a b"), ("checksum", "file:https://x/SUMS")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
         let source = parse("https://x/a.tgz?archive=zip&token=old", &options).unwrap();
-        assert_eq!((source.address.as_str(), source.packing()), ("https://x/a.tgz?token=a%20b", Ok(Packing::File)));
+        assert_eq!((source.address.as_str(), source.archive_format()), ("https://x/a.tgz?token=a%20b", Ok(ArchiveFormat::File)));
         assert_eq!(source.checksum().unwrap(), Some(Checksum::Listed("https://x/SUMS".to_owned())));
     }
 
     #[test]
-    fn packings_and_names() {
-        let of = |source: &str| (read(source).packing().unwrap(), read(source).file_name());
-        assert_eq!(of("https://x/d/a%20b.tar.gz?x=y.zip"), (Packing::Tar(Compression::Gzip), "a b.tar.gz".to_owned()));
-        assert_eq!(of("https://x/a?archive=txz&filename=b"), (Packing::Tar(Compression::Xz), "b".to_owned()));
-        assert_eq!(of("https://x"), (Packing::File, String::new()));
-        assert_eq!(of("https://x/a%2Fb"), (Packing::File, String::new()));
-        assert_eq!(of("https://x/a.gz"), (Packing::Single(Compression::Gzip), "a.gz".to_owned()));
-        assert_eq!(Packing::Single(Compression::Gzip).unpacked_name("a.gz"), "a");
-        assert_eq!(Packing::File.unpacked_name("a.gz"), "a.gz");
+    fn archive_format_and_file_name_are_detected() {
+        let detect = |source: &str| (parsed(source).archive_format().unwrap(), parsed(source).file_name());
+        assert_eq!(detect("https://x/d/a%20b.tar.gz?x=y.zip"), (ArchiveFormat::Tar(Compression::Gzip), "a b.tar.gz".to_owned()));
+        assert_eq!(detect("https://x/a?archive=txz&filename=b"), (ArchiveFormat::Tar(Compression::Xz), "b".to_owned()));
+        assert_eq!(detect("https://x"), (ArchiveFormat::File, String::new()));
+        assert_eq!(detect("https://x/a%2Fb"), (ArchiveFormat::File, String::new()));
+        assert_eq!(detect("https://x/a.gz"), (ArchiveFormat::Single(Compression::Gzip), "a.gz".to_owned()));
+        assert_eq!(ArchiveFormat::Single(Compression::Gzip).unpacked_name("a.gz"), "a");
+        assert_eq!(ArchiveFormat::File.unpacked_name("a.gz"), "a.gz");
     }
 
     #[test]
-    fn nobody_is_shown_who_asks() {
+    fn credentials_are_stripped_from_urls() {
         for (text, want) in [
             ("git::https://u:hush@h/a@b", "git::https://h/a@b"),
             ("access 'https://hu@sh@h:1/' or ssh://git@h", "access 'https://h:1/' or ssh://h"),
             ("plain@text", "plain@text"),
         ] {
-            assert_eq!(without_users(text), want);
+            assert_eq!(strip_credentials(text), want);
         }
     }
 

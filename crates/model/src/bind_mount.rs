@@ -3,7 +3,7 @@
 use crate::report::quoted;
 
 /// Options that are accepted and ignored: they restate floe's behaviour, or apply only to SELinux labels or Docker Desktop.
-const WITHOUT_EFFECT: [&str; 13] =
+const IGNORED_OPTIONS: [&str; 13] =
     ["rw", "private", "rprivate", "bind", "rbind", "exec", "nosuid", "nodev", "z", "Z", "cached", "delegated", "consistent"];
 
 /// A file or directory that a container sees at another path.
@@ -18,7 +18,7 @@ pub struct BindMount {
     /// Whether programs in it cannot be executed.
     pub no_exec: bool,
     /// Whether later host mounts below the source appear in the container.
-    pub follows_node: bool,
+    pub propagate_from_host: bool,
 }
 
 impl BindMount {
@@ -41,9 +41,9 @@ impl BindMount {
             match option {
                 "ro" => mount.read_only = true,
                 "noexec" => mount.no_exec = true,
-                "shared" | "rshared" if source.starts_with(['/', '$']) => mount.follows_node = true,
-                "slave" | "rslave" => mount.follows_node = true,
-                _ if WITHOUT_EFFECT.contains(&option) => {}
+                "shared" | "rshared" if source.starts_with(['/', '$']) => mount.propagate_from_host = true,
+                "slave" | "rslave" => mount.propagate_from_host = true,
+                _ if IGNORED_OPTIONS.contains(&option) => {}
                 _ => {
                     return Err(format!(
                         "option {} of {} is not supported; use ro, rw, noexec, rprivate, rslave or, for a host path, rshared",

@@ -32,7 +32,7 @@ pub const ANY_DATACENTER: &str = "*";
 pub const GROUP_SERVICE_TASK: &str = "group";
 
 /// The job settings that a group inherits.
-struct FromJob<'a> {
+struct JobDefaults<'a> {
     name: &'a str,
     job_type: JobType,
     update: Option<&'a UpdateStrategy>,
@@ -42,7 +42,7 @@ struct FromJob<'a> {
 
 /// Fills in all defaults of `job`. Idempotent.
 pub fn canonicalize(job: &mut Job) {
-    fill_text(&mut job.region, DEFAULT_REGION);
+    default_if_empty(&mut job.region, DEFAULT_REGION);
     if job.namespace.is_empty() {
         job.namespace = DEFAULT_NAMESPACE.into();
     }
@@ -55,7 +55,7 @@ pub fn canonicalize(job: &mut Job) {
     if job.datacenters.is_empty() {
         job.datacenters.push(ANY_DATACENTER.to_owned());
     }
-    fill_text(&mut job.node_pool, DEFAULT_NODE_POOL);
+    default_if_empty(&mut job.node_pool, DEFAULT_NODE_POOL);
     job.constraints.iter_mut().for_each(block::constraint);
     job.affinities.iter_mut().for_each(block::affinity);
     job.spreads.iter_mut().for_each(block::spread);
@@ -64,7 +64,7 @@ pub fn canonicalize(job: &mut Job) {
     job.periodic.iter_mut().for_each(block::periodic);
     job.parameterized_job.iter_mut().for_each(block::parameterized);
     job.multiregion.iter_mut().for_each(block::multiregion);
-    let from = FromJob {
+    let inherited = JobDefaults {
         name: &job.name,
         job_type: job.job_type,
         update: job.update.as_ref(),
@@ -72,7 +72,7 @@ pub fn canonicalize(job: &mut Job) {
         migrate: job.migrate.as_ref(),
     };
     for group in &mut job.task_groups {
-        group_defaults(group, &from);
+        group_defaults(group, &inherited);
     }
 }
 
@@ -86,34 +86,34 @@ fn without_zero_fill(update: UpdateStrategy) -> Option<UpdateStrategy> {
     (update.max_parallel != Some(0)).then(|| UpdateStrategy { stagger, max_parallel: update.max_parallel, ..UpdateStrategy::default() })
 }
 
-fn group_defaults(group: &mut TaskGroup, from: &FromJob<'_>) {
-    let scaled = group.scaling.as_ref().and_then(|s| s.min);
-    let count = *group.count.get_or_insert(scaled.unwrap_or(1));
+fn group_defaults(group: &mut TaskGroup, inherited: &JobDefaults<'_>) {
+    let scaling_min = group.scaling.as_ref().and_then(|s| s.min);
+    let count = *group.count.get_or_insert(scaling_min.unwrap_or(1));
     group.scaling.iter_mut().for_each(|s| block::scaling(s, Some(count)));
     group.constraints.iter_mut().for_each(block::constraint);
     group.affinities.iter_mut().for_each(block::affinity);
     group.spreads.iter_mut().for_each(block::spread);
     for (label, volume) in &mut group.volumes {
-        fill_text(&mut volume.name, label);
+        default_if_empty(&mut volume.name, label);
     }
     crate::disconnect::upgrade_legacy_fields(group);
     group.disconnect.iter_mut().for_each(block::disconnect);
     ephemeral_disk(group.ephemeral_disk.get_or_insert_default());
-    group.update = policy::update(from.job_type, group.update.as_ref(), from.update);
-    group.reschedule_policy = policy::reschedule(from.job_type, group.reschedule_policy.as_ref(), from.reschedule);
-    group.migrate = policy::migrate(from.job_type, group.migrate.as_ref(), from.migrate);
-    let restart = group.restart_policy.take().unwrap_or_default().or(&default_restart(from.job_type));
+    group.update = policy::update(inherited.job_type, group.update.as_ref(), inherited.update);
+    group.reschedule_policy = policy::reschedule(inherited.job_type, group.reschedule_policy.as_ref(), inherited.reschedule);
+    group.migrate = policy::migrate(inherited.job_type, group.migrate.as_ref(), inherited.migrate);
+    let restart = group.restart_policy.take().unwrap_or_default().or(&default_restart(inherited.job_type));
     if wants_bridge(group) {
-        group.networks.iter_mut().for_each(|network| fill_text(&mut network.mode, "bridge"));
+        group.networks.iter_mut().for_each(|network| default_if_empty(&mut network.mode, "bridge"));
     }
     group.networks.iter_mut().for_each(block::network);
     group.consul.iter_mut().for_each(block::consul);
-    let names = Names { job: from.name, group: &group.name, task: GROUP_SERVICE_TASK };
-    group.services.iter_mut().for_each(|s| fill_text(&mut s.name, "${JOB}-${TASKGROUP}"));
+    let names = Names { job: inherited.name, group: &group.name, task: GROUP_SERVICE_TASK };
+    group.services.iter_mut().for_each(|s| default_if_empty(&mut s.name, "${JOB}-${TASKGROUP}"));
     group.tasks.iter_mut().for_each(crate::task_path::canonicalize);
     group.services.iter_mut().for_each(|s| service::service(s, &names));
     for task in &mut group.tasks {
-        task::task(task, from.name, &group.name, &restart);
+        task::task(task, inherited.name, &group.name, &restart);
     }
     group.restart_policy = Some(restart);
 }
@@ -121,9 +121,10 @@ fn group_defaults(group: &mut TaskGroup, from: &FromJob<'_>) {
 /// Whether a group without a network mode expects a bridge, as under other container engines: all its tasks run images, and one publishes
 /// ports.
 fn wants_bridge(group: &TaskGroup) -> bool {
-    let may = |t: &Task| runs_images(&t.driver) && t.config.get("network_mode").and_then(Value::as_str).is_none_or(|mode| mode == "bridge");
+    let allows_bridge =
+        |t: &Task| runs_images(&t.driver) && t.config.get("network_mode").and_then(Value::as_str).is_none_or(|mode| mode == "bridge");
     let publishes = |t: &Task| t.config.get("ports").and_then(Value::as_array).is_some_and(|ports| !ports.is_empty());
-    group.tasks.iter().all(may) && group.tasks.iter().any(publishes)
+    group.tasks.iter().all(allows_bridge) && group.tasks.iter().any(publishes)
 }
 
 fn ephemeral_disk(disk: &mut EphemeralDisk) {
@@ -144,14 +145,14 @@ pub fn mark_default_disks(job: &mut Job) {
 /// A task's effective metadata: the job's, overridden by the group's, overridden by the task's own.
 pub fn combined_meta(job: &Job, group: &TaskGroup, task: &Task) -> StringMap {
     let mut meta = job.meta.clone();
-    for over in [&group.meta, &task.meta] {
-        meta.extend(over.iter().map(|(k, v)| (k.clone(), v.clone())));
+    for overrides in [&group.meta, &task.meta] {
+        meta.extend(overrides.iter().map(|(k, v)| (k.clone(), v.clone())));
     }
     meta
 }
 
-fn fill_text(slot: &mut String, default: &str) {
-    if slot.is_empty() {
-        default.clone_into(slot);
+fn default_if_empty(field: &mut String, default: &str) {
+    if field.is_empty() {
+        default.clone_into(field);
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     report::labelled,
     resources::Resources,
     service::{Service, connect::public_labels},
-    support::asks_consul,
+    support::has_consul_settings,
     task::LogConfig,
 };
 
@@ -110,9 +110,9 @@ fn tasks_change(old_job: &Job, new_job: &Job, old: &TaskGroup, new: &TaskGroup) 
         return Some(format!("the number of tasks changed from {} to {}", old.tasks.len(), new.tasks.len()));
     }
     old.tasks.iter().enumerate().find_map(|(i, a)| {
-        let place = labelled("task", &a.name, i);
-        let Some(b) = new.task(&a.name) else { return Some(format!("{place} is gone")) };
-        task_pair_change(old_job, new_job, (old, a), (new, b)).map(|what| format!("{place}: {what}"))
+        let label = labelled("task", &a.name, i);
+        let Some(b) = new.task(&a.name) else { return Some(format!("{label} is gone")) };
+        task_pair_change(old_job, new_job, (old, a), (new, b)).map(|what| format!("{label}: {what}"))
     })
 }
 
@@ -220,8 +220,8 @@ fn same_connect(old: &[Service], new: &[Service]) -> bool {
 
 /// An empty block equals no block.
 fn same_consul(old: Option<&Consul>, new: Option<&Consul>) -> bool {
-    let asked = |c: Option<&Consul>| c.filter(|c| asks_consul(Some(c))).cloned();
-    asked(old) == asked(new)
+    let non_empty = |c: Option<&Consul>| c.filter(|c| has_consul_settings(Some(c))).cloned();
+    non_empty(old) == non_empty(new)
 }
 
 fn logs_disabled(logs: Option<&LogConfig>) -> bool {

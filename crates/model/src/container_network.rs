@@ -17,16 +17,16 @@ const BRIDGE: &str = "bridge";
 /// Node attribute of clients that connect single tasks of a host-mode group to the bridge.
 pub const TASK_BRIDGE: &str = "network.task_bridge";
 
-fn stated_mode(task: &Task) -> Option<&str> {
+fn declared_mode(task: &Task) -> Option<&str> {
     task.config.get(NETWORK_MODE).and_then(Value::as_str).filter(|_| runs_images(&task.driver))
 }
 
-fn takes_default(task: &Task) -> bool {
+fn uses_default(task: &Task) -> bool {
     matches!(task.driver.as_str(), "docker" | "podman") && task.config.get(NETWORK_MODE).is_none_or(Value::is_null)
 }
 
 /// Whether the group sets neither a mode nor ports.
-fn is_undecided(group: &TaskGroup) -> bool {
+fn has_no_network_config(group: &TaskGroup) -> bool {
     group.network().is_none_or(|n| n.mode.is_empty() && n.ports().next().is_none())
 }
 
@@ -36,7 +36,7 @@ fn group_mode(group: &TaskGroup) -> NetworkMode<'_> {
 
 /// Whether the result of [`apply_default`] depends on the stored version of the job.
 pub fn relies_on_default(job: &Job) -> bool {
-    job.task_groups.iter().any(|group| is_undecided(group) && group.tasks.iter().any(takes_default))
+    job.task_groups.iter().any(|group| has_no_network_config(group) && group.tasks.iter().any(uses_default))
 }
 
 /// Gives containers their own network, before the job is canonicalized. Returns warnings.
@@ -46,18 +46,18 @@ pub fn relies_on_default(job: &Job) -> bool {
 pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
     let mut warnings: Vec<String> = job.task_groups.iter_mut().flat_map(legacy_network::upgrade).collect();
     job.task_groups.iter_mut().for_each(bridge_for_port_maps);
-    for group in job.task_groups.iter_mut().filter(|group| is_undecided(group) && !group.tasks.is_empty()) {
+    for group in job.task_groups.iter_mut().filter(|group| has_no_network_config(group) && !group.tasks.is_empty()) {
         let keeps_host = stored.and_then(|job| job.group(&group.name)).is_some_and(|old| {
-            old.networks.len() == group.networks.len() && group_mode(old) == NetworkMode::Host && old.tasks.iter().any(takes_default)
+            old.networks.len() == group.networks.len() && group_mode(old) == NetworkMode::Host && old.tasks.iter().any(uses_default)
         });
-        if keeps_host && group.tasks.iter().any(takes_default) {
+        if keeps_host && group.tasks.iter().any(uses_default) {
             warnings.push(format!(
                 "group {:?} keeps the node's network, as in the registered version of this job; in a new job its containers would get their own. \
                  Set network_mode = \"host\" or \"bridge\" in the config of each container task",
                 group.name
             ));
         } else {
-            choose(group);
+            assign_default_mode(group);
         }
     }
     warnings
@@ -66,9 +66,9 @@ pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
 /// Puts the containers of a host-mode group on the bridge if one of them publishes a port under another number, as Docker does.
 fn bridge_for_port_maps(group: &mut TaskGroup) {
     let Some(network) = group.network().filter(|n| n.network_mode() == NetworkMode::Host) else { return };
-    let has_no_mode = |task: &Task| runs_images(&task.driver) && stated_mode(task).is_none();
+    let has_no_mode = |task: &Task| runs_images(&task.driver) && declared_mode(task).is_none();
     // Canonicalization puts such a group on the bridge as a whole.
-    if network.mode.is_empty() && group.tasks.iter().all(|task| has_no_mode(task) || stated_mode(task) == Some(BRIDGE)) {
+    if network.mode.is_empty() && group.tasks.iter().all(|task| has_no_mode(task) || declared_mode(task) == Some(BRIDGE)) {
         return;
     }
     let remapped: BTreeSet<&str> = network.ports().filter(|p| p.to > 0 && p.to != p.value).map(|p| p.label.as_str()).collect();
@@ -79,8 +79,8 @@ fn bridge_for_port_maps(group: &mut TaskGroup) {
     }
 }
 
-fn choose(group: &mut TaskGroup) {
-    let wants = |task: &Task, mode: &str| if takes_default(task) { mode == BRIDGE } else { stated_mode(task) == Some(mode) };
+fn assign_default_mode(group: &mut TaskGroup) {
+    let wants = |task: &Task, mode: &str| if uses_default(task) { mode == BRIDGE } else { declared_mode(task) == Some(mode) };
     if let Some(mode) = [BRIDGE, "none"].into_iter().find(|mode| group.tasks.iter().all(|task| wants(task, mode))) {
         match group.networks.first_mut() {
             Some(network) => mode.clone_into(&mut network.mode),
@@ -88,14 +88,14 @@ fn choose(group: &mut TaskGroup) {
         }
         return;
     }
-    for task in group.tasks.iter_mut().filter(|task| takes_default(task)) {
+    for task in group.tasks.iter_mut().filter(|task| uses_default(task)) {
         task.config.insert(NETWORK_MODE.to_owned(), BRIDGE.into());
     }
 }
 
 /// Whether the group is in host mode but some of its containers are on the bridge.
 pub fn has_bridged_tasks(group: &TaskGroup) -> bool {
-    group_mode(group) == NetworkMode::Host && group.tasks.iter().any(|task| stated_mode(task) == Some(BRIDGE))
+    group_mode(group) == NetworkMode::Host && group.tasks.iter().any(|task| declared_mode(task) == Some(BRIDGE))
 }
 
 /// The kind of network namespace that an allocation of the group needs.
@@ -109,7 +109,7 @@ pub fn namespace_mode(group: &TaskGroup) -> NetworkMode<'_> {
 
 /// Whether the task runs in its allocation's network namespace rather than the node's.
 pub fn is_isolated(group: &TaskGroup, task: &Task) -> bool {
-    stated_mode(task).map_or_else(|| group_mode(group) != NetworkMode::Host, |mode| mode != "host")
+    declared_mode(task).map_or_else(|| group_mode(group) != NetworkMode::Host, |mode| mode != "host")
 }
 
 /// Node attribute with the IPv6 subnet of a dual-stack bridge.
@@ -119,7 +119,7 @@ pub const CNI_PROBLEM: &str = "network.cni_problem.";
 
 /// A user-defined Docker network, which stands for the CNI network of that name.
 fn named_network(task: &Task) -> Option<&str> {
-    stated_mode(task).filter(|mode| !matches!(*mode, "" | "host" | "none" | BRIDGE))
+    declared_mode(task).filter(|mode| !matches!(*mode, "" | "host" | "none" | BRIDGE))
 }
 
 fn declared_cni_networks(group: &TaskGroup) -> impl Iterator<Item = &str> {
@@ -160,7 +160,7 @@ pub fn mapped_protocols(alloc: &crate::Allocation) -> Vec<(&crate::network::Port
         }
     };
     let private = crate::service::connect::private_ports(alloc);
-    let is_private = |port: &crate::network::PortMapping| u16::try_from(port.inside()).is_ok_and(|inside| private.contains(&inside));
+    let is_private = |port: &crate::network::PortMapping| u16::try_from(port.inner_port()).is_ok_and(|inside| private.contains(&inside));
     shared.ports.iter().map(|port| (port, if is_private(port) { &[] } else { protocols(&port.label) })).collect()
 }
 
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn only_containers_without_a_stated_network_leave_the_nodes() {
+    fn only_containers_without_a_network_mode_are_isolated() {
         for (networks, tasks, want) in [
             (json!([]), "docker podman", &[true, true][..]),
             (json!([{}]), "docker", &[true]),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_job_keeps_the_nodes_network_until_it_names_a_mode() {
+    fn stored_job_keeps_host_network_until_it_sets_a_mode() {
         let stored = job(json!([]), "docker");
         let mut again = stored.clone();
         assert_eq!(apply_default(&mut again, Some(&stored)).len(), 1);

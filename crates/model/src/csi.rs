@@ -17,7 +17,7 @@ pub const MAX_SPECIFICATION_BYTES: usize = 64 << 10;
 /// A volume's namespace and ID.
 pub type CsiKey = (Namespace, String);
 
-words! {
+string_enum! {
     /// How a volume is shared.
     pub enum CsiAccessMode {
         SingleNodeWriter = "single-node-writer",
@@ -246,11 +246,11 @@ impl CsiVolume {
 
     /// Replaces the values that may hold credentials.
     pub fn redact(&mut self) {
-        let of_nodes = self.attachments.values_mut().flat_map(|attachment| {
+        let attachment_options = self.attachments.values_mut().flat_map(|attachment| {
             attachment.publish_context.clear();
             &mut attachment.mount_options
         });
-        for options in of_nodes.chain(&mut self.mount_options).filter(|options| !options.mount_flags.is_empty()) {
+        for options in attachment_options.chain(&mut self.mount_options).filter(|options| !options.mount_flags.is_empty()) {
             options.mount_flags = vec![REDACTED.to_owned()];
         }
     }
@@ -267,7 +267,7 @@ impl CsiVolume {
         }
         let bytes = serde_json::to_vec(self).map_or(0, |json| json.len());
         let is_redacted = self.mount_options.as_ref().is_some_and(|options| options.mount_flags == [REDACTED]);
-        let mistakes = [
+        let problems = [
             (self.capabilities.is_empty(), "capability is missing: add a block with access_mode and attachment_mode"),
             (!self.clone_id.is_empty() && !self.snapshot_id.is_empty(), "clone_id and snapshot_id are mutually exclusive: remove one"),
             (self.min_bytes < 0 || self.max_bytes < 0, "capacity_min and capacity_max must not be negative"),
@@ -275,7 +275,7 @@ impl CsiVolume {
             (is_redacted, "mount_flags has the placeholder of a status response: set the real flags"),
             (bytes > MAX_SPECIFICATION_BYTES, "the specification is larger than 64 KiB"),
         ];
-        mistakes.into_iter().find(|(is_made, _)| *is_made).map_or(Ok(()), |(_, message)| Err(message.to_owned()))
+        problems.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, message)| Err(message.to_owned()))
     }
 }
 

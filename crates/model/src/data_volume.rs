@@ -5,7 +5,7 @@
 use crate::{
     Job, Nanos, Node, Task, TaskGroup, Value,
     bind_mount::BindMount,
-    container::{blocks, is_name, needs::is_volume, setting, strings},
+    container::{blocks, is_valid_name, requirements::is_volume, setting, strings},
     host_volume::VolumeClaim,
     ids::alloc_index,
     validate::runs_images,
@@ -99,5 +99,5 @@ fn written_named_volumes(task: &Task) -> Vec<String> {
     let long = long.filter_map(|mount| Some(mount.get("source")?.as_str()?.to_owned()));
     // A name that contains the allocation's ID is new for each replacement. The other variables here are paths.
     let is_reused = |name: &str| name.contains("${") && !["/", "ALLOC_ID}", "_DIR}"].iter().any(|part| name.contains(part));
-    short.chain(long).filter(|name| is_name(name) || is_reused(name)).collect()
+    short.chain(long).filter(|name| is_valid_name(name) || is_reused(name)).collect()
 }

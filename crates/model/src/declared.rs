@@ -18,12 +18,12 @@ pub const MAX_OWNER_BYTES: usize = 64;
 /// An invalid owner name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("owner {0:?}: write 1 to {MAX_OWNER_BYTES} letters, digits, '.', '_' or '-'")]
-pub struct BadOwner(String);
+pub struct InvalidOwner(String);
 
 /// A declared job sets the reserved [`OWNER_KEY`] itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it sets meta {OWNER_KEY:?}: remove that key, floe uses it to record the job's owner")]
-pub struct Marked;
+pub struct ReservedMetaKey;
 
 /// The named owner of a set of declared jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,10 +34,14 @@ impl Owner {
     ///
     /// # Errors
     /// If the name is empty, longer than [`MAX_OWNER_BYTES`], or has characters other than letters, digits, `.`, `_` and `-`.
-    pub fn new(name: &str) -> Result<Self, BadOwner> {
-        let fits = !name.is_empty() && name.len() <= MAX_OWNER_BYTES;
-        let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
-        if fits && plain { Ok(Owner(name.to_owned())) } else { Err(BadOwner(name.chars().take(MAX_OWNER_BYTES).collect())) }
+    pub fn new(name: &str) -> Result<Self, InvalidOwner> {
+        let valid_length = !name.is_empty() && name.len() <= MAX_OWNER_BYTES;
+        let valid_chars = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
+        if valid_length && valid_chars {
+            Ok(Owner(name.to_owned()))
+        } else {
+            Err(InvalidOwner(name.chars().take(MAX_OWNER_BYTES).collect()))
+        }
     }
     /// The owner's name.
     pub fn name(&self) -> &str {
@@ -47,9 +51,9 @@ impl Owner {
     ///
     /// # Errors
     /// If the job already sets [`OWNER_KEY`].
-    pub fn mark(&self, job: &mut Job) -> Result<(), Marked> {
+    pub fn mark(&self, job: &mut Job) -> Result<(), ReservedMetaKey> {
         if job.meta.contains_key(OWNER_KEY) {
-            return Err(Marked);
+            return Err(ReservedMetaKey);
         }
         job.meta.insert(OWNER_KEY.to_owned(), self.0.clone());
         Ok(())
@@ -63,7 +67,7 @@ pub fn owner_of(meta: &StringMap) -> Option<&str> {
 
 /// A job that is registered in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Present {
+pub struct ExistingJob {
     /// The job ID.
     pub id: JobId,
     /// The job's modify index.
@@ -98,7 +102,7 @@ pub enum Step {
         /// The job.
         id: JobId,
         /// The reason, and how to fix it.
-        why: String,
+        reason: String,
     },
     /// Stop a job that is no longer declared.
     Prune {
@@ -125,36 +129,36 @@ impl Step {
 
 /// Plans the steps that reconcile the cluster with `owner`'s declarations: one per declared job, in order, then one per running job of the
 /// owner that is no longer declared. A job that appears twice in `declared` is refused.
-pub fn steps(owner: &Owner, declared: &[JobId], present: &[Present], leftovers: Leftovers) -> Vec<Step> {
-    let mut times: BTreeMap<&JobId, usize> = BTreeMap::new();
-    declared.iter().for_each(|id| *times.entry(id).or_default() += 1);
-    let by_id: BTreeMap<&JobId, &Present> = present.iter().map(|job| (&job.id, job)).collect();
+pub fn plan_steps(owner: &Owner, declared: &[JobId], existing: &[ExistingJob], leftovers: Leftovers) -> Vec<Step> {
+    let mut counts: BTreeMap<&JobId, usize> = BTreeMap::new();
+    declared.iter().for_each(|id| *counts.entry(id).or_default() += 1);
+    let by_id: BTreeMap<&JobId, &ExistingJob> = existing.iter().map(|job| (&job.id, job)).collect();
     let mut out: Vec<Step> = Vec::new();
     for id in declared {
         out.push(match by_id.get(id) {
-            _ if times.get(id).is_some_and(|n| *n > 1) => {
-                Step::Refuse { id: id.clone(), why: "several files declare it: keep one of them".to_owned() }
+            _ if counts.get(id).is_some_and(|n| *n > 1) => {
+                Step::Refuse { id: id.clone(), reason: "several files declare it: keep one of them".to_owned() }
             }
-            Some(job) => submit(owner, job),
+            Some(job) => update_step(owner, job),
             None => Step::Submit { id: id.clone(), index: 0 },
         });
     }
-    let left = present.iter().filter(|job| !job.stop && job.owner.as_deref() == Some(owner.name()) && !times.contains_key(&job.id));
-    out.extend(left.map(|job| match leftovers {
+    let undeclared = existing.iter().filter(|job| !job.stop && job.owner.as_deref() == Some(owner.name()) && !counts.contains_key(&job.id));
+    out.extend(undeclared.map(|job| match leftovers {
         Leftovers::Prune => Step::Prune { id: job.id.clone(), index: job.index },
         Leftovers::Keep => Step::Keep { id: job.id.clone() },
     }));
     out
 }
 
-fn submit(owner: &Owner, job: &Present) -> Step {
+fn update_step(owner: &Owner, job: &ExistingJob) -> Step {
     let id = job.id.clone();
     match &job.owner {
         Some(name) if name == owner.name() => Step::Submit { id, index: job.index },
-        Some(name) => Step::Refuse { id, why: format!("it is declared by {name:?}: remove it there first, or use another ID here") },
+        Some(name) => Step::Refuse { id, reason: format!("it is declared by {name:?}: remove it there first, or use another ID here") },
         None => Step::Refuse {
             id,
-            why: format!(
+            reason: format!(
                 "it was not declared but run by hand: stop and purge it (floe job stop -purge), or run it once with meta {OWNER_KEY:?} set to {:?}",
                 owner.name()
             ),

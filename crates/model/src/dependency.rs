@@ -4,9 +4,9 @@ use crate::{Job, report::quoted};
 use std::{collections::BTreeSet, fmt};
 
 /// Maximum number of steps of a cycle that an error message lists.
-const NAMED_STEPS: usize = 12;
+const MAX_LISTED_STEPS: usize = 12;
 
-words! {
+string_enum! {
     /// The state that all allocations of a dependency must reach.
     pub enum Condition { Healthy = "healthy", Started = "started", Complete = "complete" }
 }
@@ -68,7 +68,7 @@ impl fmt::Display for Dependency {
 type Vertex<'a> = (&'a str, &'a str);
 
 /// A dependency cycle that `job` leads into, such as `a.web -> b.db -> a.web`. `find` looks up other jobs.
-pub fn cycle<'a>(job: &'a Job, find: impl Fn(&str) -> Option<&'a Job>) -> Option<String> {
+pub fn find_cycle<'a>(job: &'a Job, find: impl Fn(&str) -> Option<&'a Job>) -> Option<String> {
     let edges = |(id, group): Vertex<'a>| -> Vec<Vertex<'a>> {
         let Some(owner) = (if job.id == id { Some(job) } else { find(id) }) else { return Vec::new() };
         if group.is_empty() {
@@ -95,7 +95,7 @@ pub fn cycle<'a>(job: &'a Job, find: impl Fn(&str) -> Option<&'a Job>) -> Option
 
 fn describe<'a>(cycle: impl Iterator<Item = Vertex<'a>>) -> String {
     let mut groups = cycle.filter(|(_, group)| !group.is_empty());
-    let mut steps: Vec<_> = groups.by_ref().take(NAMED_STEPS).map(|(job, group)| quoted(&format!("{job}.{group}"))).collect();
+    let mut steps: Vec<_> = groups.by_ref().take(MAX_LISTED_STEPS).map(|(job, group)| quoted(&format!("{job}.{group}"))).collect();
     steps.extend(groups.next().map(|_| "...".to_owned()));
     steps.extend(steps.first().cloned());
     steps.join(" -> ")

@@ -6,7 +6,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// The status of a deployment.
     pub enum DeploymentStatus {
         Running = "running",

@@ -37,7 +37,7 @@ impl<'a> DeviceName<'a> {
     }
 
     /// The number of parts that are given. A name with more parts is more specific.
-    pub fn parts(&self) -> usize {
+    pub fn specificity(&self) -> usize {
         1 + usize::from(self.vendor.is_some()) + usize::from(self.name.is_some())
     }
 }
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn a_name_has_one_to_three_parts() {
         let name = |vendor, device_type, name| Some(DeviceName { vendor, device_type, name });
-        for (text, wanted) in [
+        for (text, expected) in [
             ("gpu", name(None, "gpu", None)),
             ("nvidia/gpu", name(Some("nvidia"), "gpu", None)),
             ("nvidia.com/gpu", name(Some("nvidia"), "gpu", None)),
@@ -66,19 +66,19 @@ mod tests {
             ("nvidia/", None),
             ("nvidia/gpu/", None),
         ] {
-            assert_eq!(DeviceName::parse(text), wanted, "{text:?}");
+            assert_eq!(DeviceName::parse(text), expected, "{text:?}");
         }
     }
 
     #[test]
-    fn what_a_name_leaves_out_may_be_anything() {
+    fn omitted_parts_match_anything() {
         let group = NodeDeviceResource {
             vendor: "nvidia".to_owned(),
             device_type: "gpu".to_owned(),
             name: "H100".to_owned(),
             ..NodeDeviceResource::default()
         };
-        for (text, wanted) in [
+        for (text, expected) in [
             ("gpu", true),
             ("nvidia/gpu", true),
             ("nvidia.com/gpu/H100", true),
@@ -86,7 +86,7 @@ mod tests {
             ("nvidia/gpu/A100", false),
             ("mig", false),
         ] {
-            assert_eq!(DeviceName::parse(text).unwrap().matches(&group), wanted, "{text}");
+            assert_eq!(DeviceName::parse(text).unwrap().matches(&group), expected, "{text}");
         }
     }
 }

@@ -52,8 +52,8 @@ impl Policy {
     }
 
     /// Whether the allocation is still `unknown`, not lost, after its node has been unreachable for `absence`.
-    pub fn keeps(self, absence: Nanos) -> bool {
-        self.replace == Replace::Never || absence < self.lost_after
+    pub fn keeps(self, unreachable_for: Nanos) -> bool {
+        self.replace == Replace::Never || unreachable_for < self.lost_after
     }
 }
 
@@ -117,13 +117,13 @@ fn running_since(alloc: &Allocation) -> Option<Timestamp> {
 
 /// Moves the fields from before Nomad 1.8 into the `disconnect` block. One that contradicts the block stays, for validation to report.
 pub(crate) fn upgrade_legacy_fields(group: &mut TaskGroup) {
-    if let Some(span) = group.max_client_disconnect.filter(|s| *s != Nanos::ZERO)
-        && *group.disconnect.get_or_insert_default().lost_after.get_or_insert(span) == span
+    if let Some(duration) = group.max_client_disconnect.filter(|s| *s != Nanos::ZERO)
+        && *group.disconnect.get_or_insert_default().lost_after.get_or_insert(duration) == duration
     {
         group.max_client_disconnect = None;
     }
-    if let Some(span) = group.stop_after_client_disconnect.filter(|s| *s != Nanos::ZERO)
-        && *group.disconnect.get_or_insert_default().stop_on_client_after.get_or_insert(span) == span
+    if let Some(duration) = group.stop_after_client_disconnect.filter(|s| *s != Nanos::ZERO)
+        && *group.disconnect.get_or_insert_default().stop_on_client_after.get_or_insert(duration) == duration
     {
         group.stop_after_client_disconnect = None;
     }
@@ -134,7 +134,7 @@ pub(crate) fn upgrade_legacy_fields(group: &mut TaskGroup) {
 
 /// The older fields of a canonical group that contradict its `disconnect` block, each with the block's name for it.
 pub(crate) fn legacy_conflicts(group: &TaskGroup) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let is_set = |span: Option<Nanos>| span.is_some_and(|s| s != Nanos::ZERO);
+    let is_set = |duration: Option<Nanos>| duration.is_some_and(|s| s != Nanos::ZERO);
     let fields = [
         is_set(group.max_client_disconnect).then_some(("max_client_disconnect", "lost_after")),
         is_set(group.stop_after_client_disconnect).then_some(("stop_after_client_disconnect", "stop_on_client_after")),

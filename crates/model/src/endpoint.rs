@@ -16,14 +16,14 @@ pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Se
     let network = alloc.network_status.clone().unwrap_or_default();
     let literal = service.port_label.parse().unwrap_or(0);
     let in_alloc = match service.address_mode.as_str() {
-        "alloc_ipv6" => return (network.address_ipv6, mapping.map_or(literal, PortMapping::inside)),
+        "alloc_ipv6" => return (network.address_ipv6, mapping.map_or(literal, PortMapping::inner_port)),
         "alloc" => group.network().is_some_and(|n| !matches!(n.network_mode(), NetworkMode::Host)),
         // A container can have its own address even if its group uses the host network.
         "driver" => !network.address.is_empty(),
         _ => false,
     };
     let (address, port) = match mapping {
-        _ if in_alloc => (network.address, mapping.map_or(literal, PortMapping::inside)),
+        _ if in_alloc => (network.address, mapping.map_or(literal, PortMapping::inner_port)),
         Some(p) => (p.host_ip.clone(), p.value),
         None => (String::new(), literal),
     };

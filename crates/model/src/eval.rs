@@ -7,7 +7,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// The status of an evaluation.
     pub enum EvalStatus {
         Pending = "pending", Blocked = "blocked", Complete = "complete", Failed = "failed", Canceled = "canceled",

@@ -13,19 +13,19 @@ pub trait Fields: Default {
     /// The serialized names of its fields.
     const FIELDS: &'static [&'static str];
     /// Reads one field.
-    fn read_field<'de, D: Deserializer<'de>>(&mut self, position: usize, from: D) -> Result<(), D::Error>;
+    fn read_field<'de, D: Deserializer<'de>>(&mut self, position: usize, deserializer: D) -> Result<(), D::Error>;
 }
 
 /// Reads a struct. Missing fields keep their defaults, and unknown ones are skipped.
-pub fn deserialize<'de, T: Fields, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+pub fn deserialize<'de, T: Fields, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
     const { assert!(T::FIELDS.len() <= u128::BITS as usize) };
-    from.deserialize_struct(T::NAME, T::FIELDS, StructVisitor(PhantomData))
+    deserializer.deserialize_struct(T::NAME, T::FIELDS, StructVisitor(PhantomData))
 }
 
 /// Overwrites a field. Not inlined, so that all fields of one type share the code.
 #[inline(never)]
-pub fn read_into<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: &mut T, from: D) -> Result<(), D::Error> {
-    *field = T::deserialize(from)?;
+pub fn read_into<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: &mut T, deserializer: D) -> Result<(), D::Error> {
+    *field = T::deserialize(deserializer)?;
     Ok(())
 }
 
@@ -60,8 +60,8 @@ struct Field<'a, T>(&'a mut T, usize);
 impl<'de, T: Fields> DeserializeSeed<'de> for Field<'_, T> {
     type Value = ();
 
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
-        self.0.read_field(self.1, from)
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.0.read_field(self.1, deserializer)
     }
 }
 
@@ -101,8 +101,8 @@ impl Keys {
 impl<'de> DeserializeSeed<'de> for &Keys {
     type Value = Option<usize>;
 
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        from.deserialize_identifier(self)
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_identifier(self)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// What happens when a task has used up its restarts within the interval.
     pub enum RestartMode { Fail = "fail", Delay = "delay" }
     /// How a delay grows from one attempt to the next.
@@ -167,13 +167,13 @@ impl TaskGroup {
     }
     /// Upper bound on the time that the tasks take to stop: the leader first, then the other main tasks, then sidecars, each phase as long
     /// as its slowest task. Poststop tasks are not counted; they exit on their own.
-    pub fn longest_stop(&self) -> Nanos {
-        let slowest = |of: fn(&Task) -> bool| {
-            let spans = self.tasks.iter().filter(|t| t.hook() != Some(LifecycleHook::Poststop) && of(t));
-            spans.map(|t| t.kill_timeout().saturating_add(t.shutdown_delay)).max().unwrap_or_default()
+    pub fn max_stop_duration(&self) -> Nanos {
+        let slowest = |selects: fn(&Task) -> bool| {
+            let durations = self.tasks.iter().filter(|t| t.hook() != Some(LifecycleHook::Poststop) && selects(t));
+            durations.map(|t| t.kill_timeout().saturating_add(t.shutdown_delay)).max().unwrap_or_default()
         };
-        let steps = [slowest(|t| t.leader), slowest(|t| !t.leader && !t.is_sidecar()), slowest(Task::is_sidecar)];
-        steps.into_iter().fold(self.shutdown_delay.unwrap_or_default(), Nanos::saturating_add)
+        let phases = [slowest(|t| t.leader), slowest(|t| !t.leader && !t.is_sidecar()), slowest(Task::is_sidecar)];
+        phases.into_iter().fold(self.shutdown_delay.unwrap_or_default(), Nanos::saturating_add)
     }
     /// Whether an allocation is stopped for using more than [`TaskGroup::disk_mb`], even if the node has free space.
     pub fn has_disk_limit(&self) -> bool {

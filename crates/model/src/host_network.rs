@@ -40,9 +40,9 @@ pub fn address<'a>(node: &'a Node, name: &str) -> Option<&'a str> {
 }
 
 fn advertised_address(node: &Node) -> &str {
-    let of_host = |n: &&NetworkResource| !n.ip.is_empty() && n.network_mode() == NetworkMode::Host;
+    let is_host_network = |n: &&NetworkResource| !n.ip.is_empty() && n.network_mode() == NetworkMode::Host;
     let attribute = || node.attributes.get("unique.network.ip-address");
-    node.node_resources.networks.iter().find(of_host).map(|n| &n.ip).or_else(attribute).map_or("", String::as_str)
+    node.node_resources.networks.iter().find(is_host_network).map(|n| &n.ip).or_else(attribute).map_or("", String::as_str)
 }
 
 /// Whether two registrations of a node offer different host networks.

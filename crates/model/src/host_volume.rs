@@ -22,7 +22,7 @@ const MAX_PATH_BYTES: usize = 4_096;
 /// Maximum length of a plugin name, in bytes.
 const MAX_PLUGIN_BYTES: usize = 64;
 
-words! {
+string_enum! {
     /// The state of a host volume.
     pub enum HostVolumeState { Pending = "pending", Ready = "ready", Unavailable = "unavailable" }
     /// How a volume may be shared.
@@ -101,7 +101,7 @@ wire! {
 
 /// The operation requested for a host volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum VolumeOperation {
     /// Create the volume with a plugin.
     Create,
     /// Register an existing directory.
@@ -110,17 +110,17 @@ pub enum Wish {
 
 impl HostVolume {
     /// Fills in defaults.
-    pub fn complete(&mut self, wish: Wish) {
+    pub fn canonicalize(&mut self, operation: VolumeOperation) {
         if self.namespace.is_empty() {
             self.namespace = DEFAULT_NAMESPACE.into();
         }
-        if self.plugin_id.is_empty() && wish == Wish::Create {
+        if self.plugin_id.is_empty() && operation == VolumeOperation::Create {
             MKDIR.clone_into(&mut self.plugin_id);
         }
         if self.capabilities.is_empty() {
             self.capabilities.push(Capability::default());
         }
-        if !self.id.is_empty() && wish == Wish::Create {
+        if !self.id.is_empty() && operation == VolumeOperation::Create {
             // An update may send back the whole volume as read from the API, including the fields that the plugin sets.
             (self.host_path, self.capacity_bytes) = (String::new(), 0);
         }
@@ -130,7 +130,7 @@ impl HostVolume {
     ///
     /// # Errors
     /// Returns the first problem found, with advice on fixing it.
-    pub fn check(&self, wish: Wish) -> Result<(), String> {
+    pub fn check(&self, operation: VolumeOperation) -> Result<(), String> {
         if self.name.is_empty() || self.name.len() > MAX_NAME_BYTES || self.name.chars().any(char::is_control) {
             return Err(format!("name {:?}: use a name of 1 to {MAX_NAME_BYTES} bytes, without control characters", self.name));
         }
@@ -148,9 +148,9 @@ impl HostVolume {
             return Err(format!("parameters: they have {bytes} bytes, and at most {MAX_PARAMETER_BYTES} are allowed"));
         }
         self.check_constraints()?;
-        match wish {
-            Wish::Create => self.check_creation(),
-            Wish::Register => self.check_registration(),
+        match operation {
+            VolumeOperation::Create => self.check_creation(),
+            VolumeOperation::Register => self.check_registration(),
         }
     }
 
@@ -184,8 +184,8 @@ impl HostVolume {
         if self.node_id.is_empty() {
             return Err("node_id is missing: name the node that has the directory".to_owned());
         }
-        let is_plain = self.host_path.split('/').skip(1).all(|part| !matches!(part, "" | "." | ".."));
-        if !self.host_path.starts_with('/') || !is_plain || self.host_path.len() > MAX_PATH_BYTES || self.host_path.contains('\0') {
+        let is_normalized = self.host_path.split('/').skip(1).all(|part| !matches!(part, "" | "." | ".."));
+        if !self.host_path.starts_with('/') || !is_normalized || self.host_path.len() > MAX_PATH_BYTES || self.host_path.contains('\0') {
             return Err(format!(
                 "host_path {:?}: name the directory by its absolute path, without \"..\" and with single slashes",
                 self.host_path
@@ -218,7 +218,7 @@ impl AccessMode {
     }
 
     /// Whether two allocations cannot use one volume in these modes at the same time.
-    pub fn clashes_with(self, other: AccessMode) -> bool {
+    pub fn conflicts_with(self, other: AccessMode) -> bool {
         let both_write = self != AccessMode::Reader && other != AccessMode::Reader;
         both_write && (self == AccessMode::SingleWriter || other == AccessMode::SingleWriter)
     }
@@ -232,8 +232,8 @@ pub fn used_by(job: &Job, alloc: &Allocation) -> Vec<(String, AccessMode)> {
 
 /// Whether `name` is a valid plugin name. It is used as a file name and in an attribute name.
 pub fn is_plugin_name(name: &str) -> bool {
-    let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-    !name.is_empty() && name.len() <= MAX_PLUGIN_BYTES && !name.starts_with('.') && name.bytes().all(is_plain)
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    !name.is_empty() && name.len() <= MAX_PLUGIN_BYTES && !name.starts_with('.') && name.bytes().all(is_allowed)
 }
 
 /// The node attribute that holds the version of an installed plugin.
@@ -246,44 +246,47 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn wish(edit: impl FnOnce(&mut HostVolume)) -> HostVolume {
+    fn test_volume(edit: impl FnOnce(&mut HostVolume)) -> HostVolume {
         let mut volume = HostVolume { name: "data".to_owned(), ..HostVolume::default() };
         edit(&mut volume);
         volume
     }
 
-    fn refused(kind: Wish, edit: impl FnOnce(&mut HostVolume)) -> String {
-        let mut volume = wish(edit);
-        volume.complete(kind);
-        volume.check(kind).unwrap_err()
+    fn check_error(operation: VolumeOperation, edit: impl FnOnce(&mut HostVolume)) -> String {
+        let mut volume = test_volume(edit);
+        volume.canonicalize(operation);
+        volume.check(operation).unwrap_err()
     }
 
     #[test]
-    fn a_name_is_enough_to_make_one() {
-        let mut volume = wish(|_| {});
-        volume.complete(Wish::Create);
+    fn create_needs_only_a_name() {
+        let mut volume = test_volume(|_| {});
+        volume.canonicalize(VolumeOperation::Create);
         assert_eq!((volume.plugin_id.as_str(), volume.namespace.as_str(), volume.capabilities.len()), (MKDIR, "default", 1));
-        volume.check(Wish::Create).unwrap();
+        volume.check(VolumeOperation::Create).unwrap();
         assert!(volume.allows(AccessMode::Writer) && volume.allows(AccessMode::Reader) && !volume.allows(AccessMode::SingleWriter));
     }
 
     #[test]
-    fn one_who_writes_alone_goes_with_readers_only() {
+    fn single_writer_coexists_only_with_readers() {
         use AccessMode::{MultiWriter, Reader, SingleWriter, Writer};
-        for (a, b, clash) in
+        for (a, b, conflict) in
             [(SingleWriter, SingleWriter, true), (SingleWriter, Writer, true), (Reader, SingleWriter, false), (MultiWriter, Writer, false)]
         {
-            assert_eq!([a.clashes_with(b), b.clashes_with(a)], [clash; 2], "{a} {b}");
+            assert_eq!([a.conflicts_with(b), b.conflicts_with(a)], [conflict; 2], "{a} {b}");
         }
-        let asked = |access_mode: &str, read_only| {
+        let requested = |access_mode: &str, read_only| {
             AccessMode::of(&VolumeRequest { access_mode: access_mode.to_owned(), read_only, ..VolumeRequest::default() })
         };
-        assert_eq!([asked("", false), asked("", true), asked("single-node-single-writer", false)], [Writer, Reader, SingleWriter]);
+        assert_eq!(
+            [requested("", false), requested("", true), requested("single-node-single-writer", false)],
+            [Writer, Reader, SingleWriter]
+        );
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_a_way_out() {
-        let create = |edit: fn(&mut HostVolume)| refused(Wish::Create, edit);
+    fn invalid_requests_are_rejected_with_advice() {
+        let create = |edit: fn(&mut HostVolume)| check_error(VolumeOperation::Create, edit);
         assert!(create(|v| v.name.clear()).contains("1 to 128 bytes"));
         assert!(create(|v| v.name = "x".repeat(129)).contains("1 to 128 bytes"));
         assert!(create(|v| v.plugin_id = "../sh".to_owned()).contains("not a valid plugin name"));
@@ -291,13 +294,18 @@ mod tests {
         assert!(create(|v| (v.min_bytes, v.max_bytes) = (2, 1)).contains("exceeds capacity_max"));
         assert!(create(|v| _ = v.parameters.insert("a".to_owned(), "x".repeat(MAX_PARAMETER_BYTES))).contains("at most 32768"));
         let block = Capability { attachment_mode: AttachmentMode::BlockDevice, ..Capability::default() };
-        assert!(refused(Wish::Create, |v| v.capabilities.push(block)).starts_with("not supported yet: attachment_mode"));
+        assert!(check_error(VolumeOperation::Create, |v| v.capabilities.push(block)).starts_with("not supported yet: attachment_mode"));
         let constraint = |operand: &str| Constraint { operand: operand.to_owned(), ..Constraint::default() };
-        assert!(refused(Wish::Create, |v| v.constraints.push(constraint("distinct_hosts"))).contains("only applies to task groups"));
-        assert!(refused(Wish::Create, |v| v.constraints.push(constraint("~"))).contains("unknown"));
-        assert!(refused(Wish::Create, |v| v.constraints = vec![constraint("=="); MAX_CONSTRAINTS + 1]).contains("at most 64"));
+        assert!(
+            check_error(VolumeOperation::Create, |v| v.constraints.push(constraint("distinct_hosts")))
+                .contains("only applies to task groups")
+        );
+        assert!(check_error(VolumeOperation::Create, |v| v.constraints.push(constraint("~"))).contains("unknown"));
+        assert!(
+            check_error(VolumeOperation::Create, |v| v.constraints = vec![constraint("=="); MAX_CONSTRAINTS + 1]).contains("at most 64")
+        );
         let register = |edit: fn(&mut HostVolume)| {
-            refused(Wish::Register, |v| {
+            check_error(VolumeOperation::Register, |v| {
                 (v.node_id, v.host_path) = ("n".into(), "/srv/data".to_owned());
                 edit(v);
             })
@@ -305,8 +313,8 @@ mod tests {
         assert!(register(|v| v.node_id = NodeId::default()).contains("node_id is missing"));
         assert!(register(|v| v.plugin_id = MKDIR.to_owned()).starts_with("not supported yet: plugin_id"));
         for path in ["", "srv", "/srv/../etc", "/srv//a", "/", "/srv/"] {
-            let said = refused(Wish::Register, |v| (v.node_id, v.host_path) = ("n".into(), path.to_owned()));
-            assert!(said.contains("host_path"), "{path} {said}");
+            let error = check_error(VolumeOperation::Register, |v| (v.node_id, v.host_path) = ("n".into(), path.to_owned()));
+            assert!(error.contains("host_path"), "{path} {error}");
         }
     }
 }

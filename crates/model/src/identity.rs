@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn the_api_takes_only_unexpired_tokens_of_its_audience() {
+    fn api_accepts_only_unexpired_tokens_for_its_audience() {
         let check = |aud, exp| Claims { aud, exp, ..Claims::default() }.check_for_api(NOW);
         assert!(check(json!(API_AUDIENCE), None).is_ok() && check(json!(["a", API_AUDIENCE]), Some(101)).is_ok());
         assert!(check(json!(API_AUDIENCE), Some(100)).unwrap_err().contains("expired"));

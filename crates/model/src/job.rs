@@ -11,7 +11,7 @@ pub const DEFAULT_PRIORITY: i64 = 50;
 /// The highest priority that a job may have.
 pub const MAX_PRIORITY: i64 = 100;
 
-words! {
+string_enum! {
     /// How a job's groups are run.
     pub enum JobType { Service = "service", Batch = "batch", System = "system", Sysbatch = "sysbatch" }
     /// The status of a job.
@@ -203,7 +203,7 @@ impl Job {
         self.periodic.is_some() || (self.parameterized_job.is_some() && !self.dispatched)
     }
     /// Upper bound on the time that the allocations of any group take to stop, excluding poststop tasks, which exit on their own.
-    pub fn longest_stop(&self) -> Nanos {
-        self.task_groups.iter().map(TaskGroup::longest_stop).max().unwrap_or_default()
+    pub fn max_stop_duration(&self) -> Nanos {
+        self.task_groups.iter().map(TaskGroup::max_stop_duration).max().unwrap_or_default()
     }
 }

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_come_back_from_both_formats() {
+    fn round_trip_through_msgpack_and_json() {
         let sealed = Sealed { key: "k".into(), nonce: vec![1, 255], bytes: vec![] };
         let packed = rmp_serde::to_vec_named(&sealed).unwrap();
         assert_eq!(rmp_serde::from_slice::<Sealed>(&packed).unwrap(), sealed);
@@ -92,6 +92,6 @@ mod tests {
         let wrapped = Wrapped { kek: "key:00".to_owned(), bytes: vec![200; 300] };
         let packed = rmp_serde::to_vec_named(&wrapped).unwrap();
         assert_eq!(rmp_serde::from_slice::<Wrapped>(&packed).unwrap(), wrapped);
-        assert!(packed.len() < 340, "a byte takes a byte");
+        assert!(packed.len() < 340, "bytes are encoded as a byte string");
     }
 }

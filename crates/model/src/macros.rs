@@ -10,7 +10,7 @@ macro_rules! wire {
             #[derive(Clone, Debug, Default, PartialEq, serde::Serialize)]
             $(#[$($m)*])*
             #[serde(default)]
-            #[allow(missing_docs, reason = "the JSON name beside each field is the wire's own; units stand where they are not plain")]
+            #[allow(missing_docs, reason = "each field is described by its JSON name; units are documented where not obvious")]
             $vis struct $name { $($(#[$($fm)*])* #[serde(rename = $json)] pub $field: $ty),* }
         }
     )*};
@@ -28,18 +28,18 @@ macro_rules! wire_deserialize {
         impl $crate::fields::Fields for $name {
             const NAME: &'static str = stringify!($name);
             const FIELDS: &'static [&'static str] = &[$($json),*];
-            fn read_field<'de, D: serde::Deserializer<'de>>(&mut self, position: usize, from: D) -> ::core::result::Result<(), D::Error> {
+            fn read_field<'de, D: serde::Deserializer<'de>>(&mut self, position: usize, deserializer: D) -> ::core::result::Result<(), D::Error> {
                 #[allow(non_camel_case_types, clippy::enum_variant_names, reason = "the variants are the field names")]
                 enum Position { $($field),* }
                 $(if position == Position::$field as usize {
-                    return $crate::fields::read_into(&mut self.$field, from);
+                    return $crate::fields::read_into(&mut self.$field, deserializer);
                 })*
-                $crate::fields::read_into(&mut serde::de::IgnoredAny, from)
+                $crate::fields::read_into(&mut serde::de::IgnoredAny, deserializer)
             }
         }
         impl<'de> serde::Deserialize<'de> for $name {
-            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> ::core::result::Result<Self, D::Error> {
-                $crate::fields::deserialize(from)
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> ::core::result::Result<Self, D::Error> {
+                $crate::fields::deserialize(deserializer)
             }
         }
     };
@@ -50,19 +50,19 @@ macro_rules! wire_deserialize {
 }
 
 /// Defines an enum that is serialized as a string. The first variant is the default, and the empty string also parses to it.
-macro_rules! words {
-    ($($(#[$m:meta])* pub enum $name:ident { $first:ident = $fword:literal $(, $variant:ident = $word:literal)* $(,)? })*) => {$(
+macro_rules! string_enum {
+    ($($(#[$m:meta])* pub enum $name:ident { $first:ident = $first_text:literal $(, $variant:ident = $text:literal)* $(,)? })*) => {$(
         $(#[$m])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-        #[allow(missing_docs, reason = "each variant is the word that it writes")]
+        #[allow(missing_docs, reason = "each variant is described by its wire string")]
         pub enum $name { #[default] $first $(, $variant)* }
         impl $name {
             /// All variants, in order.
             pub const ALL: &'static [$name] = &[$name::$first $(, $name::$variant)*];
             /// The wire strings of all variants, in the same order.
-            pub const WORDS: &'static [&'static str] = &[$fword $(, $word)*];
+            pub const NAMES: &'static [&'static str] = &[$first_text $(, $text)*];
             /// The variant's wire string.
-            pub fn as_str(self) -> &'static str { match self { $name::$first => $fword $(, $name::$variant => $word)* } }
+            pub fn as_str(self) -> &'static str { match self { $name::$first => $first_text $(, $name::$variant => $text)* } }
         }
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result { f.write_str(self.as_str()) }
@@ -71,9 +71,9 @@ macro_rules! words {
             type Err = String;
             fn from_str(s: &str) -> Result<Self, String> {
                 match s {
-                    "" | $fword => Ok($name::$first),
-                    $($word => Ok($name::$variant),)*
-                    other => Err(format!("unknown value {other:?}, expected one of: {}", Self::WORDS.join(", "))),
+                    "" | $first_text => Ok($name::$first),
+                    $($text => Ok($name::$variant),)*
+                    other => Err(format!("unknown value {other:?}, expected one of: {}", Self::NAMES.join(", "))),
                 }
             }
         }
@@ -82,7 +82,7 @@ macro_rules! words {
         }
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-                d.deserialize_str($crate::text::Text(|word| word.parse()))
+                d.deserialize_str($crate::text::Text(|text| text.parse()))
             }
         }
     )*};

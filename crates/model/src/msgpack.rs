@@ -147,9 +147,9 @@ impl<'de> Reader<'de> {
     }
 
     fn skip(&mut self) -> Result<(), Error> {
-        let mut left: usize = 1;
-        while left > 0 {
-            left = (left - 1).saturating_add(match self.token()? {
+        let mut remaining: usize = 1;
+        while remaining > 0 {
+            remaining = (remaining - 1).saturating_add(match self.token()? {
                 Token::Array(length) => length,
                 Token::Map(length) => 2 * length,
                 Token::Binary(length) => self.take(length).map(|_| 0)?,
@@ -163,12 +163,12 @@ impl<'de> Reader<'de> {
         matches!(self.rest, [0x80..=0x8f | 0xde | 0xdf, ..])
     }
 
-    fn enter(&mut self, left: usize) -> Result<Items<'_, 'de>, Error> {
+    fn enter(&mut self, remaining: usize) -> Result<Items<'_, 'de>, Error> {
         if self.depth == MAX_DEPTH {
             return Err(error("depth limit exceeded"));
         }
         self.depth += 1;
-        Ok(Items { reader: self, left })
+        Ok(Items { reader: self, remaining })
     }
 
     fn sequence(&mut self, expected: &dyn Expected) -> Result<Items<'_, 'de>, Error> {
@@ -292,7 +292,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 /// The unread elements of a sequence, entries of a map, or content of a variant.
 struct Items<'a, 'de> {
     reader: &'a mut Reader<'de>,
-    left: usize,
+    remaining: usize,
 }
 
 impl<'de> Items<'_, 'de> {
@@ -300,18 +300,18 @@ impl<'de> Items<'_, 'de> {
         let mut result = visit(&mut self);
         self.reader.depth -= 1;
         self.reader.in_binary = false;
-        if self.left > 0 && result.is_ok() {
+        if self.remaining > 0 && result.is_ok() {
             result = Err(error("more elements than expected"));
         }
         result
     }
 
     fn single(self) -> Result<Self, Error> {
-        if self.left == 1 { Ok(self) } else { Err(error("expected a map with one variant")) }
+        if self.remaining == 1 { Ok(self) } else { Err(error("expected a map with one variant")) }
     }
 
     fn content(&mut self) -> Result<&mut Reader<'de>, Error> {
-        self.left = self.left.checked_sub(1).ok_or_else(|| error("a variant lacks its content"))?;
+        self.remaining = self.remaining.checked_sub(1).ok_or_else(|| error("a variant lacks its content"))?;
         Ok(self.reader)
     }
 }
@@ -320,15 +320,15 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             return Ok(None);
         }
-        self.left -= 1;
+        self.remaining -= 1;
         seed.deserialize(&mut *self.reader).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.left)
+        Some(self.remaining)
     }
 }
 
@@ -357,7 +357,7 @@ impl<'de> de::VariantAccess<'de> for &mut Items<'_, 'de> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {
-        if self.left == 0 { Ok(()) } else { <()>::deserialize(self.content()?) }
+        if self.remaining == 0 { Ok(()) } else { <()>::deserialize(self.content()?) }
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {

@@ -86,7 +86,7 @@ pub enum NetworkMode<'a> {
 
 impl PortMapping {
     /// The port that the task binds.
-    pub fn inside(&self) -> i64 {
+    pub fn inner_port(&self) -> i64 {
         if self.to > 0 { self.to } else { self.value }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// The status of a node.
     pub enum NodeStatus { Initializing = "initializing", Ready = "ready", Down = "down", Disconnected = "disconnected" }
     /// Whether new work may be placed on a node.
@@ -210,17 +210,17 @@ wire! {
 }
 
 /// Node attribute of clients that prefetch for an allocation and report when they are done (see [`crate::Allocation::needs_prefetch`]).
-pub const FETCHES_FIRST: &str = "floe.fetches_first";
+pub const PREFETCH_ATTRIBUTE: &str = "floe.fetches_first";
 /// The value of [`PREFETCH_ATTRIBUTE`] if prefetching includes artifacts. Older clients, which fetch them at task start, report `1`.
-pub const WITH_ARTIFACTS: &str = "2";
+pub const PREFETCH_WITH_ARTIFACTS: &str = "2";
 
 /// Node attribute of clients that run template change scripts; older clients ignore them.
-pub const RUNS_SCRIPTS: &str = "floe.change_script";
+pub const CHANGE_SCRIPT_ATTRIBUTE: &str = "floe.change_script";
 /// The value of [`CHANGE_SCRIPT_ATTRIBUTE`] if `run_on_first_render` is supported. Older clients, which ignore it, report `1`.
-pub const ON_FIRST_RENDER: &str = "2";
+pub const SCRIPT_ON_FIRST_RENDER: &str = "2";
 
 /// The attribute of nodes whose templates can read an external store: `vault` or `consul`.
-pub fn reads_store(store: &str) -> String {
+pub fn store_attribute(store: &str) -> String {
     format!("{store}.configured")
 }
 
@@ -231,12 +231,12 @@ pub const HOST_NAMESPACES: &str = "floe.host_namespaces";
 pub const RPC_ADDRESS_ATTRIBUTE: &str = "unique.floe.rpc_address";
 
 /// The node attribute that is `false` if this driver's containers may not mount host paths.
-pub fn allows_host_paths(driver: &str) -> String {
+pub fn host_paths_attribute(driver: &str) -> String {
     format!("driver.{driver}.volumes.enabled")
 }
 
 /// The node attribute that is `true` if this driver may run privileged containers.
-pub fn allows_privileged(driver: &str) -> String {
+pub fn privileged_attribute(driver: &str) -> String {
     format!("driver.{driver}.privileged.enabled")
 }
 
@@ -256,12 +256,12 @@ impl Node {
     }
     /// The resources available to allocations: total minus reserved.
     pub fn capacity(&self) -> Amounts {
-        let (has, keeps) = (&self.node_resources, &self.reserved_resources);
-        let less = |a: i64, b: u64| a.saturating_sub(i64::try_from(b).unwrap_or(i64::MAX)).max(0);
+        let (total, reserved) = (&self.node_resources, &self.reserved_resources);
+        let subtract = |a: i64, b: u64| a.saturating_sub(i64::try_from(b).unwrap_or(i64::MAX)).max(0);
         Amounts {
-            cpu_mhz: less(has.cpu.cpu_shares, keeps.cpu.cpu_shares),
-            memory_mb: less(has.memory.memory_mb, keeps.memory.memory_mb),
-            disk_mb: less(has.disk.disk_mb, keeps.disk.disk_mb),
+            cpu_mhz: subtract(total.cpu.cpu_shares, reserved.cpu.cpu_shares),
+            memory_mb: subtract(total.memory.memory_mb, reserved.memory.memory_mb),
+            disk_mb: subtract(total.disk.disk_mb, reserved.disk.disk_mb),
         }
     }
     /// The MHz of one core, which a task that reserves a core is charged.
@@ -302,25 +302,25 @@ pub fn parse_core_list(list: &str) -> Result<Vec<u16>, String> {
     parse_list(list, "core")
 }
 
-fn parse_list(list: &str, what: &str) -> Result<Vec<u16>, String> {
+fn parse_list(list: &str, noun: &str) -> Result<Vec<u16>, String> {
     let mut numbers = Vec::new();
     for part in list.split(',').map(str::trim).filter(|p| !p.is_empty()) {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let parse = |s: &str| s.trim().parse::<u16>().map_err(|_| format!("{part:?} is not a {what} or a range of {what}s"));
+        let parse = |s: &str| s.trim().parse::<u16>().map_err(|_| format!("{part:?} is not a {noun} or a range of {noun}s"));
         let (first, last) = (parse(first)?, parse(last)?);
         if first > last {
-            return Err(format!("{part:?} is an empty range of {what}s"));
+            return Err(format!("{part:?} is an empty range of {noun}s"));
         }
         numbers.extend(first..=last);
         if numbers.len() > usize::from(u16::MAX) {
-            return Err(format!("the list names more {what}s than there are"));
+            return Err(format!("the list names more {noun}s than there are"));
         }
     }
     Ok(numbers)
 }
 
 /// Formats sorted cores as a list that [`parse_core_list`] accepts.
-pub fn core_list(cores: &[u16]) -> String {
+pub fn format_core_list(cores: &[u16]) -> String {
     let mut runs: Vec<(u16, u16)> = Vec::new();
     for core in cores {
         match runs.last_mut() {
@@ -347,9 +347,9 @@ mod tests {
     }
 
     #[test]
-    fn cores_are_written_as_they_are_read() {
+    fn core_lists_round_trip() {
         for list in ["", "0", "0-3,8", "1,3,5-6", "65534-65535"] {
-            assert_eq!(core_list(&parse_core_list(list).unwrap()), list);
+            assert_eq!(format_core_list(&parse_core_list(list).unwrap()), list);
         }
         assert_eq!(parse_core_list("a").unwrap_err(), "\"a\" is not a core or a range of cores");
     }

@@ -23,7 +23,7 @@ impl Report {
     }
 
     /// The current location as text; `job` at the top level.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         if self.path.is_empty() { "job".to_owned() } else { self.path.join(" -> ") }
     }
 
@@ -33,7 +33,7 @@ impl Report {
     }
 
     /// Adds an error line without a location prefix.
-    pub(crate) fn line(&mut self, text: String) {
+    pub(crate) fn push_line(&mut self, text: String) {
         if self.lines.len() < MAX_LINES {
             self.lines.push(text);
         } else {
@@ -42,14 +42,14 @@ impl Report {
     }
 
     /// Adds an error at the current location.
-    pub(crate) fn say(&mut self, message: impl std::fmt::Display) {
-        let line = format!("{}: {message}", self.place());
-        self.line(line);
+    pub(crate) fn error(&mut self, message: impl std::fmt::Display) {
+        let line = format!("{}: {message}", self.location());
+        self.push_line(line);
     }
 
     /// Adds a warning at the current location, for something that is allowed but probably unintended.
     pub(crate) fn warn(&mut self, message: impl std::fmt::Display) {
-        let line = format!("{}: {message}", self.place());
+        let line = format!("{}: {message}", self.location());
         if self.warnings.len() < MAX_LINES {
             self.warnings.push(line);
         }
@@ -91,13 +91,13 @@ mod tests {
     fn lines_are_bounded_and_the_rest_is_counted() {
         let fill = |n: usize| {
             let mut r = Report::default();
-            (0..n).for_each(|i| r.say(i));
+            (0..n).for_each(|i| r.error(i));
             r.into_lines()
         };
         assert_eq!(fill(MAX_LINES).len(), MAX_LINES);
-        let over = fill(MAX_LINES + 1);
-        assert_eq!(over.len(), MAX_LINES + 1);
-        assert_eq!(over[MAX_LINES], "and 1 more");
+        let overflowed = fill(MAX_LINES + 1);
+        assert_eq!(overflowed.len(), MAX_LINES + 1);
+        assert_eq!(overflowed[MAX_LINES], "and 1 more");
     }
 
     #[test]

@@ -20,14 +20,14 @@ pub fn parse_bytes(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let unit = text.get(digits.len()..)?.trim().to_ascii_uppercase();
-    let (prefix, step) = match unit.strip_suffix('B').unwrap_or(&unit) {
+    let (prefix, base) = match unit.strip_suffix('B').unwrap_or(&unit) {
         binary if binary.ends_with('I') => (binary.strip_suffix('I')?, 1 << 10),
         decimal => (decimal, 1_000_u64),
     };
     let power = ["", "K", "M", "G", "T"].iter().position(|p| *p == prefix)?;
     // Reject "1iB": a binary unit needs a prefix.
-    let is_odd = prefix.is_empty() && step != 1_000;
-    if is_odd { None } else { digits.parse::<u64>().ok()?.checked_mul(step.pow(u32::try_from(power).ok()?)) }
+    let lacks_prefix = prefix.is_empty() && base != 1_000;
+    if lacks_prefix { None } else { digits.parse::<u64>().ok()?.checked_mul(base.pow(u32::try_from(power).ok()?)) }
 }
 
 wire! {

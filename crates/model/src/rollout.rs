@@ -4,7 +4,7 @@ use crate::{
     AllocClientStatus, Allocation, Deployment, Job, Task, TaskGroup, Value,
     alloc::TaskPhase,
     bind_mount::BindMount,
-    container::{blocks, needs::is_volume, setting, strings},
+    container::{blocks, requirements::is_volume, setting, strings},
     container_network::is_isolated,
     deployment::DeploymentState,
     group::{HealthCheck, UpdateStrategy},
@@ -12,7 +12,7 @@ use crate::{
     validate::runs_images,
 };
 
-words! {
+string_enum! {
     /// Whether a replacement starts before or after the old allocation stops.
     pub enum UpdateOrder { Auto = "auto", StartFirst = "start_first", StopFirst = "stop_first" }
 }
@@ -24,13 +24,13 @@ const EXCLUSIVE_SETTINGS: [&str; 6] = ["devices", "ipv4_address", "ipv6_address"
 
 impl TaskGroup {
     /// The services of the group and of its tasks.
-    fn every_service(&self) -> impl Iterator<Item = &Service> {
+    fn all_services(&self) -> impl Iterator<Item = &Service> {
         self.services.iter().chain(self.tasks.iter().flat_map(|task| &task.services))
     }
 
     /// `update.canary`: a count, or a percentage in a system job. Zero if the group has no deployments.
     pub fn canaries(&self) -> usize {
-        let update = self.update.as_ref().filter(|update| update.max_parallel.is_some_and(|most| most > 0));
+        let update = self.update.as_ref().filter(|update| update.max_parallel.is_some_and(|max| max > 0));
         update.and_then(|update| usize::try_from(update.canary?).ok()).unwrap_or(0)
     }
 
@@ -43,7 +43,7 @@ impl TaskGroup {
     pub fn starts_before(&self, old: &TaskGroup, leaves_node: bool) -> bool {
         let is_safe = |group: &TaskGroup| group.singleton_reason().is_none() && (leaves_node || !group.has_fixed_port());
         match self.update_order() {
-            UpdateOrder::Auto => self.every_service().next().is_some() && is_safe(self) && is_safe(old),
+            UpdateOrder::Auto => self.all_services().next().is_some() && is_safe(self) && is_safe(old),
             order => order == UpdateOrder::StartFirst,
         }
     }
@@ -62,7 +62,7 @@ impl TaskGroup {
             (self.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky == Some(true)), "a sticky disk"),
             (is_fenced, "a disconnect block that prevents a second instance"),
         ];
-        reasons.into_iter().find_map(|(holds, why)| holds.then_some(why)).or_else(|| self.tasks.iter().find_map(shared_state))
+        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason)).or_else(|| self.tasks.iter().find_map(shared_state))
     }
 
     /// Whether the group has a static port, or may listen on a host port that the scheduler did not choose.
@@ -71,7 +71,7 @@ impl TaskGroup {
             self.networks.iter().flat_map(|network| &network.dynamic_ports).any(|port| port.label == service.port_label && port.to <= 0)
         };
         self.networks.iter().any(|network| !network.reserved_ports.is_empty())
-            || (self.tasks.iter().any(|task| !is_isolated(self, task)) && !self.every_service().all(is_dynamic))
+            || (self.tasks.iter().any(|task| !is_isolated(self, task)) && !self.all_services().all(is_dynamic))
     }
 }
 
@@ -163,16 +163,16 @@ impl Allocation {
             return Vec::new();
         }
         let group_owner = format!("group-{}", group.name);
-        let lasting = group.tasks.iter().filter(|task| task.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar));
-        let owners = lasting.map(|task| (task.name.as_str(), task.name.as_str(), &task.services));
+        let long_running = group.tasks.iter().filter(|task| task.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar));
+        let owners = long_running.map(|task| (task.name.as_str(), task.name.as_str(), &task.services));
         let mut results = Vec::new();
         for (task, owner, services) in owners.chain([("", group_owner.as_str(), &group.services)]) {
             for mut service in services.iter().cloned() {
                 let values = self.service_values.get(task);
                 service.interpolate(|field| values.and_then(|values| values.get(field)).map_or(field, String::as_str).to_owned());
                 for (position, check) in service.checks.iter().enumerate().filter(|(_, check)| check.on_update != "ignore") {
-                    let least = if check.on_update == "ignore_warnings" { CheckStatus::Warning } else { CheckStatus::Passing };
-                    results.push(self.checks.get(&service.check_id(owner, position)).map(|state| state.status >= least));
+                    let min_status = if check.on_update == "ignore_warnings" { CheckStatus::Warning } else { CheckStatus::Passing };
+                    results.push(self.checks.get(&service.check_id(owner, position)).map(|state| state.status >= min_status));
                 }
             }
         }

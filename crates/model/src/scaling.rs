@@ -20,28 +20,28 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Default `cooldown`: how long a group is not scaled after its count has changed.
-pub const COOLDOWN: Nanos = Nanos::from_mins(5);
+pub const DEFAULT_COOLDOWN: Nanos = Nanos::from_mins(5);
 /// Default `evaluation_interval`.
-pub const EVALUATION_INTERVAL: Nanos = Nanos::from_secs(10);
+pub const DEFAULT_INTERVAL: Nanos = Nanos::from_secs(10);
 /// Default `query_window`: how far back samples count.
-pub const QUERY_WINDOW: Nanos = Nanos::from_mins(1);
+pub const DEFAULT_WINDOW: Nanos = Nanos::from_mins(1);
 /// Minimum `evaluation_interval`.
 pub const MIN_INTERVAL: Nanos = Nanos::from_secs(1);
 /// Upper limit for durations in a policy.
-pub const MAX_SPAN: Nanos = Nanos::from_hours(24);
+pub const MAX_DURATION: Nanos = Nanos::from_hours(24);
 /// Maximum number of checks per policy.
 pub const MAX_CHECKS: usize = 16;
 /// Maximum number of samples in a check's window.
-pub const MAX_LOOKS: i64 = 1_000;
+pub const MAX_SAMPLES: i64 = 1_000;
 /// Maximum length of a query, in bytes.
 pub const MAX_QUERY_BYTES: usize = 4_096;
 /// Maximum number of events kept per group.
 pub const MAX_EVENTS: usize = 20;
 
 /// Default `within_bounds_trigger`, capped at the number of samples in the window.
-const TRIGGER: i64 = 5;
+const DEFAULT_TRIGGER: i64 = 5;
 /// Default `threshold`: the tolerated deviation from the target, as a fraction of the target.
-const THRESHOLD: f64 = 0.01;
+const DEFAULT_THRESHOLD: f64 = 0.01;
 
 wire! {
     /// A change of a group's count, or the reason that it was not changed.
@@ -77,7 +77,7 @@ impl JobScalingEvents {
     }
 }
 
-words! {
+string_enum! {
     /// How the values of several allocations are aggregated.
     pub enum Aggregate { Avg = "avg", Min = "min", Max = "max", Sum = "sum" }
     /// An allocation's resource usage: CPU in percent of one core, memory in bytes, or either in percent of the allocated amount.
@@ -187,7 +187,7 @@ impl Policy {
     ///
     /// # Errors
     /// Returns the first problem found, with its location.
-    pub fn read(policy: &BTreeMap<String, Value>) -> Result<Option<Policy>, String> {
+    pub fn parse(policy: &BTreeMap<String, Value>) -> Result<Option<Policy>, String> {
         let is_foreign = |(key, value): (&String, &Value)| {
             !value.is_array()
                 && !value.is_object()
@@ -196,13 +196,13 @@ impl Policy {
         if policy.iter().all(is_foreign) {
             return Ok(None);
         }
-        Self::of(Block { fields: policy.clone() }, Scope::Group).map(Some)
+        Self::from_block(Block { fields: policy.clone() }, Scope::Group).map(Some)
     }
 
-    fn of(mut block: Block, scope: Scope) -> Result<Policy, String> {
+    fn from_block(mut block: Block, scope: Scope) -> Result<Policy, String> {
         let schedule = Window::take(&mut block)?;
-        let cooldown = block.span("cooldown", COOLDOWN, Nanos::ZERO)?;
-        let interval = block.span("evaluation_interval", EVALUATION_INTERVAL, MIN_INTERVAL)?;
+        let cooldown = block.duration("cooldown", DEFAULT_COOLDOWN, Nanos::ZERO)?;
+        let interval = block.duration("evaluation_interval", DEFAULT_INTERVAL, MIN_INTERVAL)?;
         let needs_all_checks = match block.text("on_check_error")?.as_deref() {
             None | Some("" | "ignore") => false,
             Some("fail") => true,
@@ -210,14 +210,14 @@ impl Policy {
         };
         let mut checks = Vec::new();
         for (name, fields) in block.labelled("check")? {
-            let place = format!("check {}", quoted(&name));
-            checks.push(check(name, fields, interval, scope).map_err(|why| format!("{place} -> {why}"))?);
+            let location = format!("check {}", quoted(&name));
+            checks.push(check(name, fields, interval, scope).map_err(|error| format!("{location} -> {error}"))?);
         }
-        block.end()?;
+        block.finish()?;
         match checks.len() {
             0 => Err("check is missing: add one with a query and a strategy".to_owned()),
             1..=MAX_CHECKS => Ok(Policy { cooldown, interval, needs_all_checks, checks, schedule }),
-            more => Err(format!("there are {more} checks, and at most {MAX_CHECKS} are allowed")),
+            count => Err(format!("there are {count} checks, and at most {MAX_CHECKS} are allowed")),
         }
     }
 }
@@ -228,11 +228,11 @@ fn check(name: String, mut block: Block, interval: Nanos, scope: Scope) -> Resul
     }
     let schedule = Window::take(&mut block)?;
     let group = block.text("group")?.unwrap_or_default();
-    let window = block.span("query_window", QUERY_WINDOW, interval)?;
-    let looks = window.0 / interval.0;
-    if looks > MAX_LOOKS {
+    let window = block.duration("query_window", DEFAULT_WINDOW, interval)?;
+    let samples = window.0 / interval.0;
+    if samples > MAX_SAMPLES {
         return Err(format!(
-            "query_window {window} spans {looks} samples, and at most {MAX_LOOKS} are allowed: use a longer evaluation_interval"
+            "query_window {window} spans {samples} samples, and at most {MAX_SAMPLES} are allowed: use a longer evaluation_interval"
         ));
     }
     let (source, text) = (block.text("source")?.unwrap_or_default(), block.text("query")?.unwrap_or_default());
@@ -241,8 +241,8 @@ fn check(name: String, mut block: Block, interval: Nanos, scope: Scope) -> Resul
     if strategies.next().is_some() {
         return Err("there are several strategies: use a separate check for each".to_owned());
     }
-    block.end()?;
-    let strategy = strategy(&kind, fields, looks).map_err(|why| format!("strategy {}: {why}", quoted(&kind)))?;
+    block.finish()?;
+    let strategy = strategy(&kind, fields, samples).map_err(|error| format!("strategy {}: {error}", quoted(&kind)))?;
     let query = match source.as_str() {
         "" if text.is_empty() && matches!(strategy, Strategy::FixedValue(_)) => Query::None,
         "" | "nomad-apm" if scope == Scope::Pool => pool::query(&text)?,
@@ -257,11 +257,11 @@ fn query(source: &str, text: String) -> Result<Query, String> {
     }
     match source {
         "" | "nomad-apm" => {
-            let parts = text.split_once('_').and_then(|(how, what)| Some((how.parse().ok()?, what.parse().ok()?)));
+            let parts = text.split_once('_').and_then(|(aggregate, metric)| Some((aggregate.parse().ok()?, metric.parse().ok()?)));
             let known = parts.filter(|_| !text.starts_with('_') && !text.ends_with('_'));
-            known.map(|(how, what)| Query::Usage(how, what)).ok_or_else(|| {
-                let (how, what) = (Aggregate::WORDS.join(", "), Metric::WORDS.join(", "));
-                format!("query {}: write one of {how}, then _, then one of {what}, as in \"avg_cpu-allocated\"", quoted(&text))
+            known.map(|(aggregate, metric)| Query::Usage(aggregate, metric)).ok_or_else(|| {
+                let (aggregate, metric) = (Aggregate::NAMES.join(", "), Metric::NAMES.join(", "));
+                format!("query {}: write one of {aggregate}, then _, then one of {metric}, as in \"avg_cpu-allocated\"", quoted(&text))
             })
         }
         "prometheus" if text.trim().is_empty() => Err("query is missing: set a Prometheus query".to_owned()),
@@ -271,26 +271,26 @@ fn query(source: &str, text: String) -> Result<Query, String> {
 }
 
 /// Parses a strategy block. `samples` is the number of samples in the check's window.
-fn strategy(kind: &str, mut block: Block, looks: i64) -> Result<Strategy, String> {
+fn strategy(kind: &str, mut block: Block, samples: i64) -> Result<Strategy, String> {
     let strategy = match kind {
         "target-value" => {
             let target = block.number("target")?.ok_or("target is missing: set the desired metric value")?;
-            let threshold = block.number("threshold")?.unwrap_or(THRESHOLD);
+            let threshold = block.number("threshold")?.unwrap_or(DEFAULT_THRESHOLD);
             if target <= 0.0 || threshold < 0.0 {
                 return Err("target must be above 0, and threshold must not be negative".to_owned());
             }
             Strategy::TargetValue { target, threshold }
         }
-        "threshold" => threshold(&mut block, looks)?,
+        "threshold" => threshold(&mut block, samples)?,
         "fixed-value" => Strategy::FixedValue(block.count("value")?.ok_or("value is missing: set the desired count")?),
         "pass-through" => Strategy::PassThrough,
         _ => return Err(format!("{PREFIX}this strategy; use \"target-value\", \"threshold\", \"fixed-value\" or \"pass-through\"")),
     };
-    block.end()?;
+    block.finish()?;
     Ok(strategy)
 }
 
-fn threshold(block: &mut Block, looks: i64) -> Result<Strategy, String> {
+fn threshold(block: &mut Block, samples: i64) -> Result<Strategy, String> {
     let (lower, upper) = (block.number("lower_bound")?, block.number("upper_bound")?);
     if lower.is_none() && upper.is_none() {
         return Err("lower_bound and upper_bound are missing: write at least one of them".to_owned());
@@ -298,15 +298,18 @@ fn threshold(block: &mut Block, looks: i64) -> Result<Strategy, String> {
     if lower.zip(upper).is_some_and(|(lower, upper)| lower >= upper) {
         return Err("lower_bound must be below upper_bound".to_owned());
     }
-    let steps =
-        [block.whole("delta")?.map(Step::Delta), block.number("percentage")?.map(Step::Percentage), block.count("value")?.map(Step::Value)];
+    let steps = [
+        block.integer("delta")?.map(Step::Delta),
+        block.number("percentage")?.map(Step::Percentage),
+        block.count("value")?.map(Step::Value),
+    ];
     let mut steps = steps.into_iter().flatten();
     let (Some(step), None) = (steps.next(), steps.next()) else {
         return Err("write one of delta, percentage and value: how the count changes".to_owned());
     };
-    let trigger = block.whole("within_bounds_trigger")?.unwrap_or_else(|| TRIGGER.min(looks));
-    if !(1..=looks).contains(&trigger) {
-        return Err(format!("within_bounds_trigger must be from 1 to {looks}, the number of samples in query_window"));
+    let trigger = block.integer("within_bounds_trigger")?.unwrap_or_else(|| DEFAULT_TRIGGER.min(samples));
+    if !(1..=samples).contains(&trigger) {
+        return Err(format!("within_bounds_trigger must be from 1 to {samples}, the number of samples in query_window"));
     }
     Ok(Strategy::Threshold { lower, upper, step, trigger: usize::try_from(trigger).unwrap_or(1) })
 }
@@ -318,7 +321,7 @@ struct Block {
 
 impl Block {
     /// Merges a block's JSON form: a map, or a list of maps with one map per labelled block.
-    fn of(value: Value) -> Result<Self, String> {
+    fn from_value(value: Value) -> Result<Self, String> {
         let mut fields = BTreeMap::new();
         let maps = if let Value::Array(list) = value { list } else { vec![value] };
         for map in maps {
@@ -336,8 +339,8 @@ impl Block {
     /// Removes and returns the blocks of this kind, with their labels.
     fn labelled(&mut self, kind: &str) -> Result<Vec<(String, Block)>, String> {
         let Some(value) = self.fields.remove(kind).filter(|v| !v.is_null()) else { return Ok(Vec::new()) };
-        let blocks = Self::of(value).map_err(|why| format!("{kind}: {why}"))?.fields;
-        let inner = |(label, value)| Self::of(value).map(|block| (label, block)).map_err(|why| format!("{kind}: {why}"));
+        let blocks = Self::from_value(value).map_err(|error| format!("{kind}: {error}"))?.fields;
+        let inner = |(label, value)| Self::from_value(value).map(|block| (label, block)).map_err(|error| format!("{kind}: {error}"));
         blocks.into_iter().map(inner).collect()
     }
 
@@ -349,10 +352,10 @@ impl Block {
         }
     }
 
-    fn span(&mut self, name: &str, default: Nanos, least: Nanos) -> Result<Nanos, String> {
-        let Some(text) = self.text(name)? else { return Ok(default.max(least)) };
-        let span = Nanos::parse(&text).map_err(|why| format!("{name}: {why}"))?;
-        if (least..=MAX_SPAN).contains(&span) { Ok(span) } else { Err(format!("{name} {span}: use {least} to {MAX_SPAN}")) }
+    fn duration(&mut self, name: &str, default: Nanos, min: Nanos) -> Result<Nanos, String> {
+        let Some(text) = self.text(name)? else { return Ok(default.max(min)) };
+        let duration = Nanos::parse(&text).map_err(|error| format!("{name}: {error}"))?;
+        if (min..=MAX_DURATION).contains(&duration) { Ok(duration) } else { Err(format!("{name} {duration}: use {min} to {MAX_DURATION}")) }
     }
 
     fn number(&mut self, name: &str) -> Result<Option<f64>, String> {
@@ -365,8 +368,8 @@ impl Block {
         number.filter(|n: &f64| n.is_finite()).map(Some).ok_or_else(|| format!("{name}: expected a number"))
     }
 
-    #[allow(clippy::cast_possible_truncation, reason = "what does not fit is refused before")]
-    fn whole(&mut self, name: &str) -> Result<Option<i64>, String> {
+    #[allow(clippy::cast_possible_truncation, reason = "out-of-range values are rejected first")]
+    fn integer(&mut self, name: &str) -> Result<Option<i64>, String> {
         let number = self.number(name)?;
         let fits = |n: &f64| n.fract() == 0.0 && n.abs() <= MAX_JOB_COUNT as f64;
         match number {
@@ -376,13 +379,13 @@ impl Block {
     }
 
     fn count(&mut self, name: &str) -> Result<Option<i64>, String> {
-        match self.whole(name)? {
+        match self.integer(name)? {
             Some(count) if count < 0 => Err(format!("{name} must not be below 0")),
             count => Ok(count),
         }
     }
 
-    fn end(self) -> Result<(), String> {
+    fn finish(self) -> Result<(), String> {
         let unknown: BTreeSet<String> = self.fields.into_keys().collect();
         unknown.first().map_or(Ok(()), |name| Err(format!("{PREFIX}{}", quoted(name))))
     }
@@ -394,19 +397,19 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn read(policy: Value) -> Result<Option<Policy>, String> {
-        Policy::read(&serde_json::from_value(policy).unwrap())
+    fn parse_policy(policy: Value) -> Result<Option<Policy>, String> {
+        Policy::parse(&serde_json::from_value(policy).unwrap())
     }
 
     /// Parses a strategy from the JSON form that HCL blocks produce.
     fn with_strategy(kind: &str, fields: Value) -> Result<Strategy, String> {
         let check = json!([{"a": [{"query": "avg_cpu", "strategy": [{kind: [fields]}]}]}]);
-        read(json!({"check": check})).map(|policy| policy.unwrap().checks.remove(0).strategy)
+        parse_policy(json!({"check": check})).map(|policy| policy.unwrap().checks.remove(0).strategy)
     }
 
     #[test]
     fn policies_are_read_as_blocks_and_as_maps() {
-        assert_eq!(read(json!({})), Ok(None));
+        assert_eq!(parse_policy(json!({})), Ok(None));
         let blocks = json!({"cooldown": "2m", "evaluation_interval": "5s", "on_check_error": "fail", "check": [
             {"cpu": [{"source": "nomad-apm", "query": "max_memory-allocated", "group": "g", "strategy": [{"target-value": [{"target": 70}]}]}]},
             {"queue": [{"source": "prometheus", "query": "up", "query_window": "30s", "strategy": [{"pass-through": [{}]}]}]},
@@ -415,7 +418,7 @@ mod tests {
             "queue": {"source": "prometheus", "query": "up", "query_window": "30s", "strategy": {"pass-through": {}}},
             "cpu": {"query": "max_memory-allocated", "group": "g", "strategy": {"target-value": {"target": "70"}}},
         }});
-        let wanted = Policy {
+        let expected = Policy {
             cooldown: Nanos::from_mins(2),
             interval: Nanos::from_secs(5),
             needs_all_checks: true,
@@ -425,9 +428,9 @@ mod tests {
                     name: "cpu".to_owned(),
                     group: "g".to_owned(),
                     query: Query::Usage(Aggregate::Max, Metric::MemoryAllocated),
-                    window: QUERY_WINDOW,
+                    window: DEFAULT_WINDOW,
                     schedule: None,
-                    strategy: Strategy::TargetValue { target: 70.0, threshold: THRESHOLD },
+                    strategy: Strategy::TargetValue { target: 70.0, threshold: DEFAULT_THRESHOLD },
                 },
                 Check {
                     name: "queue".to_owned(),
@@ -439,8 +442,8 @@ mod tests {
                 },
             ],
         };
-        assert_eq!(read(blocks).unwrap(), Some(wanted.clone()));
-        assert_eq!(read(maps).unwrap(), Some(wanted));
+        assert_eq!(parse_policy(blocks).unwrap(), Some(expected.clone()));
+        assert_eq!(parse_policy(maps).unwrap(), Some(expected));
     }
 
     #[test]
@@ -452,18 +455,18 @@ mod tests {
         assert_eq!(step(some), threshold(Some(0.0), Some(1.0), Step::Percentage(12.5), 6));
         assert_eq!(with_strategy("fixed-value", json!({"value": 0})), Ok(Strategy::FixedValue(0)));
         // The default trigger is capped at the number of samples in the window.
-        let rare = json!({"evaluation_interval": "30s", "check": {"a": {"query": "avg_cpu", "strategy": {"threshold": {"upper_bound": 1, "value": 3}}}}});
-        assert_eq!(read(rare).unwrap().unwrap().checks.remove(0).strategy, threshold(None, Some(1.0), Step::Value(3), 2));
+        let infrequent = json!({"evaluation_interval": "30s", "check": {"a": {"query": "avg_cpu", "strategy": {"threshold": {"upper_bound": 1, "value": 3}}}}});
+        assert_eq!(parse_policy(infrequent).unwrap().unwrap().checks.remove(0).strategy, threshold(None, Some(1.0), Step::Value(3), 2));
     }
 
     #[test]
-    fn mistakes_say_where_they_are_and_what_to_write() {
+    fn errors_give_location_and_fix() {
         let strategy = |kind, fields| with_strategy(kind, fields).unwrap_err();
         assert_eq!(
             strategy("target-value", json!({})),
             "check \"a\" -> strategy \"target-value\": target is missing: set the desired metric value"
         );
-        for (kind, fields, why) in [
+        for (kind, fields, expected) in [
             ("target-value", json!({"target": 0}), "must be above 0"),
             ("target-value", json!({"target": "x"}), "target: expected a number"),
             ("target-value", json!({"target": 1, "max_scale_up": 2}), "not supported yet: \"max_scale_up\""),
@@ -476,12 +479,12 @@ mod tests {
             ("fixed-value", json!({"value": -1}), "must not be below 0"),
             ("app-sizing-avg", json!({}), "not supported yet: this strategy"),
         ] {
-            let said = strategy(kind, fields);
-            assert!(said.contains(why), "{said}");
+            let message = strategy(kind, fields);
+            assert!(message.contains(expected), "{message}");
         }
-        let one = |fields: Value| read(json!({"check": {"a": fields}})).unwrap_err();
+        let check_error = |fields: Value| parse_policy(json!({"check": {"a": fields}})).unwrap_err();
         let fixed = json!({"fixed-value": {"value": 1}});
-        for (fields, why) in [
+        for (fields, expected) in [
             (json!({"query": "avg_cpu"}), "strategy is missing"),
             (json!({"query": "avg_cpu", "strategy": {"fixed-value": {"value": 1}, "pass-through": {}}}), "several strategies"),
             (json!({"query": "cpu", "strategy": fixed}), "write one of avg"),
@@ -498,10 +501,10 @@ mod tests {
             (json!({"strategy": fixed, "schedule": {"start": "0 8 * * *", "duration": "745h"}}), "at most 744h"),
             (json!({"strategy": {"pass-through": {}}}), "write one of avg"),
         ] {
-            let said = one(fields);
-            assert!(said.contains(why), "{said}");
+            let message = check_error(fields);
+            assert!(message.contains(expected), "{message}");
         }
-        for (policy, why) in [
+        for (policy, expected) in [
             (json!({"cooldown": "1m"}), "check is missing"),
             (json!({"coldown": "1m"}), "coldown"),
             (json!({"cooldown": 60}), "cooldown: expected text"),
@@ -512,11 +515,11 @@ mod tests {
                 "not supported yet: \"target\"",
             ),
         ] {
-            let said = read(policy).unwrap_err();
-            assert!(said.contains(why), "{said}");
+            let message = parse_policy(policy).unwrap_err();
+            assert!(message.contains(expected), "{message}");
         }
         let many: BTreeMap<String, Value> =
             (0..=MAX_CHECKS).map(|i| (i.to_string(), json!({"query": "avg_cpu", "strategy": fixed}))).collect();
-        assert!(read(json!({"check": many})).unwrap_err().contains("at most 16"));
+        assert!(parse_policy(json!({"check": many})).unwrap_err().contains("at most 16"));
     }
 }

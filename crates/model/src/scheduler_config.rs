@@ -2,7 +2,7 @@
 
 use crate::JobType;
 
-words! {
+string_enum! {
     /// Whether placement prefers the fullest or the emptiest node.
     pub enum SchedulerAlgorithm { Binpack = "binpack", Spread = "spread" }
 }

@@ -41,11 +41,11 @@ pub fn relies_on_default(job: &Job) -> bool {
 /// Gives unnamed services the legacy name if the stored job has it, so that an unchanged file changes nothing, and while older servers remain.
 pub fn keep_legacy(job: &mut Job, stored: Option<&Job>, cluster_version: u32) {
     for group in &mut job.task_groups {
-        let had_it = stored.is_some_and(|stored| {
+        let has_legacy_name = stored.is_some_and(|stored| {
             let legacy = format!("{}-{}{LEGACY_SUFFIX}", stored.name, group.name);
             stored.group(&group.name).is_some_and(|group| group.services.iter().any(|service| service.name == legacy))
         });
-        if had_it || (1..NOMAD_NAMES_SINCE).contains(&cluster_version) {
+        if has_legacy_name || (1..NOMAD_NAMES_SINCE).contains(&cluster_version) {
             group.services.iter_mut().filter(|service| service.name.is_empty()).for_each(|service| "${BASE}".clone_into(&mut service.name));
         }
     }

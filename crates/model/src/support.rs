@@ -10,7 +10,7 @@ mod service;
 mod task;
 mod volume;
 
-pub(crate) use group::asks_consul;
+pub(crate) use group::has_consul_settings;
 
 use crate::{
     Job,
@@ -71,11 +71,11 @@ pub fn unsupported(job: &Job) -> Vec<String> {
     } = job;
     let r = &mut report;
     r.refuse_if(multiregion.is_some(), "multiregion", "register the job in each cluster");
-    let child = "the server sets it on child jobs; launch the parent instead";
-    r.refuse_if(payload.is_some(), "payload", child);
-    r.refuse_if(!parent_id.is_empty(), "parent_id", child);
-    r.refuse_if(*dispatched, "dispatched", child);
-    r.refuse_if(!dispatch_idempotency_token.is_empty(), "dispatch_idempotency_token", child);
+    let child_remedy = "the server sets it on child jobs; launch the parent instead";
+    r.refuse_if(payload.is_some(), "payload", child_remedy);
+    r.refuse_if(!parent_id.is_empty(), "parent_id", child_remedy);
+    r.refuse_if(*dispatched, "dispatched", child_remedy);
+    r.refuse_if(!dispatch_idempotency_token.is_empty(), "dispatch_idempotency_token", child_remedy);
     r.refuse_if(!consul_namespace.is_empty(), "consul_namespace", "");
     r.refuse_if(!vault_namespace.is_empty(), "vault_namespace", "");
     for (i, g) in task_groups.iter().enumerate() {
@@ -102,11 +102,11 @@ fn update(u: &UpdateStrategy) {
 
 impl Report {
     /// Reports `feature` as unsupported at the current location if `condition` holds; `remedy` may be empty.
-    fn refuse_if(&mut self, condition: bool, what: &str, remedy: &str) {
+    fn refuse_if(&mut self, condition: bool, feature: &str, remedy: &str) {
         if condition {
-            let inside = if self.at_top() { String::new() } else { format!("{} -> ", self.place()) };
-            let why = if remedy.is_empty() { String::new() } else { format!(": {remedy}") };
-            self.line(format!("{PREFIX}{inside}{what}{why}"));
+            let location = if self.at_top() { String::new() } else { format!("{} -> ", self.location()) };
+            let advice = if remedy.is_empty() { String::new() } else { format!(": {remedy}") };
+            self.push_line(format!("{PREFIX}{location}{feature}{advice}"));
         }
     }
 }

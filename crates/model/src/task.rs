@@ -21,7 +21,7 @@ pub const DEFAULT_LOG_FILES: i64 = 10;
 /// Default size of a rotated log file, in MiB.
 pub const DEFAULT_LOG_FILE_MB: i64 = 10;
 
-words! {
+string_enum! {
     /// When a task with a `lifecycle` block runs.
     pub enum LifecycleHook { Prestart = "prestart", Poststart = "poststart", Poststop = "poststop" }
     /// The state that a task must reach before a dependent task starts. A floe extension; Nomad has no `after` block.
@@ -200,14 +200,14 @@ wire! {
 
 /// The default capabilities of root in a container: those of other container engines, minus the ones that have no effect in a user
 /// namespace or under the seccomp filter.
-pub const CAPABILITIES: [&str; 10] =
+pub const DEFAULT_CAPABILITIES: [&str; 10] =
     ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"];
 /// Further capabilities allowed in the host's user namespace: those that the seccomp filter permits and that give no access to other users'
 /// files.
-pub const CAPABILITIES_OF_NODE: [&str; 5] = ["IPC_LOCK", "NET_ADMIN", "NET_BIND_SERVICE", "NET_RAW", "SYS_NICE"];
+pub const HOST_USER_CAPABILITIES: [&str; 5] = ["IPC_LOCK", "NET_ADMIN", "NET_BIND_SERVICE", "NET_RAW", "SYS_NICE"];
 
 /// Normalizes a capability name for comparison: `cap_chown` becomes `CHOWN`.
-pub fn capability(name: &str) -> String {
+pub fn capability_name(name: &str) -> String {
     let upper = name.to_ascii_uppercase();
     upper.strip_prefix("CAP_").map_or(upper.clone(), str::to_owned)
 }
@@ -234,7 +234,7 @@ impl Task {
         self.lifecycle.as_ref().is_some_and(|l| l.sidecar)
     }
     /// Whether a successful exit completes the task. Otherwise it is restarted however it exits.
-    pub fn ends_by_itself(&self, job_type: JobType) -> bool {
+    pub fn runs_to_completion(&self, job_type: JobType) -> bool {
         if self.lifecycle.is_some() { !self.is_sidecar() } else { job_type.is_batch() }
     }
     /// Whether the task requests a privileged container.
@@ -250,14 +250,14 @@ impl Task {
     pub fn wants_host_namespaces(&self) -> bool {
         let keys = ["pid_mode", "ipc_mode", "uts_mode"];
         let is_host = |key: &&str| self.config.get(*key).and_then(Value::as_str) == Some("host");
-        self.wants_host_users() || (crate::validate::OWN_DRIVERS.contains(&self.driver.as_str()) && keys.iter().any(is_host))
+        self.wants_host_users() || (crate::validate::BUILTIN_DRIVERS.contains(&self.driver.as_str()) && keys.iter().any(is_host))
     }
     /// Whether the task's container uses host paths, in volumes, mounts or devices.
     pub fn wants_host_paths(&self) -> bool {
-        let texts = |key: &str| self.config.get(key).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+        let strings = |key: &str| self.config.get(key).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
         let blocks = ["mount", "mounts"].into_iter().filter_map(|key| self.config.get(key));
         let blocks = blocks.flat_map(|value| value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice));
-        let mut sources = texts("volumes").chain(blocks.filter_map(|block| block.get("source")?.as_str()));
+        let mut sources = strings("volumes").chain(blocks.filter_map(|block| block.get("source")?.as_str()));
         let has_devices = self.config.get("devices").is_some_and(|devices| devices.as_array().is_none_or(|all| !all.is_empty()));
         crate::validate::runs_images(&self.driver) && (has_devices || sources.any(|source| source.starts_with('/')))
     }

@@ -1,7 +1,7 @@
 //! Namespaces, which partition jobs and their data, and node pools, which partition nodes.
 
 use crate::{
-    Job, Namespace, StringMap, Value, acl::pattern::fits, container_network::is_isolated, ids::DEFAULT_NODE_POOL, report::quoted,
+    Job, Namespace, StringMap, Value, acl::pattern::matches_glob, container_network::is_isolated, ids::DEFAULT_NODE_POOL, report::quoted,
     scheduler_config::SchedulerAlgorithm,
 };
 
@@ -116,7 +116,7 @@ impl NamespaceSpec {
     /// Whether jobs and volumes may use this pool.
     pub fn allows_pool(&self, pool: &str) -> bool {
         let Some(pools) = self.node_pools.as_ref().filter(|_| pool != self.default_pool()) else { return true };
-        let matches = |patterns: &[String]| patterns.iter().any(|pattern| fits(pattern, pool));
+        let matches = |patterns: &[String]| patterns.iter().any(|pattern| matches_glob(pattern, pool));
         // `all` would include the nodes of the denied pools.
         let is_denied = matches(&pools.denied) || (pool == crate::ids::ALL_NODE_POOL && !pools.denied.is_empty());
         pools.allowed.as_deref().is_none_or(matches) && !is_denied

@@ -197,8 +197,8 @@ impl Timestamp {
         self.0 == 0
     }
     /// This timestamp plus `duration`, saturating.
-    pub const fn plus(self, span: Nanos) -> Timestamp {
-        Timestamp(self.0.saturating_add(span.0))
+    pub const fn plus(self, duration: Nanos) -> Timestamp {
+        Timestamp(self.0.saturating_add(duration.0))
     }
     /// The time elapsed since `earlier`; negative if `earlier` is later.
     pub const fn since(self, earlier: Timestamp) -> Nanos {
@@ -257,7 +257,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn spans_read_like_gos() {
+    fn durations_parse_like_go() {
         for (text, want) in [
             ("0", 0),
             ("30s", 30_000_000_000),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_print_like_gos() {
+    fn durations_format_like_go() {
         for (n, want) in [
             (0, "0s"),
             (7, "7ns"),
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_rfc3339_in_json_and_integers_in_messagepack() {
+    fn timestamps_are_rfc3339_in_json_and_integers_in_messagepack() {
         let t = Timestamp(1_700_000_000_123_000_000);
         assert_eq!(serde_json::to_string(&t).unwrap(), "\"2023-11-14T22:13:20.123Z\"");
         assert_eq!(serde_json::to_string(&Timestamp::NEVER).unwrap(), "\"0001-01-01T00:00:00Z\"");
@@ -304,15 +304,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn spans_survive_text(n in (i64::MIN + 1)..i64::MAX) {
+        fn durations_round_trip_through_text(n in (i64::MIN + 1)..i64::MAX) {
             prop_assert_eq!(Nanos::parse(&Nanos(n).to_string()), Ok(Nanos(n)));
         }
         #[test]
-        fn any_text_is_refused_or_read(s in ".{0,40}") {
+        fn parse_never_panics(s in ".{0,40}") {
             let _ = Nanos::parse(&s);
         }
         #[test]
-        fn moments_survive_json(n in 1i64..4_000_000_000_000_000_000) {
+        fn timestamps_round_trip_through_json(n in 1i64..4_000_000_000_000_000_000) {
             let t = Timestamp(n);
             prop_assert_eq!(serde_json::from_str::<Timestamp>(&serde_json::to_string(&t).unwrap()).unwrap(), t);
         }

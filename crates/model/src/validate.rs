@@ -13,7 +13,7 @@ mod csi;
 mod driver;
 mod exposure;
 pub(crate) use driver::runs_images;
-pub use driver::{OWN_DRIVERS, port_number};
+pub use driver::{BUILTIN_DRIVERS, port_number};
 mod group;
 mod job;
 mod names;
@@ -28,7 +28,7 @@ mod template;
 mod volume;
 
 pub use names::SIGNALS;
-pub use volume::place as mount_place;
+pub use volume::mount_path;
 
 use crate::{
     Job,
@@ -81,14 +81,14 @@ pub struct ValidationErrors(pub Vec<String>);
 /// Every problem that was found, in the order of the job file.
 pub fn validate(job: &Job) -> Result<Warnings, ValidationErrors> {
     let mut report = Report::default();
-    let (size, patterns) = (encoded_size(job), patterns(job));
+    let (size, patterns) = (encoded_size(job), count_patterns(job));
     // Skip all other checks if one of these limits is exceeded, so that rejecting any job stays cheap.
     if size > MAX_JOB_BYTES {
-        report.say(format_args!(
+        report.error(format_args!(
             "the job must be at most {MAX_JOB_BYTES} bytes of JSON (it is {size}); move large texts into files that tasks fetch"
         ));
     } else if patterns > MAX_PATTERNS {
-        report.say(format_args!(
+        report.error(format_args!(
             "at most {MAX_PATTERNS} regular expressions are allowed in constraints and affinities (there are {patterns}); use set_contains_any"
         ));
     } else {
@@ -104,30 +104,30 @@ pub(crate) fn node_constraints(list: &[Constraint]) -> Vec<String> {
     let mut report = Report::default();
     constraint::constraints(&mut report, list);
     for c in list.iter().filter(|c| c.operand.starts_with("distinct_")) {
-        report.line(format!("constraint {:?} only applies to task groups; remove it", c.operand));
+        report.push_line(format!("constraint {:?} only applies to task groups; remove it", c.operand));
     }
     report.into_lines()
 }
 
 /// Counts the regular expressions in the constraints and affinities of the job, its groups, their tasks and their devices.
-fn patterns(job: &Job) -> usize {
-    let of = |constraints: &[Constraint], affinities: &[Affinity]| {
+fn count_patterns(job: &Job) -> usize {
+    let count_in = |constraints: &[Constraint], affinities: &[Affinity]| {
         let operators = constraints.iter().map(|c| &c.operand).chain(affinities.iter().map(|a| &a.operand));
         operators.filter(|o| *o == constraint::REGEXP).count()
     };
     let groups = job.task_groups.iter();
     let tasks = groups.clone().flat_map(|g| &g.tasks);
     let devices = tasks.clone().filter_map(|t| t.resources.as_ref()).flat_map(|r| &r.devices);
-    of(&job.constraints, &job.affinities)
-        + groups.map(|g| of(&g.constraints, &g.affinities)).sum::<usize>()
-        + tasks.map(|t| of(&t.constraints, &t.affinities)).sum::<usize>()
-        + devices.map(|d| of(&d.constraints, &d.affinities)).sum::<usize>()
+    count_in(&job.constraints, &job.affinities)
+        + groups.map(|g| count_in(&g.constraints, &g.affinities)).sum::<usize>()
+        + tasks.map(|t| count_in(&t.constraints, &t.affinities)).sum::<usize>()
+        + devices.map(|d| count_in(&d.constraints, &d.affinities)).sum::<usize>()
 }
 
 /// The size of the job's JSON, in bytes. Encoding cannot fail: all keys are strings and all numbers finite.
 fn encoded_size(job: &Job) -> usize {
-    struct Count(usize);
-    impl std::io::Write for Count {
+    struct ByteCounter(usize);
+    impl std::io::Write for ByteCounter {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             self.0 += bytes.len();
             Ok(bytes.len())
@@ -136,7 +136,7 @@ fn encoded_size(job: &Job) -> usize {
             Ok(())
         }
     }
-    let mut count = Count(0);
+    let mut count = ByteCounter(0);
     match serde_json::to_writer(&mut count, job) {
         Ok(()) => count.0,
         Err(_) => usize::MAX,

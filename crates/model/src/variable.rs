@@ -57,13 +57,13 @@ pub enum VariableError {
     NoPath,
     /// The path is too long.
     #[error("the path of the variable has {0} bytes, and at most {MAX_PATH_BYTES} are allowed")]
-    LongPath(usize),
+    PathTooLong(usize),
     /// The path contains an invalid character.
     #[error("the path {0:?} has characters that are not allowed: a path consists of letters, digits and - _ ~ /")]
-    Characters(String),
+    InvalidCharacters(String),
     /// The path has a leading, trailing or repeated slash.
     #[error("the path {0:?} has an empty segment: remove leading, trailing and repeated slashes")]
-    EmptyPart(String),
+    EmptySegment(String),
     /// The path is reserved.
     #[error(
         "the path {0:?} is reserved: below \"nomad/\" there are nomad/jobs, nomad/jobs/JOB, nomad/jobs/JOB/GROUP, nomad/jobs/JOB/GROUP/TASK and \
@@ -78,7 +78,7 @@ pub enum VariableError {
     EmptyKey,
     /// The items are too large.
     #[error("the variable's keys and values have {0} bytes together, and at most {MAX_ITEMS_BYTES} are allowed")]
-    Large(usize),
+    TooLarge(usize),
 }
 
 /// Validates a variable's path.
@@ -90,14 +90,14 @@ pub fn check_path(path: &str) -> Result<(), VariableError> {
         return Err(VariableError::NoPath);
     }
     if path.len() > MAX_PATH_BYTES {
-        return Err(VariableError::LongPath(path.len()));
+        return Err(VariableError::PathTooLong(path.len()));
     }
     if !path.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_~/".contains(&b)) {
-        return Err(VariableError::Characters(path.to_owned()));
+        return Err(VariableError::InvalidCharacters(path.to_owned()));
     }
     let parts: Vec<&str> = path.split('/').collect();
     if parts.contains(&"") {
-        return Err(VariableError::EmptyPart(path.to_owned()));
+        return Err(VariableError::EmptySegment(path.to_owned()));
     }
     match parts.as_slice() {
         ["nomad", "jobs"] | ["nomad", "jobs", _] | ["nomad", "jobs", _, _] | ["nomad", "jobs", _, _, _] => Ok(()),
@@ -109,7 +109,7 @@ pub fn check_path(path: &str) -> Result<(), VariableError> {
 
 /// The variable paths that a task may read in its job's namespace, most general first. The list stops before a name with a slash, which
 /// could reach another job's variables.
-pub fn paths_of_task(job: &str, group: &str, task: &str) -> Vec<String> {
+pub fn task_variable_paths(job: &str, group: &str, task: &str) -> Vec<String> {
     let mut path = "nomad/jobs".to_owned();
     let mut paths = vec![path.clone()];
     for name in [job, group, task] {
@@ -134,7 +134,7 @@ pub fn check_items(items: &StringMap) -> Result<(), VariableError> {
         return Err(VariableError::EmptyKey);
     }
     let bytes = items.iter().map(|(key, value)| key.len() + value.len()).sum();
-    if bytes > MAX_ITEMS_BYTES { Err(VariableError::Large(bytes)) } else { Ok(()) }
+    if bytes > MAX_ITEMS_BYTES { Err(VariableError::TooLarge(bytes)) } else { Ok(()) }
 }
 
 /// Encodes items as the plaintext to encrypt.
@@ -159,12 +159,12 @@ mod tests {
             assert_eq!(check_path(path), Ok(()), "{path}");
         }
         assert_eq!(check_path(""), Err(VariableError::NoPath));
-        assert_eq!(check_path(&"x".repeat(MAX_PATH_BYTES + 1)), Err(VariableError::LongPath(MAX_PATH_BYTES + 1)));
+        assert_eq!(check_path(&"x".repeat(MAX_PATH_BYTES + 1)), Err(VariableError::PathTooLong(MAX_PATH_BYTES + 1)));
         for path in ["a b", "a.b", "ä", "a\0b", "a%2Fb"] {
-            assert_eq!(check_path(path), Err(VariableError::Characters(path.to_owned())), "{path}");
+            assert_eq!(check_path(path), Err(VariableError::InvalidCharacters(path.to_owned())), "{path}");
         }
         for path in ["/", "/a", "a/", "a//b"] {
-            assert_eq!(check_path(path), Err(VariableError::EmptyPart(path.to_owned())), "{path}");
+            assert_eq!(check_path(path), Err(VariableError::EmptySegment(path.to_owned())), "{path}");
         }
         for path in ["nomad", "nomad/x", "nomad/jobs/j/g/t/x", "nomad/job-templates", "nomad/job-templates/a/b"] {
             assert_eq!(check_path(path), Err(VariableError::Reserved(path.to_owned())), "{path}");
@@ -172,10 +172,10 @@ mod tests {
     }
 
     #[test]
-    fn a_task_reads_what_is_of_its_own_job() {
-        assert_eq!(paths_of_task("j", "g", "t"), ["nomad/jobs", "nomad/jobs/j", "nomad/jobs/j/g", "nomad/jobs/j/g/t"]);
-        assert_eq!(paths_of_task("other/g", "g", "t"), ["nomad/jobs"]);
-        assert_eq!(paths_of_task("j", "", "t"), ["nomad/jobs", "nomad/jobs/j"]);
+    fn task_paths_stay_within_its_job() {
+        assert_eq!(task_variable_paths("j", "g", "t"), ["nomad/jobs", "nomad/jobs/j", "nomad/jobs/j/g", "nomad/jobs/j/g/t"]);
+        assert_eq!(task_variable_paths("other/g", "g", "t"), ["nomad/jobs"]);
+        assert_eq!(task_variable_paths("j", "", "t"), ["nomad/jobs", "nomad/jobs/j"]);
     }
 
     #[test]
@@ -184,14 +184,14 @@ mod tests {
         assert_eq!(check_items(&items(&[])), Err(VariableError::NoItems));
         assert_eq!(check_items(&items(&[("", "x")])), Err(VariableError::EmptyKey));
         assert_eq!(check_items(&items(&[("k", &"v".repeat(MAX_ITEMS_BYTES - 1))])), Ok(()));
-        assert_eq!(check_items(&items(&[("k", &"v".repeat(MAX_ITEMS_BYTES))])), Err(VariableError::Large(MAX_ITEMS_BYTES + 1)));
+        assert_eq!(check_items(&items(&[("k", &"v".repeat(MAX_ITEMS_BYTES))])), Err(VariableError::TooLarge(MAX_ITEMS_BYTES + 1)));
         let some = items(&[("a", "1"), ("b", "")]);
         assert_eq!(unpack(&pack(&some)), Some(some));
         assert_eq!(unpack(b"{"), None);
     }
 
     #[test]
-    fn a_seal_belongs_to_one_variable() {
+    fn encryption_context_is_unique_per_variable() {
         let key = |namespace: &str, path: &str| VariableKey { namespace: namespace.into(), path: path.to_owned() };
         assert_ne!(key("a", "b").context(), key("a", "c").context());
         assert_ne!(key("a", "b").context(), key("b", "b").context());

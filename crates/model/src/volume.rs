@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_allocation_has_a_volume_of_its_own_when_it_asks_for_one() {
+    fn per_alloc_appends_the_index_to_the_source() {
         let request = |per_alloc| VolumeRequest { source: "data".to_owned(), per_alloc, ..VolumeRequest::default() };
         assert_eq!(request(false).source_of(Some(3)), "data");
         assert_eq!([request(true).source_of(Some(3)), request(true).source_of(None)], ["data[3]", "data[0]"]);

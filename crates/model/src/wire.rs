@@ -64,7 +64,7 @@ impl de::Error for WireError {
 
 impl WireError {
     /// Sets the error's path, unless a deeper level already has.
-    fn under(mut self, path: &str) -> Self {
+    fn with_path(mut self, path: &str) -> Self {
         if self.path.is_empty() {
             path.clone_into(&mut self.path);
         }
@@ -83,7 +83,7 @@ impl<'u> Node<'u> {
     fn child(&self, value: Value, path: String) -> Node<'u> {
         Node { value, depth: self.depth + 1, path, unknown: self.unknown }
     }
-    fn wrong(&self, expected: &dyn de::Expected) -> WireError {
+    fn type_error(&self, expected: &dyn de::Expected) -> WireError {
         let found = match &self.value {
             Value::Null => "null".to_owned(),
             Value::Bool(b) => format!("the boolean {b}"),
@@ -126,7 +126,7 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
             Value::Array(_) => return self.deserialize_seq(visitor),
             Value::Object(_) => return self.deserialize_map(visitor),
         };
-        result.map_err(|e: WireError| e.under(&path))
+        result.map_err(|e: WireError| e.with_path(&path))
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, WireError> {
@@ -136,11 +136,11 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
     fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, WireError> {
         match self.value.take() {
             // Go encodes a nil slice as null.
-            Value::Null => visitor.visit_seq(Items { node: &self, items: Vec::new().into_iter(), at: 0 }),
-            Value::Array(items) => visitor.visit_seq(Items { node: &self, items: items.into_iter(), at: 0 }),
+            Value::Null => visitor.visit_seq(Items { node: &self, items: Vec::new().into_iter(), index: 0 }),
+            Value::Array(items) => visitor.visit_seq(Items { node: &self, items: items.into_iter(), index: 0 }),
             other => {
                 self.value = other;
-                Err(self.wrong(&"a list"))
+                Err(self.type_error(&"a list"))
             }
         }
     }
@@ -153,7 +153,7 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
             Value::Object(map) => visitor.visit_map(Entries { node: &self, fields: None, entries: map.into_iter(), next: None }),
             other => {
                 self.value = other;
-                Err(self.wrong(&"an object"))
+                Err(self.type_error(&"an object"))
             }
         }
     }
@@ -174,7 +174,7 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
             Value::Object(map) => visitor.visit_map(Entries { node: &self, fields: Some(fields), entries: map.into_iter(), next: None }),
             other => {
                 self.value = other;
-                Err(self.wrong(&"an object"))
+                Err(self.type_error(&"an object"))
             }
         }
     }
@@ -191,7 +191,7 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
     ) -> Result<V::Value, WireError> {
         match self.value {
             Value::String(s) => visitor.visit_enum(s.into_deserializer()),
-            _ => Err(self.wrong(&"text")),
+            _ => Err(self.type_error(&"text")),
         }
     }
 
@@ -222,16 +222,16 @@ impl<'de> de::Deserializer<'de> for Node<'_> {
 struct Items<'n, 'u> {
     node: &'n Node<'u>,
     items: std::vec::IntoIter<Value>,
-    at: usize,
+    index: usize,
 }
 
 impl<'de> de::SeqAccess<'de> for Items<'_, '_> {
     type Error = WireError;
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, WireError> {
         let Some(item) = self.items.next() else { return Ok(None) };
-        let path = format!("{}[{}]", self.node.path, self.at);
-        self.at += 1;
-        seed.deserialize(self.node.child(item, path.clone())).map(Some).map_err(|e| e.under(&path))
+        let path = format!("{}[{}]", self.node.path, self.index);
+        self.index += 1;
+        seed.deserialize(self.node.child(item, path.clone())).map(Some).map_err(|e| e.with_path(&path))
     }
     fn size_hint(&self) -> Option<usize> {
         Some(self.items.len().min(1024))
@@ -250,11 +250,11 @@ impl Entries<'_, '_> {
     fn path_of(&self, key: &str) -> String {
         if self.node.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.node.path) }
     }
-    fn note_unknown(&self, key: &str, fields: &[&str]) {
+    fn record_unknown(&self, key: &str, fields: &[&str]) {
         let mut unknown = self.node.unknown.borrow_mut();
         if unknown.len() < MAX_UNKNOWN {
-            let near = nearest(key, fields).map(|n| format!(" (did you mean {n}?)")).unwrap_or_default();
-            unknown.push(format!("{}{near}", self.path_of(key)));
+            let suggestion = nearest(key, fields).map(|n| format!(" (did you mean {n}?)")).unwrap_or_default();
+            unknown.push(format!("{}{suggestion}", self.path_of(key)));
         }
     }
 }
@@ -267,10 +267,10 @@ impl<'de> de::MapAccess<'de> for Entries<'_, '_> {
             let Some(fields) = self.fields else {
                 self.next = Some((key.clone(), value));
                 let path = self.path_of(&key);
-                return seed.deserialize(de::value::StringDeserializer::<WireError>::new(key)).map(Some).map_err(|e| e.under(&path));
+                return seed.deserialize(de::value::StringDeserializer::<WireError>::new(key)).map(Some).map_err(|e| e.with_path(&path));
             };
             let Some(field) = fields.iter().find(|f| **f == key).or_else(|| fields.iter().find(|f| f.eq_ignore_ascii_case(&key))) else {
-                self.note_unknown(&key, fields);
+                self.record_unknown(&key, fields);
                 continue;
             };
             if value.is_null() {
@@ -285,7 +285,7 @@ impl<'de> de::MapAccess<'de> for Entries<'_, '_> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, WireError> {
         let (key, value) = self.next.take().ok_or_else(|| de::Error::custom("a value was asked for before its key"))?;
         let path = self.path_of(&key);
-        seed.deserialize(self.node.child(value, path.clone())).map_err(|e| e.under(&path))
+        seed.deserialize(self.node.child(value, path.clone())).map_err(|e| e.with_path(&path))
     }
 }
 
@@ -293,14 +293,14 @@ impl<'de> de::MapAccess<'de> for Entries<'_, '_> {
 pub fn nearest<'a>(key: &str, fields: &[&'a str]) -> Option<&'a str> {
     fields
         .iter()
-        .map(|f| (distance(&key.to_ascii_lowercase(), &f.to_ascii_lowercase()), *f))
+        .map(|f| (edit_distance(&key.to_ascii_lowercase(), &f.to_ascii_lowercase()), *f))
         .filter(|(d, f)| *d <= 2 && *d < f.len())
         .min()
         .map(|(_, f)| f)
 }
 
 /// Levenshtein distance. Inputs are truncated to 64 characters to bound the cost of malicious input.
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().take(64).collect(), b.chars().take(64).collect());
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, ca) in a.iter().enumerate() {
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_place() {
+    fn errors_include_the_path() {
         let e = from_value::<Job>(json!({"TaskGroups": [{}, {"Tasks": [{"Resources": {"CPU": "much"}}]}]})).unwrap_err();
         assert_eq!(e.path, "TaskGroups[1].Tasks[0].Resources.CPU");
         assert!(e.to_string().contains("invalid type: string \"much\", expected i64"), "{e}");
@@ -375,7 +375,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_refused_or_read(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = from_slice::<Job>(&bytes);
         }
     }

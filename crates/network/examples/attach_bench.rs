@@ -62,11 +62,11 @@ async fn measure(config: NetworkConfig, count: usize) {
     let settled = start.elapsed();
     assert!(network.audit().await.unwrap().is_clean());
     network.close().await.unwrap();
-    table(count, &attached, &detached);
+    print_table(count, &attached, &detached);
     println!("open again with {count} known: {reopened:.2?}; last links gone after: {settled:.2?}");
 }
 
-fn table(count: usize, attached: &[Duration], detached: &[Duration]) {
+fn print_table(count: usize, attached: &[Duration], detached: &[Duration]) {
     println!("fastest, median and slowest of the {WINDOW} around the n-th, in ms");
     println!("{:>6}   {:^26}   {:^26}", "n", "attach", "detach");
     for n in [1, 100, 1_000].into_iter().filter(|n| *n <= count) {

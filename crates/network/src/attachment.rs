@@ -157,9 +157,9 @@ pub(crate) struct Port {
 
 /// Validates an ID, which is also used as a file name.
 pub(crate) fn check_id(id: &str) -> Result<(), RequestError> {
-    let good =
+    let is_valid =
         (1..=MAX_ID).contains(&id.len()) && !id.starts_with('.') && id.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
-    if good { Ok(()) } else { Err(RequestError::Id(id.chars().take(MAX_ID + 1).collect())) }
+    if is_valid { Ok(()) } else { Err(RequestError::Id(id.chars().take(MAX_ID + 1).collect())) }
 }
 
 /// Validates and normalizes a request's port maps.
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hostile_id_makes_a_short_message() {
+    fn oversized_id_is_truncated_in_the_error() {
         assert!(check_id(&"x".repeat(1 << 20)).unwrap_err().to_string().len() < 256);
     }
 
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn one_number_may_serve_both_protocols() {
+    fn one_port_may_serve_both_protocols() {
         let udp = PortMap { protocol: Protocol::Udp, ..map(None, 53) };
         assert_eq!(check_ports("a", &[map(None, 53), udp]).unwrap().len(), 2);
     }

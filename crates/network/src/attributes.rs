@@ -76,12 +76,12 @@ pub(crate) fn u32_be(value: &[u8]) -> Option<u32> {
     value.first_chunk().map(|bytes| u32::from_be_bytes(*bytes))
 }
 
-pub(crate) fn u16_ne(buffer: &[u8], at: usize) -> Option<u16> {
-    buffer.get(at..)?.first_chunk().map(|bytes| u16::from_ne_bytes(*bytes))
+pub(crate) fn u16_ne(buffer: &[u8], offset: usize) -> Option<u16> {
+    buffer.get(offset..)?.first_chunk().map(|bytes| u16::from_ne_bytes(*bytes))
 }
 
-pub(crate) fn u32_ne(buffer: &[u8], at: usize) -> Option<u32> {
-    buffer.get(at..)?.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes))
+pub(crate) fn u32_ne(buffer: &[u8], offset: usize) -> Option<u32> {
+    buffer.get(offset..)?.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes))
 }
 
 #[cfg(test)]
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_are_found_behind_padding_and_without_flags() {
+    fn padding_and_type_flags_are_skipped() {
         let mut buffer = attribute(1, b"abc\0d");
         buffer.extend(attribute(2 | 0x8000, &7u32.to_be_bytes()));
         assert_eq!(find(&buffer, 1).map(text), Some("abc".into()));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_lie_end_the_walk() {
+    fn invalid_lengths_stop_parsing() {
         assert_eq!(attributes(&[3, 0, 1, 0]).count(), 0);
         assert_eq!(attributes(&[9, 0, 1, 0, 0, 0, 0, 0]).count(), 0);
         assert_eq!(attributes(&[0, 0, 0, 0, 0, 0, 0, 0]).count(), 0);
@@ -117,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic_or_loop(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn parsers_never_panic_or_loop(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             prop_assert!(attributes(&bytes).count() <= bytes.len());
             prop_assert!(frames(&bytes).filter(|f| f.status().is_some()).count() <= bytes.len());
             prop_assert!(netfilter_attributes(&bytes).count() <= bytes.len());

@@ -98,12 +98,12 @@ pub enum ConfigError {
     )]
     SubnetSize(Subnet),
     /// The address has host bits set.
-    #[error("subnet {given} has host bits set: did you mean {meant}?")]
+    #[error("subnet {given} has host bits set: did you mean {suggested}?")]
     SubnetHostBits {
         /// As configured.
         given: Subnet,
         /// The network that contains it.
-        meant: Subnet,
+        suggested: Subnet,
     },
     /// The subnet is not in a usable unicast range.
     #[error("subnet {0} is not usable: it lies in a loopback, link-local, multicast or reserved range")]
@@ -198,8 +198,8 @@ impl Subnet {
         }
         let network = Ipv4Addr::from_bits(self.network.to_bits() & self.mask().to_bits());
         if network != self.network {
-            let meant = Self { network, ..self };
-            return Err(ConfigError::SubnetHostBits { given: self, meant });
+            let suggested = Self { network, ..self };
+            return Err(ConfigError::SubnetHostBits { given: self, suggested });
         }
         let first = self.network;
         let unusable = first.octets()[0] == 0 || first.octets()[0] >= 224 || first.is_loopback() || first.is_link_local();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn interface_names_end_at_fifteen_bytes() {
+    fn interface_names_are_limited_to_fifteen_bytes() {
         let named = |n: usize| NetworkConfig { bridge: "b".repeat(n), ..Default::default() };
         named(MAX_INTERFACE_NAME).validate().unwrap();
         assert!(matches!(named(MAX_INTERFACE_NAME + 1).validate(), Err(ConfigError::Bridge(_))));
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_could_escape_their_place_are_refused() {
+    fn unsafe_names_are_refused() {
         for name in ["a/b", "..", "lo", "a b", "é"] {
             let config = NetworkConfig { bridge: name.into(), ..Default::default() };
             assert!(config.validate().is_err(), "{name}");
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn host_bits_are_answered_with_the_network_that_was_meant() {
+    fn host_bits_error_suggests_the_network() {
         let error = with_subnet("172.26.65.7/20").unwrap_err();
         assert_eq!(error.to_string(), "subnet 172.26.65.7/20 has host bits set: did you mean 172.26.64.0/20?");
     }
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn arithmetic_of_a_subnet() {
+    fn subnet_arithmetic() {
         let subnet: Subnet = "172.26.64.0/20".parse().unwrap();
         assert_eq!(subnet.mask(), Ipv4Addr::new(255, 255, 240, 0));
         assert_eq!(subnet.gateway(), Ipv4Addr::new(172, 26, 64, 1));

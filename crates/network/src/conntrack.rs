@@ -27,7 +27,7 @@ const FEATURE: &str = "CONFIG_NF_CT_NETLINK (module nf_conntrack_netlink)";
 
 /// Selects the conntrack entries to flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stale {
+pub(crate) enum StaleFilter {
     /// All connections from and to a detached allocation.
     Allocation(IpAddr),
     /// Connections that left the subnet for another machine without source NAT.
@@ -45,7 +45,7 @@ pub(crate) enum Stale {
     },
 }
 
-impl Stale {
+impl StaleFilter {
     /// The entries that become stale when these ports are published.
     pub(crate) fn by_publishing(ports: &[Port]) -> Vec<Self> {
         let udp = ports.iter().filter(|port| port.protocol == Protocol::Udp);
@@ -53,26 +53,27 @@ impl Stale {
     }
 
     /// Whether this filter selects `connection`. `local` lists the host's addresses.
-    pub(crate) fn covers(&self, connection: &Connection, local: &[IpAddr]) -> bool {
+    pub(crate) fn matches(&self, connection: &Connection, local: &[IpAddr]) -> bool {
         match *self {
-            Self::Allocation(address) => connection.source == address || connection.answered_by == address,
+            Self::Allocation(address) => connection.source == address || connection.reply_source == address,
             Self::Unmasqueraded(subnet) => {
-                let leaves = !subnet.contains(connection.answered_by) && !local.contains(&connection.answered_by);
+                let leaves = !subnet.contains(connection.reply_source) && !local.contains(&connection.reply_source);
                 leaves && subnet.contains(connection.source) && !connection.has_source_nat
             }
             Self::Withdrawn { service, backend } => {
-                let is_backend = connection.answered_by == *backend.ip() && connection.answered_from == backend.port();
+                let is_backend = connection.reply_source == *backend.ip() && connection.reply_port == backend.port();
                 is_backend && connection.destination == service && connection.protocol == Protocol::Udp.number()
             }
-            Self::Unanswered(host) => connection.answered_by == host && connection.destination != host && !connection.has_response,
+            Self::Unanswered(host) => connection.reply_source == host && connection.destination != host && !connection.has_response,
             Self::Untranslated { host_port, host_ip } => {
-                let here = match host_ip {
+                let is_local = match host_ip {
                     Some(ip) => connection.destination == ip,
                     None => local.contains(&connection.destination),
                 };
-                here && connection.protocol == Protocol::Udp.number()
+                is_local
+                    && connection.protocol == Protocol::Udp.number()
                     && connection.destination_port == host_port
-                    && connection.answered_by == connection.destination
+                    && connection.reply_source == connection.destination
             }
         }
     }
@@ -86,8 +87,8 @@ pub(crate) struct Connection {
     pub(crate) destination_port: u16,
     pub(crate) protocol: u8,
     /// The source of the reply tuple. It differs from `destination` after DNAT.
-    pub(crate) answered_by: IpAddr,
-    answered_from: u16,
+    pub(crate) reply_source: IpAddr,
+    reply_port: u16,
     has_source_nat: bool,
     has_response: bool,
     /// The raw attributes that identify the entry to the kernel.
@@ -111,7 +112,7 @@ pub(crate) fn delete_connection(connection: &Connection) -> Request {
 
 /// Parses an entry from the response to [`dump_connections`]; `None` if it is malformed.
 pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
-    let attribute = |wanted| netfilter_attributes(payload).find(|(k, _)| *k == wanted).map(|(_, v)| v);
+    let attribute = |attribute_kind| netfilter_attributes(payload).find(|(k, _)| *k == attribute_kind).map(|(_, v)| v);
     let original = tuple(attribute(TUPLE_ORIGINAL)?)?;
     let reply = tuple(attribute(TUPLE_REPLY)?)?;
     let identity = [TUPLE_ORIGINAL, ID, ZONE].into_iter().filter_map(|kind| Some((kind, attribute(kind)?.to_vec()))).collect();
@@ -120,8 +121,8 @@ pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
         destination: original.destination,
         destination_port: original.destination_port,
         protocol: original.protocol,
-        answered_by: reply.source,
-        answered_from: reply.source_port,
+        reply_source: reply.source,
+        reply_port: reply.source_port,
         has_source_nat: reply.destination != original.source,
         has_response: attribute(STATUS).and_then(u32_be).is_none_or(|status| status & STATUS_SEEN_REPLY != 0),
         identity,
@@ -175,15 +176,15 @@ mod tests {
     const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
     const ALLOCATION: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(172, 26, 64, 2));
 
-    fn connection(source: IpAddr, destination: IpAddr, answered_by: IpAddr) -> Connection {
+    fn connection(source: IpAddr, destination: IpAddr, reply_source: IpAddr) -> Connection {
         let (destination_port, protocol) = (53, 17);
         Connection {
             source,
             destination,
             destination_port,
             protocol,
-            answered_by,
-            answered_from: destination_port,
+            reply_source,
+            reply_port: destination_port,
             has_source_nat: false,
             has_response: false,
             identity: vec![],
@@ -207,15 +208,15 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_read_and_named_by_what_was_read() {
+    fn parsed_connection_is_deleted_by_its_identity() {
         let mut payload = vec![2, 0, 0, 0];
         payload.extend(tuple_of(TUPLE_ORIGINAL, CLIENT, HOST));
         payload.extend(tuple_of(TUPLE_REPLY, ALLOCATION, CLIENT));
         payload.extend(nested(ID, &[vec![1, 2, 3, 4]]));
-        let read = parse_connection(&payload).unwrap();
-        assert_eq!((read.source, read.destination, read.answered_by), (CLIENT, HOST, ALLOCATION));
-        assert_eq!((read.protocol, read.destination_port), (17, 53));
-        let delete = delete_connection(&read);
+        let parsed = parse_connection(&payload).unwrap();
+        assert_eq!((parsed.source, parsed.destination, parsed.reply_source), (CLIENT, HOST, ALLOCATION));
+        assert_eq!((parsed.protocol, parsed.destination_port), (17, 53));
+        let delete = delete_connection(&parsed);
         let frame = frames(delete.bytes()).next().unwrap();
         assert_eq!(frame.kind, 0x102);
         let original = netfilter_attributes(frame.payload).next().unwrap();
@@ -225,39 +226,39 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_no_connection() {
+    fn garbage_does_not_parse() {
         assert_eq!(parse_connection(&[]), None);
         assert_eq!(parse_connection(&[0xff; 80]), None);
     }
 
     #[test]
-    fn everything_of_an_allocation_is_stale_when_it_goes() {
-        let stale = Stale::Allocation(ALLOCATION);
-        assert!(stale.covers(&connection(CLIENT, HOST, ALLOCATION), &[]));
-        assert!(stale.covers(&connection(ALLOCATION, CLIENT, CLIENT), &[]));
-        assert!(!stale.covers(&connection(CLIENT, HOST, HOST), &[]));
+    fn all_connections_of_a_detached_allocation_are_stale() {
+        let stale = StaleFilter::Allocation(ALLOCATION);
+        assert!(stale.matches(&connection(CLIENT, HOST, ALLOCATION), &[]));
+        assert!(stale.matches(&connection(ALLOCATION, CLIENT, CLIENT), &[]));
+        assert!(!stale.matches(&connection(CLIENT, HOST, HOST), &[]));
     }
 
     #[test]
     fn only_untranslated_packets_to_this_host_are_stale_when_a_port_is_published() {
-        let all = Stale::Untranslated { host_port: 53, host_ip: None };
-        assert!(all.covers(&connection(CLIENT, HOST, HOST), &[HOST]));
+        let all = StaleFilter::Untranslated { host_port: 53, host_ip: None };
+        assert!(all.matches(&connection(CLIENT, HOST, HOST), &[HOST]));
         // Already translated, to this allocation or another.
-        assert!(!all.covers(&connection(CLIENT, HOST, ALLOCATION), &[HOST]));
+        assert!(!all.matches(&connection(CLIENT, HOST, ALLOCATION), &[HOST]));
         // Forwarded traffic, such as a DNS query that passes through this host.
-        assert!(!all.covers(&connection(ALLOCATION, CLIENT, CLIENT), &[HOST]));
+        assert!(!all.matches(&connection(ALLOCATION, CLIENT, CLIENT), &[HOST]));
         let other_port = Connection { destination_port: 54, ..connection(CLIENT, HOST, HOST) };
-        assert!(!all.covers(&other_port, &[HOST]));
+        assert!(!all.matches(&other_port, &[HOST]));
         let tcp = Connection { protocol: 6, ..connection(CLIENT, HOST, HOST) };
-        assert!(!all.covers(&tcp, &[HOST]));
-        let one = Stale::Untranslated { host_port: 53, host_ip: Some(IpAddr::from([127, 0, 0, 1])) };
-        assert!(!one.covers(&connection(CLIENT, HOST, HOST), &[HOST]));
+        assert!(!all.matches(&tcp, &[HOST]));
+        let one = StaleFilter::Untranslated { host_port: 53, host_ip: Some(IpAddr::from([127, 0, 0, 1])) };
+        assert!(!one.matches(&connection(CLIENT, HOST, HOST), &[HOST]));
     }
 
     #[test]
     fn publishing_tcp_makes_nothing_stale() {
         let port = |protocol| Port { protocol, host_port: 53, host_ip: None, container_port: 53 };
-        assert!(Stale::by_publishing(&[port(Protocol::Tcp)]).is_empty());
-        assert_eq!(Stale::by_publishing(&[port(Protocol::Udp)]).len(), 1);
+        assert!(StaleFilter::by_publishing(&[port(Protocol::Tcp)]).is_empty());
+        assert_eq!(StaleFilter::by_publishing(&[port(Protocol::Udp)]).len(), 1);
     }
 }

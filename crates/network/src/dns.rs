@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use crate::actor::NetworkActor;
 use crate::attachment::Port;
 use crate::error::{AttachError, KernelError};
 use crate::host;
 use crate::nft::{self, Ruleset};
-use crate::owner::Owner;
 
 /// The port to which queries are sent.
 pub const DNS_PORT: u16 = 53;
@@ -28,7 +28,7 @@ pub(crate) struct Dns {
     structure: Vec<Vec<u8>>,
 }
 
-impl Owner {
+impl NetworkActor {
     pub(crate) fn dns_table(&self) -> String {
         format!("{}-dns", self.config.table)
     }

@@ -34,12 +34,12 @@ pub enum KernelError {
         source: io::Error,
     },
     /// The kernel did not respond in time.
-    #[error("cannot {operation}: no response from the kernel within {deadline:?}")]
-    Deadline {
+    #[error("cannot {operation}: no response from the kernel within {timeout:?}")]
+    Timeout {
         /// The operation and its object.
         operation: String,
         /// The timeout.
-        deadline: Duration,
+        timeout: Duration,
     },
     /// The kernel's response could not be parsed.
     #[error("cannot {operation}: the kernel's response is malformed")]
@@ -86,7 +86,7 @@ pub enum Unavailable {
     Closed,
     /// The request timed out. An attach that still completes later is rolled back.
     #[error("the network did not respond within {0:?}")]
-    Deadline(Duration),
+    Timeout(Duration),
 }
 
 /// Failure to open the network.
@@ -165,7 +165,7 @@ pub enum AttachError {
     Request(#[from] RequestError),
     /// The ID is already attached.
     #[error("allocation {0} is attached already: detach it first")]
-    Attached(String),
+    AlreadyAttached(String),
     /// The host port is already in use.
     #[error("port {port}/{protocol}{on} is already in use by {holder}", on = on(*host_ip))]
     PortInUse {

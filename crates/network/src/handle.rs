@@ -6,19 +6,19 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use crate::actor::Command;
 use crate::attachment::{AttachRequest, Attachment};
 use crate::config::NetworkConfig;
 use crate::dns::DnsRules;
 use crate::error::{AttachError, KernelError, NetworkError, OpenError, Unavailable};
 use crate::inventory::Audit;
 use crate::open::{OpenReport, open};
-use crate::owner::Command;
 use crate::services::{Backend, ServiceError};
 
 /// Maximum number of queued commands. When the queue is full, callers wait.
-const WAITING_REQUESTS: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 /// Timeout of a request, including its time in the queue.
-const REQUEST_DEADLINE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The node's allocation network. Clones share state. Dropping the last clone stops the threads but leaves the kernel state in place,
 /// because workloads outlive the agent.
@@ -36,22 +36,22 @@ impl Network {
     /// If the configuration is invalid, a capability or kernel feature is missing, the subnet overlaps with another network on the host, or
     /// a kernel operation fails.
     pub async fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Self, OpenReport), OpenError> {
-        let (commands, inbox) = mpsc::channel(WAITING_REQUESTS);
-        let (reply, answer) = oneshot::channel();
+        let (commands, inbox) = mpsc::channel(QUEUE_CAPACITY);
+        let (reply, response) = oneshot::channel();
         let known = known.to_vec();
         std::thread::Builder::new()
             .name("floe-network".into())
             .spawn(move || match open(config, &known) {
-                Ok((owner, report)) => {
+                Ok((actor, report)) => {
                     if reply.send(Ok(report)).is_ok() {
-                        owner.run(inbox);
+                        actor.run(inbox);
                     }
                 }
                 // The caller may have stopped waiting.
                 Err(error) => drop(reply.send(Err(error))),
             })
             .map_err(|e| KernelError::refused("start the network's thread", e))?;
-        let report = answer.await.map_err(|_| Unavailable::Closed)??;
+        let report = response.await.map_err(|_| Unavailable::Closed)??;
         Ok((Self { commands }, report))
     }
 
@@ -61,7 +61,7 @@ impl Network {
     /// # Errors
     /// If the request is invalid, a port is in use, no address is free, or a kernel operation fails.
     pub async fn attach(&self, request: AttachRequest) -> Result<Attachment, AttachError> {
-        self.ask(|reply| Command::Attach(request, reply)).await?
+        self.call(|reply| Command::Attach(request, reply)).await?
     }
 
     /// Creates a namespace with only a loopback interface.
@@ -69,7 +69,7 @@ impl Network {
     /// # Errors
     /// If the ID is invalid or already attached, or a kernel operation fails.
     pub async fn attach_none(&self, id: &str) -> Result<Attachment, AttachError> {
-        self.ask(|reply| Command::AttachNone(id.to_owned(), reply)).await?
+        self.call(|reply| Command::AttachNone(id.to_owned(), reply)).await?
     }
 
     /// Unpublishes an attachment's ports and releases its namespace; both are done when this returns. The link disappears when the kernel
@@ -79,7 +79,7 @@ impl Network {
     /// # Errors
     /// If a kernel operation fails. The call can be retried.
     pub async fn detach(&self, id: &str) -> Result<(), NetworkError> {
-        self.ask(|reply| Command::Detach(id.to_owned(), reply)).await?
+        self.call(|reply| Command::Detach(id.to_owned(), reply)).await?
     }
 
     /// Replaces the published ports of an attachment; does nothing if it is not attached. Established connections continue.
@@ -87,7 +87,7 @@ impl Network {
     /// # Errors
     /// When a port is invalid or held by another attachment, or the kernel refuses.
     pub async fn republish(&self, request: AttachRequest) -> Result<(), AttachError> {
-        self.ask(|reply| Command::Republish(request, reply)).await?
+        self.call(|reply| Command::Republish(request, reply)).await?
     }
 
     /// Restores the table, the bridge and the sysctls if another program changed them. Returns one message for each host firewall that drops
@@ -97,7 +97,7 @@ impl Network {
     /// # Errors
     /// When a check or a repair fails; the next call tries again.
     pub async fn maintain(&self, uplinks: Vec<String>) -> Result<Vec<String>, OpenError> {
-        self.ask(|reply| Command::Maintain(uplinks, reply)).await?
+        self.call(|reply| Command::Maintain(uplinks, reply)).await?
     }
 
     /// Puts attachments into zones, as pairs of ID and zone; does nothing unless [`NetworkConfig::isolate`] is set. Call it for all known
@@ -106,7 +106,7 @@ impl Network {
     /// # Errors
     /// When the kernel refuses the rules.
     pub async fn set_zones(&self, zones: Vec<(String, String)>) -> Result<(), NetworkError> {
-        Ok(self.ask(|reply| Command::SetZones(zones, reply)).await??)
+        Ok(self.call(|reply| Command::SetZones(zones, reply)).await??)
     }
 
     /// Turns service addresses on with exactly these backends, or off with `None`.
@@ -114,7 +114,7 @@ impl Network {
     /// # Errors
     /// When the service subnet is in use, or the kernel refuses the rules.
     pub async fn start_services(&self, routes: Option<Vec<(Ipv4Addr, Vec<Backend>)>>) -> Result<(), ServiceError> {
-        self.ask(|reply| Command::StartServices(routes, reply)).await?
+        self.call(|reply| Command::StartServices(routes, reply)).await?
     }
 
     /// Replaces the backends of these service addresses. An address without any refuses connections.
@@ -122,7 +122,7 @@ impl Network {
     /// # Errors
     /// When the kernel refuses; [`Network::maintain`] then tries again.
     pub async fn route_services(&self, routes: Vec<(Ipv4Addr, Vec<Backend>)>) -> Result<(), ServiceError> {
-        Ok(self.ask(|reply| Command::RouteServices(routes, reply)).await??)
+        Ok(self.call(|reply| Command::RouteServices(routes, reply)).await??)
     }
 
     /// Lets connections that still wait for a first response from these machines pick a backend again, with their next packet.
@@ -130,7 +130,7 @@ impl Network {
     /// # Errors
     /// When the network does not respond.
     pub async fn reroute_from(&self, hosts: Vec<IpAddr>) -> Result<(), ServiceError> {
-        Ok(self.ask(|reply| Command::Reroute(hosts, reply)).await?)
+        Ok(self.call(|reply| Command::Reroute(hosts, reply)).await?)
     }
 
     /// Sets the rules in front of the node's DNS server, or removes them with `None`.
@@ -138,7 +138,7 @@ impl Network {
     /// # Errors
     /// When the kernel refuses; [`Network::maintain`] then tries again.
     pub async fn set_dns(&self, rules: Option<DnsRules>) -> Result<(), NetworkError> {
-        Ok(self.ask(|reply| Command::SetDns(rules, reply)).await??)
+        Ok(self.call(|reply| Command::SetDns(rules, reply)).await??)
     }
 
     /// Lists the attachments, sorted by ID.
@@ -146,7 +146,7 @@ impl Network {
     /// # Errors
     /// If the network thread does not respond.
     pub async fn attachments(&self) -> Result<Vec<Attachment>, NetworkError> {
-        Ok(self.ask(Command::Attachments).await?)
+        Ok(self.call(Command::Attachments).await?)
     }
 
     /// Compares the kernel state with the expected state.
@@ -154,7 +154,7 @@ impl Network {
     /// # Errors
     /// If the kernel or the network thread does not respond.
     pub async fn audit(&self) -> Result<Audit, NetworkError> {
-        self.ask(Command::Audit).await?
+        self.call(Command::Audit).await?
     }
 
     /// Waits until the links of all attachments detached so far are gone.
@@ -162,7 +162,7 @@ impl Network {
     /// # Errors
     /// If the network thread does not respond in time.
     pub async fn settle(&self) -> Result<(), NetworkError> {
-        Ok(self.ask(Command::Settle).await?)
+        Ok(self.call(Command::Settle).await?)
     }
 
     /// Removes the bridge, the table, all namespaces and all links, and restores `ip_forward` if this instance changed it (a change by an
@@ -172,15 +172,15 @@ impl Network {
     /// # Errors
     /// The first removal that failed. The others are still attempted.
     pub async fn close(&self) -> Result<(), NetworkError> {
-        self.ask(Command::Close).await?
+        self.call(Command::Close).await?
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, Unavailable> {
-        let (reply, answer) = oneshot::channel();
-        let asking = async {
+    async fn call<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, Unavailable> {
+        let (reply, response) = oneshot::channel();
+        let round_trip = async {
             self.commands.send(command(reply)).await.map_err(|_| Unavailable::Closed)?;
-            answer.await.map_err(|_| Unavailable::Closed)
+            response.await.map_err(|_| Unavailable::Closed)
         };
-        timeout(REQUEST_DEADLINE, asking).await.map_err(|_| Unavailable::Deadline(REQUEST_DEADLINE))?
+        timeout(REQUEST_TIMEOUT, round_trip).await.map_err(|_| Unavailable::Timeout(REQUEST_TIMEOUT))?
     }
 }

@@ -45,15 +45,15 @@ impl Inventory {
     pub async fn observe(config: &NetworkConfig) -> Result<Self, OpenError> {
         config.validate()?;
         let config = config.clone();
-        let (reply, answer) = tokio::sync::oneshot::channel();
+        let (reply, response) = tokio::sync::oneshot::channel();
         std::thread::Builder::new()
             .name("floe-net-audit".into())
             .spawn(move || {
                 // The caller may have stopped waiting.
-                drop(reply.send(observe_here(&config)));
+                drop(reply.send(observe_on_this_thread(&config)));
             })
             .map_err(|e| KernelError::refused("start a thread for the inventory", e))?;
-        answer.await.map_err(|_| OpenError::Unavailable(crate::error::Unavailable::Closed))?
+        response.await.map_err(|_| OpenError::Unavailable(crate::error::Unavailable::Closed))?
     }
 
     /// Whether none of floe's objects exist.
@@ -62,7 +62,7 @@ impl Inventory {
         *self == Self::default()
     }
 
-    pub(crate) fn take(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Self, KernelError> {
+    pub(crate) fn read(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Self, KernelError> {
         let host = kernel.observe()?;
         let mut links: Vec<String> = plan::our_links(config, &host).collect();
         links.sort();
@@ -79,11 +79,11 @@ impl Inventory {
     }
 }
 
-fn observe_here(config: &NetworkConfig) -> Result<Inventory, OpenError> {
+fn observe_on_this_thread(config: &NetworkConfig) -> Result<Inventory, OpenError> {
     if let Some(path) = &config.host_netns {
         netns::enter_host(path).map_err(|source| OpenError::HostNamespace { path: path.clone(), source })?;
     }
-    Ok(Inventory::take(&mut Kernel::open()?, config)?)
+    Ok(Inventory::read(&mut Kernel::open()?, config)?)
 }
 
 fn port_map(port: Port) -> PortMap {
@@ -160,8 +160,8 @@ pub(crate) fn compare<'a>(
         }));
     }
     // A link that the kernel has removed counts as gone, even if the janitor has not reported it yet.
-    let on_their_way = inventory.links.iter().filter(|link| retiring.contains(*link));
-    let mut audit = Audit { retiring: on_their_way.cloned().collect(), ..Audit::default() };
+    let still_present = inventory.links.iter().filter(|link| retiring.contains(*link));
+    let mut audit = Audit { retiring: still_present.cloned().collect(), ..Audit::default() };
     if !inventory.bridge {
         audit.missing.push(Object::Bridge);
     }
@@ -169,18 +169,18 @@ pub(crate) fn compare<'a>(
         audit.missing.push(Object::Table);
     }
     let present = inventory.links.iter().filter(|l| !retiring.contains(*l)).cloned().collect();
-    differ(&mut audit, &links, &present, Object::Link);
+    diff(&mut audit, &links, &present, Object::Link);
     let present = inventory.namespaces.iter().cloned().collect();
-    differ(&mut audit, &namespaces, &present, Object::Namespace);
+    diff(&mut audit, &namespaces, &present, Object::Namespace);
     let present = inventory.port_maps.iter().cloned().collect();
-    differ(&mut audit, &port_maps, &present, Object::PortMap);
+    diff(&mut audit, &port_maps, &present, Object::PortMap);
     audit.inventory = inventory;
     audit
 }
 
-fn differ<T: Ord + Clone>(audit: &mut Audit, wanted: &BTreeSet<T>, present: &BTreeSet<T>, object: impl Fn(T) -> Object) {
-    audit.leaked.extend(present.difference(wanted).cloned().map(&object));
-    audit.missing.extend(wanted.difference(present).cloned().map(&object));
+fn diff<T: Ord + Clone>(audit: &mut Audit, expected: &BTreeSet<T>, present: &BTreeSet<T>, object: impl Fn(T) -> Object) {
+    audit.leaked.extend(present.difference(expected).cloned().map(&object));
+    audit.missing.extend(expected.difference(present).cloned().map(&object));
 }
 
 #[cfg(test)]
@@ -210,7 +210,7 @@ mod tests {
         }
     }
 
-    fn right() -> Inventory {
+    fn expected_inventory() -> Inventory {
         let address = Ipv4Addr::new(10, 0, 0, 2).into();
         Inventory {
             bridge: true,
@@ -227,29 +227,29 @@ mod tests {
     }
 
     #[test]
-    fn equal_sides_are_clean() {
-        assert!(audit(right()).is_clean());
+    fn matching_state_is_clean() {
+        assert!(audit(expected_inventory()).is_clean());
     }
 
     #[test]
-    fn what_belongs_to_nobody_is_leaked() {
+    fn unowned_objects_are_leaked() {
         let attachments: [(&Attachment, &[Port]); 0] = [];
-        let audit = compare(&NetworkConfig::default(), right(), attachments.into_iter(), &BTreeSet::new());
+        let audit = compare(&NetworkConfig::default(), expected_inventory(), attachments.into_iter(), &BTreeSet::new());
         let leaked: Vec<String> = audit.leaked.iter().map(ToString::to_string).collect();
         assert_eq!(leaked, ["the link fl0", "the network namespace a", "the port map 80/tcp of a"]);
     }
 
     #[test]
-    fn what_is_not_there_is_missing() {
+    fn absent_objects_are_missing() {
         let audit = audit(Inventory::default());
         assert_eq!(audit.missing.len(), 5);
         assert!(audit.leaked.is_empty());
     }
 
     #[test]
-    fn a_link_on_its_way_out_is_no_leak() {
+    fn retiring_link_is_not_a_leak() {
         let attachments: [(&Attachment, &[Port]); 0] = [];
-        let inventory = Inventory { namespaces: vec![], port_maps: vec![], ..right() };
+        let inventory = Inventory { namespaces: vec![], port_maps: vec![], ..expected_inventory() };
         let retiring = BTreeSet::from(["fl0".to_owned()]);
         let audit = compare(&NetworkConfig::default(), inventory, attachments.into_iter(), &retiring);
         assert!(audit.is_clean());

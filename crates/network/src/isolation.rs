@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use crate::actor::NetworkActor;
 use crate::error::KernelError;
 use crate::nft::{self, Ruleset};
-use crate::owner::Owner;
 use crate::rtnl;
 
 /// The zone of each attachment, and the table as it was last written.
@@ -16,7 +16,7 @@ pub(crate) struct Isolation {
     sets: usize,
 }
 
-impl Owner {
+impl NetworkActor {
     pub(crate) fn isolation_table(&self) -> String {
         format!("{}-isolation", self.config.table)
     }
@@ -40,10 +40,10 @@ impl Owner {
             return Ok(());
         }
         self.isolation.zones.extend(zones);
-        self.isolation.zones.retain(|id, _| self.held.contains_key(id));
+        self.isolation.zones.retain(|id, _| self.attached.contains_key(id));
         let mut members = BTreeMap::<&str, Vec<IpAddr>>::new();
         for (id, zone) in &self.isolation.zones {
-            if let Some(link) = self.held.get(id).and_then(|held| held.attachment.link.as_ref()) {
+            if let Some(link) = self.attached.get(id).and_then(|entry| entry.attachment.link.as_ref()) {
                 members.entry(zone).or_default().extend(self.config.addresses_of(link.address));
             }
         }

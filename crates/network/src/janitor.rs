@@ -10,60 +10,60 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use crate::conntrack::Stale;
+use crate::conntrack::StaleFilter;
 use crate::error::KernelError;
 use crate::kernel::Kernel;
 
 /// Maximum number of queued jobs. When the queue is full, the actor blocks.
-const JOBS: usize = 1_024;
+const QUEUE_CAPACITY: usize = 1_024;
 /// How long the kernel may take to destroy a namespace before its link is deleted explicitly.
-const GRACE: Duration = Duration::from_secs(2);
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// How often retired links are checked.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A link that is being removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Retired {
+pub(crate) struct RetiredLink {
     pub(crate) host_interface: String,
     /// The address to free once the link is gone; `None` for a leaked link.
     pub(crate) address: Option<Ipv4Addr>,
 }
 
 enum Job {
-    Retire(Retired),
-    Forget(Vec<Stale>),
+    Retire(RetiredLink),
+    FlushConntrack(Vec<StaleFilter>),
     Settle(oneshot::Sender<()>),
 }
 
 /// The actor's handle to the janitor thread.
 pub(crate) struct Janitor {
     jobs: SyncSender<Job>,
-    gone: Receiver<Retired>,
+    removed: Receiver<RetiredLink>,
 }
 
 impl Janitor {
     /// Starts the thread in the calling thread's network namespace. It exits when the handle is dropped.
     pub(crate) fn start() -> Result<Self, KernelError> {
         let kernel = Kernel::open()?;
-        let (jobs, inbox) = sync_channel(JOBS);
-        let (outbox, gone) = channel();
+        let (jobs, inbox) = sync_channel(QUEUE_CAPACITY);
+        let (outbox, removed) = channel();
         let worker = Worker { kernel, outbox, retired: Vec::new(), settling: Vec::new() };
         std::thread::Builder::new()
             .name("floe-net-janitor".into())
             .spawn(move || worker.run(&inbox))
             .map_err(|e| KernelError::refused("start the network's janitor thread", e))?;
-        Ok(Self { jobs, gone })
+        Ok(Self { jobs, removed })
     }
 
     /// Watches a link until it is gone.
-    pub(crate) fn retire(&self, retired: Retired) {
+    pub(crate) fn retire(&self, retired: RetiredLink) {
         self.send(Job::Retire(retired));
     }
 
     /// Flushes the matching conntrack entries.
-    pub(crate) fn forget(&self, stale: Vec<Stale>) {
+    pub(crate) fn flush_conntrack(&self, stale: Vec<StaleFilter>) {
         if !stale.is_empty() {
-            self.send(Job::Forget(stale));
+            self.send(Job::FlushConntrack(stale));
         }
     }
 
@@ -73,8 +73,8 @@ impl Janitor {
     }
 
     /// The links that have disappeared since the last call.
-    pub(crate) fn gone(&self) -> impl Iterator<Item = Retired> {
-        self.gone.try_iter()
+    pub(crate) fn removed(&self) -> impl Iterator<Item = RetiredLink> {
+        self.removed.try_iter()
     }
 
     fn send(&self, job: Job) {
@@ -86,8 +86,8 @@ impl Janitor {
 
 struct Worker {
     kernel: Kernel,
-    outbox: Sender<Retired>,
-    retired: Vec<(Retired, Instant)>,
+    outbox: Sender<RetiredLink>,
+    retired: Vec<(RetiredLink, Instant)>,
     settling: Vec<oneshot::Sender<()>>,
 }
 
@@ -96,17 +96,17 @@ impl Worker {
         while let Some(first) = self.wait(inbox) {
             // Take all queued jobs at once, because each flush scans the whole conntrack table.
             let mut stale = Vec::new();
-            for job in first.into_iter().chain(inbox.try_iter().take(JOBS)) {
+            for job in first.into_iter().chain(inbox.try_iter().take(QUEUE_CAPACITY)) {
                 match job {
                     Job::Retire(retired) => {
                         self.retired.push((retired, Instant::now()));
                     }
-                    Job::Forget(more) => stale.extend(more),
+                    Job::FlushConntrack(more) => stale.extend(more),
                     Job::Settle(done) => self.settling.push(done),
                 }
             }
-            self.forget(&stale);
-            self.look();
+            self.flush_conntrack(&stale);
+            self.poll_retired();
             if self.retired.is_empty() {
                 for done in self.settling.drain(..) {
                     // The caller may have stopped waiting.
@@ -121,28 +121,28 @@ impl Worker {
         if self.retired.is_empty() {
             return inbox.recv().ok().map(Some);
         }
-        match inbox.recv_timeout(POLL) {
+        match inbox.recv_timeout(POLL_INTERVAL) {
             Ok(job) => Some(Some(job)),
             Err(RecvTimeoutError::Timeout) => Some(None),
             Err(RecvTimeoutError::Disconnected) => None,
         }
     }
 
-    fn forget(&mut self, stale: &[Stale]) {
+    fn flush_conntrack(&mut self, stale: &[StaleFilter]) {
         if stale.is_empty() {
             return;
         }
-        match self.kernel.forget(stale) {
+        match self.kernel.flush_conntrack(stale) {
             Ok(count) => tracing::debug!(count, "conntrack entries deleted"),
             Err(error) => tracing::warn!(%error, "stale conntrack entries will remain until they time out"),
         }
     }
 
-    fn look(&mut self) {
+    fn poll_retired(&mut self) {
         let now = Instant::now();
         let mut waiting = Vec::with_capacity(self.retired.len());
         for (retired, since) in std::mem::take(&mut self.retired) {
-            let overdue = now.duration_since(since) >= GRACE;
+            let overdue = now.duration_since(since) >= GRACE_PERIOD;
             match self.is_gone(&retired.host_interface, overdue) {
                 // If the actor has exited, the address is no longer needed.
                 Ok(true) => drop(self.outbox.send(retired)),

@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use crate::attachment::{Attachment, INTERFACE, Link, Port};
 use crate::attributes::{NETFILTER_HEADER, find, text, u32_be};
 use crate::config::NetworkConfig;
-use crate::conntrack::{self, Stale};
+use crate::conntrack::{self, StaleFilter};
 use crate::error::KernelError;
 use crate::host;
 use crate::ipv6;
@@ -21,15 +21,15 @@ use crate::netlink::{Channel, Family, Request};
 use crate::netns::Namespace;
 use crate::nft::{self, Element, Listing, Ruleset, TableFamily};
 use crate::plan::{BridgeStep, Observed};
-use crate::rtnl::{self, LOOPBACK_INDEX, LinkState, Pair};
+use crate::rtnl::{self, LOOPBACK_INDEX, LinkState, VethPair};
 use crate::subnet::IpFamily;
 
 /// How many connections are deleted in one call, so that the acknowledgements fit the receive buffer.
 const DELETIONS_PER_CALL: usize = 64;
 
 /// Maximum attempts to list the port maps while the kernel rehashes them, and the delay between attempts.
-const LISTINGS: usize = 100;
-const LIST_AGAIN: Duration = Duration::from_millis(10);
+const MAX_LIST_ATTEMPTS: usize = 100;
+const LIST_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Netlink access to the host namespace.
 pub(crate) struct Kernel {
@@ -54,7 +54,7 @@ impl Kernel {
     }
 
     /// Applies one step of the bridge plan.
-    pub(crate) fn set_bridge(&mut self, config: &NetworkConfig, step: &BridgeStep) -> Result<(), KernelError> {
+    pub(crate) fn apply_bridge_step(&mut self, config: &NetworkConfig, step: &BridgeStep) -> Result<(), KernelError> {
         let gateway = config.subnet.gateway();
         let mac = names::hardware_address(gateway);
         let request = match step {
@@ -78,7 +78,7 @@ impl Kernel {
         bridge: u32,
         netns: &mut Namespace,
     ) -> Result<(), KernelError> {
-        let pair = Pair {
+        let pair = VethPair {
             host_interface: &link.host_interface,
             bridge,
             netns: netns.file.as_fd(),
@@ -87,11 +87,11 @@ impl Kernel {
         };
         // A separate call: if another interface already has this name, it must not be reconfigured.
         self.route.call(&[rtnl::create_pair(&pair)])?;
-        self.reconnect(config, attachment, link, bridge, netns)
+        self.reconfigure(config, attachment, link, bridge, netns)
     }
 
     /// Reapplies the configuration of an existing veth pair. Correct settings are unaffected.
-    pub(crate) fn reconnect(
+    pub(crate) fn reconfigure(
         &mut self,
         config: &NetworkConfig,
         attachment: &Attachment,
@@ -103,9 +103,9 @@ impl Kernel {
         host::disable_ipv6(&link.host_interface)?;
         let name = &link.host_interface;
         self.route.call(&[rtnl::enslave(name, bridge), rtnl::configure_port(name, &alias, config.hairpin)])?;
-        furnish(&mut netns.channel, Some(link))?;
+        configure_namespace(&mut netns.channel, Some(link))?;
         // Last: if its peer is already up, the port forwards immediately instead of after the kernel notices the change.
-        self.route.call(&[rtnl::raise(name)])?;
+        self.route.call(&[rtnl::bring_up_by_name(name)])?;
         ipv6::configure_link(&mut netns.channel, config, link)
     }
 
@@ -119,17 +119,16 @@ impl Kernel {
 
     /// Updates floe's table to hold its rules and these port maps, in one transaction. Correct elements stay, so that no packet misses
     /// them. A table with a different structure is replaced.
-    pub(crate) fn renew_table(&mut self, config: &NetworkConfig, elements: &[Element<'_>]) -> Result<(), KernelError> {
-        let renewed = self.port_maps(&config.table).and_then(|present| {
+    pub(crate) fn sync_table(&mut self, config: &NetworkConfig, elements: &[Element<'_>]) -> Result<(), KernelError> {
+        let synced = self.port_maps(&config.table).and_then(|present| {
             let present = present.iter().map(|(owner, address, port)| Element { owner, address: *address, port: *port });
-            let (present, wanted): (BTreeSet<_>, BTreeSet<_>) = (present.collect(), elements.iter().copied().collect());
-            let wrong: Vec<_> = present.difference(&wanted).copied().collect();
-            let missing: Vec<_> = wanted.difference(&present).copied().collect();
-            let renew =
-                |(family, ruleset): (IpFamily, Ruleset<'_>)| ruleset.renew(&of_family(family, &wrong), &of_family(family, &missing));
-            self.netfilter.transaction(&rulesets(config).flat_map(renew).collect::<Vec<_>>())
+            let (present, desired): (BTreeSet<_>, BTreeSet<_>) = (present.collect(), elements.iter().copied().collect());
+            let stale: Vec<_> = present.difference(&desired).copied().collect();
+            let missing: Vec<_> = desired.difference(&present).copied().collect();
+            let sync = |(family, ruleset): (IpFamily, Ruleset<'_>)| ruleset.sync(&of_family(family, &stale), &of_family(family, &missing));
+            self.netfilter.transaction(&rulesets(config).flat_map(sync).collect::<Vec<_>>())
         });
-        renewed.or_else(|_| self.rebuild_table(config, elements))
+        synced.or_else(|_| self.rebuild_table(config, elements))
     }
 
     /// Replaces floe's table and all its contents, in one transaction.
@@ -148,17 +147,17 @@ impl Kernel {
 
     /// Deletes port maps, whether or not they exist.
     pub(crate) fn delete_port_maps(&mut self, table: &str, elements: &[Element<'_>]) -> Result<(), KernelError> {
-        let gone = |result: Result<(), KernelError>| match result {
+        let ignore_missing = |result: Result<(), KernelError>| match result {
             Err(e) if e.is(Errno::ENOENT) => Ok(false),
             other => other.map(|()| true),
         };
-        if gone(self.netfilter.transaction(&nft::delete_elements(table, elements)))? {
+        if ignore_missing(self.netfilter.transaction(&nft::delete_elements(table, elements)))? {
             return Ok(());
         }
         // One element was missing, which aborted the transaction, so delete them one at a time.
         for element in elements {
             let requests = nft::delete_elements(table, std::slice::from_ref(element));
-            gone(self.netfilter.transaction(&requests))?;
+            ignore_missing(self.netfilter.transaction(&requests))?;
         }
         Ok(())
     }
@@ -191,13 +190,13 @@ impl Kernel {
     /// After many insertions the kernel briefly rehashes the map, and a concurrent dump duplicates some elements and skips others. Such a
     /// dump is retried.
     pub(crate) fn port_maps(&mut self, table: &str) -> Result<Vec<(String, IpAddr, Port)>, KernelError> {
-        for _ in 0..LISTINGS {
+        for _ in 0..MAX_LIST_ATTEMPTS {
             let found = self.list_port_maps(table)?;
             let mut seen = BTreeSet::new();
             if found.iter().all(|(_, address, port)| seen.insert((address.is_ipv6(), port.protocol, port.host_ip, port.host_port))) {
                 return Ok(found);
             }
-            std::thread::sleep(LIST_AGAIN);
+            std::thread::sleep(LIST_RETRY_DELAY);
         }
         Err(KernelError::refused("list the port maps: the kernel keeps moving them", Errno::EAGAIN))
     }
@@ -215,15 +214,15 @@ impl Kernel {
     }
 
     /// Deletes the matching conntrack entries and returns their number.
-    pub(crate) fn forget(&mut self, stale: &[Stale]) -> Result<usize, KernelError> {
+    pub(crate) fn flush_conntrack(&mut self, stale: &[StaleFilter]) -> Result<usize, KernelError> {
         let addresses = self.route.query(&rtnl::dump_addresses(), rtnl::parse_address)?;
         let local: Vec<IpAddr> = addresses.into_iter().map(|a| IpAddr::V4(a.address)).chain(ipv6::addresses(&mut self.route)?).collect();
-        let covered = |payload: &[u8]| {
+        let delete_if_stale = |payload: &[u8]| {
             let connection = conntrack::parse_connection(payload)?;
-            let found = stale.iter().any(|s| s.covers(&connection, &local));
+            let found = stale.iter().any(|s| s.matches(&connection, &local));
             found.then(|| conntrack::delete_connection(&connection))
         };
-        let requests = self.netfilter.query(&conntrack::dump_connections(), |_, p| covered(p))?;
+        let requests = self.netfilter.query(&conntrack::dump_connections(), |_, p| delete_if_stale(p))?;
         for chunk in requests.chunks(DELETIONS_PER_CALL) {
             match self.netfilter.call(chunk) {
                 // The entry expired in the meantime.
@@ -273,10 +272,10 @@ pub(crate) fn observe(channel: &mut Channel) -> Result<Observed, KernelError> {
 
 /// Configures the inside of an allocation's namespace: loopback and, if there is a link, `eth0`, its address and the default route.
 /// Idempotent.
-pub(crate) fn furnish(channel: &mut Channel, link: Option<&Link>) -> Result<(), KernelError> {
+pub(crate) fn configure_namespace(channel: &mut Channel, link: Option<&Link>) -> Result<(), KernelError> {
     let mut requests: Vec<Request> = vec![rtnl::bring_up(LOOPBACK_INDEX)];
     if let Some(link) = link {
-        silence(channel, INTERFACE)?;
+        disable_ipv6_autoconf(channel, INTERFACE)?;
         let missing = || KernelError::refused(format!("find the link {INTERFACE}"), Errno::ENODEV);
         let index = find_link(channel, INTERFACE)?.ok_or_else(missing)?.index;
         requests.extend([
@@ -289,8 +288,8 @@ pub(crate) fn furnish(channel: &mut Channel, link: Option<&Link>) -> Result<(), 
 }
 
 /// Stops a link from generating and announcing IPv6 addresses. Succeeds on kernels without IPv6.
-fn silence(channel: &mut Channel, name: &str) -> Result<(), KernelError> {
-    match channel.call(&[rtnl::silence(name)]) {
+fn disable_ipv6_autoconf(channel: &mut Channel, name: &str) -> Result<(), KernelError> {
+    match channel.call(&[rtnl::disable_ipv6_autoconf(name)]) {
         Err(e) if e.is(Errno::EAFNOSUPPORT) || e.is(Errno::EOPNOTSUPP) => Ok(()),
         other => other,
     }

@@ -29,6 +29,7 @@
 //! holds survives, without a link, until it is released.
 #![deny(unsafe_code)]
 
+mod actor;
 pub mod attachment;
 mod attributes;
 mod balance;
@@ -52,7 +53,6 @@ mod netlink;
 mod netns;
 mod nft;
 mod open;
-mod owner;
 mod plan;
 mod pool;
 mod ports;

@@ -2,26 +2,26 @@
 //!
 //! With a larger MTU, tasks advertise packet sizes that the uplink cannot carry, and depend on ICMP errors that many networks do not send.
 
+use crate::actor::NetworkActor;
 use crate::attachment::Attachment;
 use crate::config::{MIN_IPV6_MTU, MTU};
 use crate::error::KernelError;
-use crate::owner::Owner;
 use crate::{netns, rtnl};
 
 /// Jumbo frames on one link do not mean that other paths carry them.
 const MAX_AUTOMATIC_MTU: u32 = 1_500;
 
-impl Owner {
+impl NetworkActor {
     /// Applies the desired MTU to the bridge and to running allocations. Does nothing if no MTU is configured and none of the uplinks
     /// exists.
-    pub(crate) fn follow_mtu(&mut self, uplinks: &[String]) -> Result<(), KernelError> {
-        let Some(mtu) = self.wanted_mtu(uplinks)? else { return Ok(()) };
+    pub(crate) fn sync_mtu(&mut self, uplinks: &[String]) -> Result<(), KernelError> {
+        let Some(mtu) = self.desired_mtu(uplinks)? else { return Ok(()) };
         self.config.mtu = Some(mtu);
-        if self.checked.mtu != Some(mtu) {
-            for attachment in self.held.values().map(|held| held.attachment.clone()).collect::<Vec<_>>() {
+        if self.check_cache.mtu != Some(mtu) {
+            for attachment in self.attached.values().map(|entry| entry.attachment.clone()).collect::<Vec<_>>() {
                 self.set_mtu_of(&attachment, mtu)?;
             }
-            self.checked.mtu = Some(mtu);
+            self.check_cache.mtu = Some(mtu);
         }
         // The kernel may change the bridge's MTU when ports are added or removed.
         if self.kernel.find_link(&self.config.bridge)?.is_some_and(|bridge| bridge.mtu != mtu) {
@@ -30,7 +30,7 @@ impl Owner {
         Ok(())
     }
 
-    fn wanted_mtu(&mut self, uplinks: &[String]) -> Result<Option<u32>, KernelError> {
+    fn desired_mtu(&mut self, uplinks: &[String]) -> Result<Option<u32>, KernelError> {
         if self.configured_mtu.is_some() {
             return Ok(self.configured_mtu);
         }
@@ -38,8 +38,8 @@ impl Owner {
         for name in uplinks.iter().filter(|name| **name != self.config.bridge) {
             found.extend(self.kernel.find_link(name)?.map(|link| link.mtu));
         }
-        let least = if self.config.subnet_ipv6.is_some() { MIN_IPV6_MTU } else { *MTU.start() };
-        Ok(found.into_iter().min().map(|mtu| mtu.clamp(least, MAX_AUTOMATIC_MTU)))
+        let min_mtu = if self.config.subnet_ipv6.is_some() { MIN_IPV6_MTU } else { *MTU.start() };
+        Ok(found.into_iter().min().map(|mtu| mtu.clamp(min_mtu, MAX_AUTOMATIC_MTU)))
     }
 
     /// Only the host end is compared, and it is set last, so a task that chose its own MTU keeps it when the agent restarts.

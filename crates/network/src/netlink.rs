@@ -19,7 +19,7 @@ use crate::attributes::{Frame, frames};
 use crate::error::KernelError;
 
 /// Timeout for one response from the kernel.
-pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(10);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size of the receive buffer; the kernel never sends a larger datagram of messages.
 const REPLY_BYTES: usize = 64 * 1024;
 /// Largest nftables transaction, in bytes: more than 100,000 port maps.
@@ -91,11 +91,11 @@ impl Request {
 }
 
 /// Converts an errno to an error, naming `feature` if the errno indicates missing kernel support.
-pub(crate) fn refusal(operation: &str, feature: Option<&'static str>, errno: i32) -> KernelError {
+pub(crate) fn errno_error(operation: &str, feature: Option<&'static str>, errno: i32) -> KernelError {
     let source = std::io::Error::from_raw_os_error(errno);
     let operation = operation.to_owned();
-    let lacking = [Errno::EOPNOTSUPP, Errno::EPROTONOSUPPORT, Errno::EAFNOSUPPORT, Errno::ENOENT];
-    match feature.filter(|_| lacking.iter().any(|e| *e as i32 == errno)) {
+    let unsupported = [Errno::EOPNOTSUPP, Errno::EPROTONOSUPPORT, Errno::EAFNOSUPPORT, Errno::ENOENT];
+    match feature.filter(|_| unsupported.iter().any(|e| *e as i32 == errno)) {
         Some(feature) => KernelError::MissingFeature { operation, feature, source },
         None => KernelError::Refused { operation, source },
     }
@@ -120,7 +120,7 @@ impl Channel {
             }
         };
         let operation = format!("open the {name} netlink socket");
-        let socket = open_socket(protocol).map_err(|e| refusal(&operation, feature, e.raw_os_error().unwrap_or(libc::EIO)))?;
+        let socket = open_socket(protocol).map_err(|e| errno_error(&operation, feature, e.raw_os_error().unwrap_or(libc::EIO)))?;
         Ok(Self { socket, sequence: 0, reply: vec![0; REPLY_BYTES], send_buffer: 0 })
     }
 
@@ -143,7 +143,7 @@ impl Channel {
                 waiting = waiting.saturating_sub(1);
                 let errno = frame.status().unwrap_or(-libc::EIO);
                 if errno != 0 && outcome.is_ok() {
-                    outcome = Err(refusal(&request.operation, request.feature, -errno));
+                    outcome = Err(errno_error(&request.operation, request.feature, -errno));
                 }
             })?;
         }
@@ -182,7 +182,7 @@ impl Channel {
             })?;
         }
         match status {
-            Some(errno) if errno < 0 => Err(refusal(&request.operation, request.feature, -errno)),
+            Some(errno) if errno < 0 => Err(errno_error(&request.operation, request.feature, -errno)),
             _ => Ok((found, interrupted)),
         }
     }
@@ -191,7 +191,7 @@ impl Channel {
     pub(crate) fn transaction(&mut self, requests: &[Request]) -> Result<(), KernelError> {
         let Some((last, others)) = requests.split_last() else { return Ok(()) };
         let size: usize = requests.iter().map(|r| r.bytes.len() + 4).sum();
-        self.make_room(size, &last.operation)?;
+        self.reserve_send_buffer(size, &last.operation)?;
         let begin = self.sequence.wrapping_add(1);
         let mut datagram = Vec::with_capacity(size + 64);
         let mut push = |request: &Request, flags| {
@@ -199,18 +199,18 @@ impl Channel {
             request.append(&mut datagram, self.sequence, flags);
             self.sequence
         };
-        push(&control(ControlMessage::BatchBegin), 0);
+        push(&batch_marker(ControlMessage::BatchBegin), 0);
         others.iter().for_each(|request| {
             push(request, 0);
         });
         // One ACK is enough: errors are reported for every message anyway, and thousands of ACKs would overflow the receive buffer.
         let awaited = push(last, NLM_F_ACK);
-        push(&control(ControlMessage::BatchEnd), 0);
+        push(&batch_marker(ControlMessage::BatchEnd), 0);
         self.send(&datagram, &last.operation)?;
-        self.await_verdict(requests, begin, awaited)
+        self.await_batch_result(requests, begin, awaited)
     }
 
-    fn await_verdict(&mut self, requests: &[Request], begin: u32, last: u32) -> Result<(), KernelError> {
+    fn await_batch_result(&mut self, requests: &[Request], begin: u32, last: u32) -> Result<(), KernelError> {
         let operation = requests.last().map_or("", |r| &r.operation);
         let (mut outcome, mut done) = (Ok(()), false);
         while !done {
@@ -226,8 +226,8 @@ impl Channel {
                     return;
                 }
                 outcome = Err(match index.checked_sub(1).and_then(|i| requests.get(i)) {
-                    Some(request) => refusal(&request.operation, request.feature, -errno),
-                    None => refusal(operation, Some("CONFIG_NF_TABLES (module nf_tables)"), -errno),
+                    Some(request) => errno_error(&request.operation, request.feature, -errno),
+                    None => errno_error(operation, Some("CONFIG_NF_TABLES (module nf_tables)"), -errno),
                 });
             })?;
         }
@@ -235,15 +235,15 @@ impl Channel {
     }
 
     /// Grows the send buffer to fit a datagram of `size` bytes.
-    fn make_room(&mut self, size: usize, operation: &str) -> Result<(), KernelError> {
+    fn reserve_send_buffer(&mut self, size: usize, operation: &str) -> Result<(), KernelError> {
         if size > MAX_TRANSACTION_BYTES {
             let (bytes, limit) = (size, MAX_TRANSACTION_BYTES);
             return Err(KernelError::TooLarge { operation: operation.into(), bytes, limit });
         }
-        let wanted = size.next_multiple_of(REPLY_BYTES) + REPLY_BYTES;
-        if wanted > self.send_buffer {
-            setsockopt(&self.socket, sockopt::SndBufForce, &wanted).map_err(|e| KernelError::refused(operation, e))?;
-            self.send_buffer = wanted;
+        let needed = size.next_multiple_of(REPLY_BYTES) + REPLY_BYTES;
+        if needed > self.send_buffer {
+            setsockopt(&self.socket, sockopt::SndBufForce, &needed).map_err(|e| KernelError::refused(operation, e))?;
+            self.send_buffer = needed;
         }
         Ok(())
     }
@@ -258,7 +258,7 @@ impl Channel {
         }
     }
 
-    fn receive(&mut self, operation: &str, mut each: impl FnMut(Frame<'_>)) -> Result<(), KernelError> {
+    fn receive(&mut self, operation: &str, mut visit: impl FnMut(Frame<'_>)) -> Result<(), KernelError> {
         let length = loop {
             let mut buffer = self.reply.as_mut_slice();
             match self.socket.recv(&mut buffer, libc::MSG_TRUNC) {
@@ -266,14 +266,14 @@ impl Channel {
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {
                     let operation = operation.to_owned();
-                    return Err(KernelError::Deadline { operation, deadline: CALL_DEADLINE });
+                    return Err(KernelError::Timeout { operation, timeout: CALL_TIMEOUT });
                 }
                 Err(e) => return Err(KernelError::refused(operation, e)),
             }
         };
         let malformed = || KernelError::Malformed { operation: operation.to_owned() };
         let datagram = self.reply.get(..length).ok_or_else(malformed)?;
-        frames(datagram).for_each(&mut each);
+        frames(datagram).for_each(&mut visit);
         Ok(())
     }
 }
@@ -284,13 +284,13 @@ fn open_socket(protocol: isize) -> std::io::Result<Socket> {
     socket.connect(&SocketAddr::new(0, 0))?;
     // Do not echo the request in ACKs.
     socket.set_cap_ack(true)?;
-    let deadline = i64::try_from(CALL_DEADLINE.as_secs()).unwrap_or(i64::MAX);
-    setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(deadline, 0))?;
+    let timeout = i64::try_from(CALL_TIMEOUT.as_secs()).unwrap_or(i64::MAX);
+    setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(timeout, 0))?;
     Ok(socket)
 }
 
 /// Builds the begin or end marker of an nftables batch.
-fn control(message: ControlMessage) -> Request {
+fn batch_marker(message: ControlMessage) -> Request {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, SUBSYSTEM_NFTABLES);
     Request::new("frame a transaction", NetfilterMessage::new(header, message), 0)
 }
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn requests_carry_their_sequence_and_flags_and_stay_aligned() {
-        let request = control(ControlMessage::BatchBegin);
+        let request = batch_marker(ControlMessage::BatchBegin);
         let mut datagram = Vec::new();
         request.append(&mut datagram, 7, 0);
         request.append(&mut datagram, 8, NLM_F_ACK);
@@ -312,16 +312,16 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_feature_is_named_only_where_the_kernel_does_not_know_the_request() {
-        let lacking = refusal("create the bridge floe", Some("CONFIG_BRIDGE (module bridge)"), libc::EOPNOTSUPP);
+    fn missing_feature_is_named_only_for_unsupported_requests() {
+        let unsupported = errno_error("create the bridge floe", Some("CONFIG_BRIDGE (module bridge)"), libc::EOPNOTSUPP);
         assert_eq!(
-            lacking.to_string(),
+            unsupported.to_string(),
             "cannot create the bridge floe: the kernel lacks CONFIG_BRIDGE (module bridge); load the \
              module or use a kernel that has it"
         );
-        let busy = refusal("create the bridge floe", Some("CONFIG_BRIDGE"), libc::EBUSY);
+        let busy = errno_error("create the bridge floe", Some("CONFIG_BRIDGE"), libc::EBUSY);
         assert!(matches!(busy, KernelError::Refused { .. }));
-        let unknown = refusal("delete the link x", None, libc::ENOENT);
+        let unknown = errno_error("delete the link x", None, libc::ENOENT);
         assert!(matches!(unknown, KernelError::Refused { .. }));
     }
 }

@@ -11,10 +11,10 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{NSFS_MAGIC, fstatfs};
 
 use crate::error::KernelError;
-use crate::netlink::{Channel, Family, refusal};
+use crate::netlink::{Channel, Family, errno_error};
 
 /// The namespace of the calling thread. `/proc/self` would refer to the main thread's.
-const OWN: &str = "/proc/thread-self/ns/net";
+const THREAD_NETNS: &str = "/proc/thread-self/ns/net";
 /// Maximum number of mounts removed from one file. Only other programs stack more than one.
 const MAX_STACKED_MOUNTS: usize = 16;
 
@@ -29,9 +29,9 @@ pub(crate) fn create(path: &Path) -> Result<Namespace, KernelError> {
     let operation = || format!("create the network namespace {}", path.display());
     File::create_new(path).map_err(|e| KernelError::refused(operation(), e))?;
     let created = on_thread(|| {
-        unshare(CloneFlags::CLONE_NEWNET).map_err(|e| refusal(&operation(), missing_feature(e), e as i32))?;
-        mount(Some(OWN), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(|e| KernelError::refused(operation(), e))?;
-        let file = File::open(OWN).map_err(|e| KernelError::refused(operation(), e))?;
+        unshare(CloneFlags::CLONE_NEWNET).map_err(|e| errno_error(&operation(), missing_feature(e), e as i32))?;
+        mount(Some(THREAD_NETNS), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).map_err(|e| KernelError::refused(operation(), e))?;
+        let file = File::open(THREAD_NETNS).map_err(|e| KernelError::refused(operation(), e))?;
         Ok(Namespace { file, channel: Channel::open(Family::Route)? })
     });
     if created.is_err()
@@ -95,7 +95,7 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<String>, KernelError> {
 }
 
 /// Creates the namespace directory.
-pub(crate) fn prepare(directory: &Path) -> Result<(), KernelError> {
+pub(crate) fn create_dir(directory: &Path) -> Result<(), KernelError> {
     std::fs::create_dir_all(directory).map_err(|e| KernelError::refused(format!("create the directory {}", directory.display()), e))
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn on_thread<T: Send>(job: impl FnOnce() -> Result<T, KernelError> + 
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("floe-netns".into()).spawn_scoped(scope, job);
         let thread = thread.map_err(|e| KernelError::refused("start a thread for a network namespace", e))?;
-        let lost = |_| KernelError::Malformed { operation: "work in a network namespace".into() };
-        thread.join().map_err(lost).flatten()
+        let panicked = |_| KernelError::Malformed { operation: "work in a network namespace".into() };
+        thread.join().map_err(panicked).flatten()
     })
 }

@@ -4,15 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::actor::{Attached, NetworkActor};
 use crate::attachment::{Attachment, Link};
 use crate::config::NetworkConfig;
 use crate::error::{KernelError, OpenError};
 use crate::host;
-use crate::janitor::{Janitor, Retired};
+use crate::janitor::{Janitor, RetiredLink};
 use crate::kernel::{self, Kernel};
-use crate::maintain::Checked;
+use crate::maintain::CheckCache;
 use crate::netns::{self, Namespace};
-use crate::owner::{Held, Owner};
 use crate::plan::{self, Broken, BrokenReason, Observed, Wiring};
 use crate::rtnl;
 
@@ -33,11 +33,11 @@ pub struct Repaired {
     /// The attachment's id.
     pub id: String,
     /// The problem that was repaired.
-    pub what: &'static str,
+    pub problem: &'static str,
 }
 
 /// Opens the network on the calling thread, which becomes the network thread.
-pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner, OpenReport), OpenError> {
+pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(NetworkActor, OpenReport), OpenError> {
     config.validate()?;
     if let Some(missing) = host::missing_capabilities() {
         return Err(OpenError::Permission { missing });
@@ -46,19 +46,19 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
         netns::enter_host(path).map_err(|source| OpenError::HostNamespace { path: path.clone(), source })?;
     }
     let mut kernel = Kernel::open()?;
-    let host = set_bridge_right(&mut kernel, &config)?;
+    let host = reconcile_bridge(&mut kernel, &config)?;
     let ip_forward_before = set_sysctls(&config)?;
-    netns::prepare(&config.netns_dir)?;
+    netns::create_dir(&config.netns_dir)?;
     let admission = plan::admit(&config, known);
-    let mut owner = Owner {
+    let mut actor = NetworkActor {
         janitor: Janitor::start()?,
         kernel,
         pool: admission.pool,
         ports: admission.ports,
-        held: BTreeMap::new(),
+        attached: BTreeMap::new(),
         retiring: BTreeSet::new(),
         ip_forward_before,
-        checked: Checked::default(),
+        check_cache: CheckCache::default(),
         isolation: crate::isolation::Isolation::default(),
         services: crate::services::Services::default(),
         dns: crate::dns::Dns::default(),
@@ -67,12 +67,12 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Owner
     };
     let mut report = OpenReport { broken: admission.broken, ..OpenReport::default() };
     for (attachment, ports) in admission.admitted {
-        owner.restore(Held { attachment, ports }, &host, &mut report);
+        actor.restore(Attached { attachment, ports }, &host, &mut report);
     }
-    owner.remove_leaks(&mut report)?;
-    owner.prepare_isolation()?;
-    owner.renew_table()?;
-    Ok((owner, report))
+    actor.remove_leaks(&mut report)?;
+    actor.prepare_isolation()?;
+    actor.sync_table()?;
+    Ok((actor, report))
 }
 
 /// Sets the required sysctls. Returns the previous value of `ip_forward` if it was changed.
@@ -86,7 +86,7 @@ pub(crate) fn set_sysctls(config: &NetworkConfig) -> Result<Option<String>, Kern
 }
 
 /// Checks the subnet for overlaps, reconciles the bridge, and returns the resulting host state.
-pub(crate) fn set_bridge_right(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Observed, OpenError> {
+pub(crate) fn reconcile_bridge(kernel: &mut Kernel, config: &NetworkConfig) -> Result<Observed, OpenError> {
     let host = kernel.observe()?;
     if let Some(other) = plan::overlap(config, &host) {
         return Err(OpenError::Overlap { subnet: config.subnet.any(), other });
@@ -94,31 +94,31 @@ pub(crate) fn set_bridge_right(kernel: &mut Kernel, config: &NetworkConfig) -> R
     let steps = plan::bridge_steps(config, &host)?;
 
     for step in &steps {
-        kernel.set_bridge(config, step)?;
+        kernel.apply_bridge_step(config, step)?;
     }
     crate::ipv6::configure_bridge(&mut kernel.route, config)?;
     if steps.is_empty() { Ok(host) } else { Ok(kernel.observe()?) }
 }
 
-impl Owner {
+impl NetworkActor {
     /// Adopts a known attachment, repairing it if necessary, or reports it as broken and releases its resources.
-    fn restore(&mut self, held: Held, host: &Observed, report: &mut OpenReport) {
-        let id = held.attachment.id.clone();
-        let reason = match self.check(&held.attachment, host) {
-            Ok(Some(what)) => {
-                report.repaired.push(Repaired { id: id.clone(), what });
+    fn restore(&mut self, entry: Attached, host: &Observed, report: &mut OpenReport) {
+        let id = entry.attachment.id.clone();
+        let reason = match self.check_and_repair(&entry.attachment, host) {
+            Ok(Some(problem)) => {
+                report.repaired.push(Repaired { id: id.clone(), problem });
                 None
             }
             Ok(None) => None,
             Err(reason) => Some(reason),
         };
         let Some(reason) = reason else {
-            self.held.insert(id, held);
+            self.attached.insert(id, entry);
             return;
         };
-        self.ports.release(&id, &held.ports);
+        self.ports.release(&id, &entry.ports);
         // If its link still exists, the address is only freed once the link is gone.
-        match &held.attachment.link {
+        match &entry.attachment.link {
             Some(link) if host.link(&link.host_interface).is_some() => self.retire(link),
             Some(link) => self.pool.release(link.address),
             None => {}
@@ -127,7 +127,7 @@ impl Owner {
     }
 
     /// Inspects an attachment's namespace and repairs it. Returns the problem that was repaired, if any.
-    pub(crate) fn check(&mut self, attachment: &Attachment, host: &Observed) -> Result<Option<&'static str>, BrokenReason> {
+    pub(crate) fn check_and_repair(&mut self, attachment: &Attachment, host: &Observed) -> Result<Option<&'static str>, BrokenReason> {
         let broken = |error: KernelError| {
             let cause = std::error::Error::source(&error).map(|source| format!(": {source}"));
             BrokenReason::Repair(format!("{error}{}", cause.unwrap_or_default()))
@@ -135,7 +135,7 @@ impl Owner {
         let netns = netns::open(&attachment.netns).map_err(broken)?;
         let mut netns = netns.ok_or(BrokenReason::NamespaceGone)?;
         let Some(link) = &attachment.link else {
-            kernel::furnish(&mut netns.channel, None).map_err(broken)?;
+            kernel::configure_namespace(&mut netns.channel, None).map_err(broken)?;
             return Ok(None);
         };
         let inside = kernel::observe(&mut netns.channel).map_err(broken)?;
@@ -154,18 +154,18 @@ impl Owner {
         let bridge = host.link(&self.config.bridge).map_or(0, |bridge| bridge.index);
         match wiring {
             Wiring::Intact => crate::ipv6::configure_link(&mut netns.channel, &self.config, link).map(|()| None),
-            Wiring::Reconfigure(what) => {
-                self.kernel.reconnect(&self.config, attachment, link, bridge, netns)?;
-                Ok(Some(what))
+            Wiring::Reconfigure(problem) => {
+                self.kernel.reconfigure(&self.config, attachment, link, bridge, netns)?;
+                Ok(Some(problem))
             }
-            Wiring::Rebuild(what) => {
+            Wiring::Rebuild(problem) => {
                 self.kernel.delete_link(&link.host_interface)?;
                 match netns.channel.call(&[rtnl::delete_link(&link.interface)]) {
                     Err(e) if e.is(nix::errno::Errno::ENODEV) => {}
                     other => other?,
                 }
                 self.kernel.connect(&self.config, attachment, link, bridge, netns)?;
-                Ok(Some(what))
+                Ok(Some(problem))
             }
         }
     }
@@ -175,18 +175,18 @@ impl Owner {
         // List the links first, because they disappear with their namespaces.
         let host = self.kernel.observe()?;
         for name in netns::list(&self.config.netns_dir)? {
-            if !self.held.contains_key(&name) {
+            if !self.attached.contains_key(&name) {
                 netns::remove(&self.config.netns_dir.join(&name))?;
                 report.removed.push(format!("the network namespace {name}"));
             }
         }
-        let links = self.held.values().filter_map(|held| held.attachment.link.as_ref());
+        let links = self.attached.values().filter_map(|entry| entry.attachment.link.as_ref());
         let keep: BTreeSet<&str> = links.map(|link| link.host_interface.as_str()).chain(self.retiring.iter().map(String::as_str)).collect();
         let leaked = plan::leaked_links(&self.config, &host, &keep);
         for host_interface in leaked {
             report.removed.push(format!("the link {host_interface}"));
             self.retiring.insert(host_interface.clone());
-            self.janitor.retire(Retired { host_interface, address: None });
+            self.janitor.retire(RetiredLink { host_interface, address: None });
         }
         Ok(())
     }

@@ -122,8 +122,8 @@ pub(crate) fn overlap_of(subnet: Subnet, bridge: &str, host: &Observed) -> Optio
         let default = r.destination.prefix_len() == 0;
         !default && foreign(r.link) && subnet.overlaps(r.destination)
     })?;
-    let way = route.link.map(|index| format!(" by interface {}", host.name_of(index)));
-    Some(format!("the route to {}{}", route.destination, way.unwrap_or_default()))
+    let via = route.link.map(|index| format!(" by interface {}", host.name_of(index)));
+    Some(format!("the route to {}{}", route.destination, via.unwrap_or_default()))
 }
 
 /// Plans the steps that reconcile the bridge.
@@ -140,10 +140,10 @@ pub(crate) fn bridge_steps(config: &NetworkConfig, host: &Observed) -> Result<Ve
     if !bridge.up || bridge.multicast_snooping || bridge.mac != mac || config.mtu.is_some_and(|mtu| mtu != bridge.mtu) {
         steps.push(BridgeStep::Configure);
     }
-    let wanted = AddressState { link: bridge.index, address: config.subnet.gateway(), prefix_len: config.subnet.prefix_len() };
-    let (right, wrong): (Vec<_>, Vec<_>) = host.addresses_of(bridge.index).partition(|address| **address == wanted);
-    steps.extend(wrong.into_iter().copied().map(BridgeStep::DeleteAddress));
-    if right.is_empty() {
+    let desired = AddressState { link: bridge.index, address: config.subnet.gateway(), prefix_len: config.subnet.prefix_len() };
+    let (correct, unexpected): (Vec<_>, Vec<_>) = host.addresses_of(bridge.index).partition(|address| **address == desired);
+    steps.extend(unexpected.into_iter().copied().map(BridgeStep::DeleteAddress));
+    if correct.is_empty() {
         steps.push(BridgeStep::AddAddress);
     }
     Ok(steps)
@@ -174,8 +174,8 @@ pub(crate) fn admit(config: &NetworkConfig, known: &[Attachment]) -> Admission {
         Admission { admitted: Vec::new(), broken: Vec::new(), pool: AddressPool::new(config.subnet), ports: PortTable::default() };
     let mut ids = BTreeSet::new();
     for attachment in known {
-        let first = ids.insert(attachment.id.as_str());
-        match admit_one(config, attachment, first, &mut admission) {
+        let is_new_id = ids.insert(attachment.id.as_str());
+        match admit_one(config, attachment, is_new_id, &mut admission) {
             Ok(ports) => admission.admitted.push((attachment.clone(), ports)),
             Err(reason) => admission.broken.push(Broken { id: attachment.id.clone(), reason }),
         }
@@ -183,26 +183,31 @@ pub(crate) fn admit(config: &NetworkConfig, known: &[Attachment]) -> Admission {
     admission
 }
 
-fn admit_one(config: &NetworkConfig, attachment: &Attachment, first: bool, admission: &mut Admission) -> Result<Vec<Port>, BrokenReason> {
-    let record = |error: &dyn fmt::Display| BrokenReason::Record(error.to_string());
-    if !first {
+fn admit_one(
+    config: &NetworkConfig,
+    attachment: &Attachment,
+    is_new_id: bool,
+    admission: &mut Admission,
+) -> Result<Vec<Port>, BrokenReason> {
+    let invalid = |error: &dyn fmt::Display| BrokenReason::Record(error.to_string());
+    if !is_new_id {
         return Err(BrokenReason::Duplicate("id"));
     }
-    check_id(&attachment.id).map_err(|e| record(&e))?;
-    let ports = check_ports(&attachment.id, &attachment.ports).map_err(|e| record(&e))?;
+    check_id(&attachment.id).map_err(|e| invalid(&e))?;
+    let ports = check_ports(&attachment.id, &attachment.ports).map_err(|e| invalid(&e))?;
     if attachment.netns != config.netns_dir.join(&attachment.id) {
-        return Err(record(&format_args!("{} is not its namespace", attachment.netns.display())));
+        return Err(invalid(&format_args!("{} is not its namespace", attachment.netns.display())));
     }
     let Some(link) = &attachment.link else {
         let none = ports.is_empty().then_some(ports);
-        return none.ok_or_else(|| record(&"ports without a link"));
+        return none.ok_or_else(|| invalid(&"ports without a link"));
     };
     if link.gateway != config.subnet.gateway() || link.prefix_len != config.subnet.prefix_len() {
         let (address, subnet) = (link.address, config.subnet);
         return Err(BrokenReason::OutsideSubnet { address, subnet });
     }
     if !names::is_host_interface(&link.host_interface) || link.interface != INTERFACE {
-        return Err(record(&format_args!("{} is not a link of ours", link.host_interface)));
+        return Err(invalid(&format_args!("{} is not a link of ours", link.host_interface)));
     }
     let same_link = |a: &Link| a.host_interface == link.host_interface;
     if admission.admitted.iter().any(|(a, _)| a.link.as_ref().is_some_and(same_link)) {
@@ -212,7 +217,7 @@ fn admit_one(config: &NetworkConfig, attachment: &Attachment, first: bool, admis
         ClaimError::Outside => BrokenReason::OutsideSubnet { address: link.address, subnet: config.subnet },
         ClaimError::Taken => BrokenReason::Duplicate("address"),
     })?;
-    admission.ports.take(&attachment.id, &ports).map_err(|_| {
+    admission.ports.reserve(&attachment.id, &ports).map_err(|_| {
         admission.pool.release(link.address);
         BrokenReason::Duplicate("published port")
     })?;

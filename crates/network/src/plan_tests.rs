@@ -69,7 +69,7 @@ fn attachment(id: &str, last: u8) -> Attachment {
     }
 }
 
-fn the_link() -> Link {
+fn expected_link() -> Link {
     Link { host_interface: HOST_INTERFACE.into(), ..attachment("a", 2).link.unwrap() }
 }
 
@@ -79,88 +79,88 @@ fn published(id: &str, last: u8, host_port: u16) -> Attachment {
 }
 
 #[test]
-fn nothing_is_done_when_all_is_right() {
+fn correct_state_needs_no_steps() {
     assert_eq!(overlap(&config(), &host()), None);
     assert_eq!(bridge_steps(&config(), &host()).unwrap(), []);
     assert!(leaked_links(&config(), &host(), &BTreeSet::from([HOST_INTERFACE])).is_empty());
-    assert_eq!(wiring(&config(), &the_link(), &host(), &inside()), Wiring::Intact);
+    assert_eq!(wiring(&config(), &expected_link(), &host(), &inside()), Wiring::Intact);
 }
 
 #[test]
 fn an_overlap_names_the_address_or_the_route() {
-    let mut world = host();
-    world.addresses.push(address(3, "172.26.70.9/24"));
-    assert_eq!(overlap(&config(), &world).unwrap(), "the address 172.26.70.9/24 of interface eth0");
-    let mut world = host();
-    world.routes.push(route("172.16.0.0/12", Some("192.0.2.7"), 3));
-    assert_eq!(overlap(&config(), &world).unwrap(), "the route to 172.16.0.0/12 by interface eth0");
-    world.routes.push(RouteState { link: None, ..route("172.26.64.0/24", None, 3) });
-    world.routes.swap_remove(3);
-    assert_eq!(overlap(&config(), &world).unwrap(), "the route to 172.26.64.0/24");
+    let mut state = host();
+    state.addresses.push(address(3, "172.26.70.9/24"));
+    assert_eq!(overlap(&config(), &state).unwrap(), "the address 172.26.70.9/24 of interface eth0");
+    let mut state = host();
+    state.routes.push(route("172.16.0.0/12", Some("192.0.2.7"), 3));
+    assert_eq!(overlap(&config(), &state).unwrap(), "the route to 172.16.0.0/12 by interface eth0");
+    state.routes.push(RouteState { link: None, ..route("172.26.64.0/24", None, 3) });
+    state.routes.swap_remove(3);
+    assert_eq!(overlap(&config(), &state).unwrap(), "the route to 172.26.64.0/24");
 }
 
 #[test]
 fn a_missing_bridge_is_created() {
-    let mut world = host();
-    world.links.retain(|l| l.index != BRIDGE);
-    assert_eq!(bridge_steps(&config(), &world).unwrap(), [BridgeStep::Create, BridgeStep::AddAddress]);
+    let mut state = host();
+    state.links.retain(|l| l.index != BRIDGE);
+    assert_eq!(bridge_steps(&config(), &state).unwrap(), [BridgeStep::Create, BridgeStep::AddAddress]);
 }
 
 #[test]
 fn another_interface_of_that_name_is_refused() {
-    let mut world = host();
-    world.links[2].kind = "dummy".into();
-    let error = bridge_steps(&config(), &world).unwrap_err();
+    let mut state = host();
+    state.links[2].kind = "dummy".into();
+    let error = bridge_steps(&config(), &state).unwrap_err();
     assert!(error.to_string().starts_with("interface floe exists and is not a bridge but dummy"));
 }
 
 #[test]
-fn a_bridge_is_repaired_thing_by_thing() {
-    let mut world = host();
-    world.links[2].up = false;
-    assert_eq!(bridge_steps(&config(), &world).unwrap(), [BridgeStep::Configure]);
-    let mut world = host();
-    world.links[2].multicast_snooping = true;
-    assert_eq!(bridge_steps(&config(), &world).unwrap(), [BridgeStep::Configure]);
-    let mut world = host();
-    world.links[2].mac = vec![0; 6];
-    assert_eq!(bridge_steps(&config(), &world).unwrap(), [BridgeStep::Configure]);
+fn each_bridge_defect_is_repaired() {
+    let mut state = host();
+    state.links[2].up = false;
+    assert_eq!(bridge_steps(&config(), &state).unwrap(), [BridgeStep::Configure]);
+    let mut state = host();
+    state.links[2].multicast_snooping = true;
+    assert_eq!(bridge_steps(&config(), &state).unwrap(), [BridgeStep::Configure]);
+    let mut state = host();
+    state.links[2].mac = vec![0; 6];
+    assert_eq!(bridge_steps(&config(), &state).unwrap(), [BridgeStep::Configure]);
     let mtu = NetworkConfig { mtu: Some(1400), ..config() };
     assert_eq!(bridge_steps(&mtu, &host()).unwrap(), [BridgeStep::Configure]);
-    let mut world = host();
-    world.addresses[1] = address(BRIDGE, "10.0.0.1/24");
+    let mut state = host();
+    state.addresses[1] = address(BRIDGE, "10.0.0.1/24");
     assert_eq!(
-        bridge_steps(&config(), &world).unwrap(),
+        bridge_steps(&config(), &state).unwrap(),
         [BridgeStep::DeleteAddress(address(BRIDGE, "10.0.0.1/24")), BridgeStep::AddAddress]
     );
 }
 
 #[test]
 fn only_our_own_links_are_leaks() {
-    let nobody = BTreeSet::new();
-    assert_eq!(leaked_links(&config(), &host(), &nobody), [HOST_INTERFACE]);
+    let keep = BTreeSet::new();
+    assert_eq!(leaked_links(&config(), &host(), &keep), [HOST_INTERFACE]);
     // Another program's container on floe's bridge.
-    let mut world = host();
-    world.links[3].name = "veth1234".into();
-    assert!(leaked_links(&config(), &world, &nobody).is_empty());
+    let mut state = host();
+    state.links[3].name = "veth1234".into();
+    assert!(leaked_links(&config(), &state, &keep).is_empty());
     // floe's name format, but another agent's bridge and alias.
-    let mut world = host();
-    world.links[3].bridge = Some(77);
-    world.links[3].alias = "floe/other/a".into();
-    assert!(leaked_links(&config(), &world, &nobody).is_empty());
+    let mut state = host();
+    state.links[3].bridge = Some(77);
+    state.links[3].alias = "floe/other/a".into();
+    assert!(leaked_links(&config(), &state, &keep).is_empty());
     // Removed from the bridge, but still has the alias.
-    let mut world = host();
-    world.links[3].bridge = None;
-    assert_eq!(leaked_links(&config(), &world, &nobody), [HOST_INTERFACE]);
+    let mut state = host();
+    state.links[3].bridge = None;
+    assert_eq!(leaked_links(&config(), &state, &keep), [HOST_INTERFACE]);
     // The bridge is gone and the link has no alias, so nothing identifies it as floe's.
-    world.links[3].alias.clear();
-    world.links.remove(2);
-    assert!(leaked_links(&config(), &world, &nobody).is_empty());
+    state.links[3].alias.clear();
+    state.links.remove(2);
+    assert!(leaked_links(&config(), &state, &keep).is_empty());
 }
 
 #[test]
-fn a_pair_that_is_missing_or_leads_elsewhere_is_rebuilt() {
-    let rebuilds = |host: &Observed, inside: &Observed| matches!(wiring(&config(), &the_link(), host, inside), Wiring::Rebuild(_));
+fn missing_or_mispaired_veth_is_rebuilt() {
+    let rebuilds = |host: &Observed, inside: &Observed| matches!(wiring(&config(), &expected_link(), host, inside), Wiring::Rebuild(_));
     let mut outer = host();
     outer.links.pop();
     assert!(rebuilds(&outer, &inside()));
@@ -173,7 +173,7 @@ fn a_pair_that_is_missing_or_leads_elsewhere_is_rebuilt() {
 }
 
 #[test]
-fn a_pair_with_something_wrong_is_configured_again() {
+fn misconfigured_veth_is_reconfigured() {
     type Breakage = fn(&mut Observed, &mut Observed);
     let breakages: [Breakage; 8] = [
         |host, _| host.links[3].bridge = None,
@@ -188,7 +188,7 @@ fn a_pair_with_something_wrong_is_configured_again() {
     for (number, breakage) in breakages.iter().enumerate() {
         let (mut outer, mut inner) = (host(), inside());
         breakage(&mut outer, &mut inner);
-        let wiring = wiring(&config(), &the_link(), &outer, &inner);
+        let wiring = wiring(&config(), &expected_link(), &outer, &inner);
         assert!(matches!(wiring, Wiring::Reconfigure(_)), "{number}: {wiring:?}");
     }
 }
@@ -199,9 +199,9 @@ fn known_attachments_keep_their_addresses_and_ports() {
     let mut admission = admit(&config(), &known);
     assert_eq!(admission.admitted.len(), 2);
     assert!(admission.broken.is_empty());
-    assert_eq!(admission.pool.take(), Some(Ipv4Addr::new(172, 26, 64, 4)));
+    assert_eq!(admission.pool.allocate(), Some(Ipv4Addr::new(172, 26, 64, 4)));
     let port = admission.admitted[0].1[0];
-    assert_eq!(admission.ports.take("c", &[port]).unwrap_err().holder, "a");
+    assert_eq!(admission.ports.reserve("c", &[port]).unwrap_err().holder, "a");
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn records_that_contradict_each_other_are_broken() {
     assert_eq!(reason(&[a(), same_address]), BrokenReason::Duplicate("address"));
     assert_eq!(reason(&[a(), published("b", 3, 80)]), BrokenReason::Duplicate("published port"));
     let mut same_link = published("b", 3, 81);
-    same_link.link.as_mut().unwrap().host_interface = the_link().host_interface.replace("ab", "02");
+    same_link.link.as_mut().unwrap().host_interface = expected_link().host_interface.replace("ab", "02");
     assert_eq!(reason(&[a(), same_link]), BrokenReason::Duplicate("link"));
 }
 
@@ -243,7 +243,7 @@ fn records_that_do_not_fit_the_configuration_are_broken() {
 }
 
 #[test]
-fn a_broken_record_takes_nothing_from_the_others() {
+fn broken_record_reserves_nothing() {
     let known = [published("a", 2, 80), published("b", 3, 80), published("c", 3, 81)];
     let admission = admit(&config(), &known);
     let ids: Vec<_> = admission.admitted.iter().map(|(a, _)| a.id.as_str()).collect();

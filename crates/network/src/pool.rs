@@ -38,7 +38,7 @@ impl AddressPool {
     }
 
     /// Allocates the next free address; `None` if the pool is exhausted.
-    pub(crate) fn take(&mut self) -> Option<Ipv4Addr> {
+    pub(crate) fn allocate(&mut self) -> Option<Ipv4Addr> {
         let found = self.first_free(self.next, self.last()).or_else(|| self.first_free(self.first(), self.next.saturating_sub(1)))?;
         self.taken.insert(found);
         self.next = found + 1;
@@ -100,17 +100,17 @@ mod tests {
 
     #[test]
     fn the_first_address_follows_the_gateway() {
-        assert_eq!(pool("10.0.0.0/24").take(), Some(ip("10.0.0.2")));
+        assert_eq!(pool("10.0.0.0/24").allocate(), Some(ip("10.0.0.2")));
     }
 
     #[test]
     fn a_freed_address_comes_last() {
         let mut pool = pool("10.0.0.0/29");
-        let first = pool.take().unwrap();
+        let first = pool.allocate().unwrap();
         pool.release(first);
-        let others: Vec<_> = (0..4).map(|_| pool.take().unwrap()).collect();
+        let others: Vec<_> = (0..4).map(|_| pool.allocate().unwrap()).collect();
         assert!(!others.contains(&first));
-        assert_eq!(pool.take(), Some(first));
+        assert_eq!(pool.allocate(), Some(first));
     }
 
     #[test]
@@ -118,11 +118,11 @@ mod tests {
         let mut pool = pool("10.0.0.0/29");
         assert_eq!(pool.capacity(), 5);
         for _ in 0..5 {
-            pool.take().unwrap();
+            pool.allocate().unwrap();
         }
-        assert_eq!(pool.take(), None);
+        assert_eq!(pool.allocate(), None);
         pool.release(ip("10.0.0.4"));
-        assert_eq!(pool.take(), Some(ip("10.0.0.4")));
+        assert_eq!(pool.allocate(), Some(ip("10.0.0.4")));
     }
 
     #[test]
@@ -134,25 +134,25 @@ mod tests {
         pool.claim(ip("10.0.0.6")).unwrap();
         assert_eq!(pool.claim(ip("10.0.0.6")), Err(ClaimError::Taken));
         // The search starts after the claimed address, which is the last one, so it wraps.
-        assert_eq!(pool.take(), Some(ip("10.0.0.2")));
+        assert_eq!(pool.allocate(), Some(ip("10.0.0.2")));
     }
 
     proptest! {
         #[test]
         fn no_address_is_given_twice(steps in proptest::collection::vec(proptest::option::of(0usize..8), 0..200)) {
             let mut pool = pool("10.0.0.0/28");
-            let mut held: Vec<Ipv4Addr> = Vec::new();
+            let mut allocated: Vec<Ipv4Addr> = Vec::new();
             for step in steps {
                 match step {
-                    None => match pool.take() {
+                    None => match pool.allocate() {
                         Some(address) => {
-                            prop_assert!(!held.contains(&address));
+                            prop_assert!(!allocated.contains(&address));
                             prop_assert!(address > ip("10.0.0.1") && address < ip("10.0.0.15"));
-                            held.push(address);
+                            allocated.push(address);
                         }
-                        None => prop_assert_eq!(held.len(), pool.capacity()),
+                        None => prop_assert_eq!(allocated.len(), pool.capacity()),
                     },
-                    Some(n) if n < held.len() => pool.release(held.swap_remove(n)),
+                    Some(n) if n < allocated.len() => pool.release(allocated.swap_remove(n)),
                     Some(_) => {}
                 }
             }

@@ -56,8 +56,8 @@ impl Pinger {
                 let Ok((length, from)) = socket.recv_from(&mut packet) else { break };
                 // Only IPv4 packets come with their IP header.
                 let [first, ..] = packet;
-                let (at, reply) = if from.is_ipv4() { (usize::from(first & 0x0f) * 4, REPLY_V4) } else { (0, REPLY_V6) };
-                senders.extend((at < length && packet.get(at) == Some(&reply)).then_some(from.ip()));
+                let (offset, reply) = if from.is_ipv4() { (usize::from(first & 0x0f) * 4, REPLY_V4) } else { (0, REPLY_V6) };
+                senders.extend((offset < length && packet.get(offset) == Some(&reply)).then_some(from.ip()));
             }
         }
         senders

@@ -64,7 +64,7 @@ pub(crate) struct RouteState {
 
 /// Parameters of the veth pair that connects an allocation's namespace.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Pair<'a> {
+pub(crate) struct VethPair<'a> {
     /// Name of the host's end.
     pub(crate) host_interface: &'a str,
     /// Index of the bridge.
@@ -79,20 +79,20 @@ pub(crate) struct Pair<'a> {
 /// Creates the bridge and brings it up, with a fixed MAC address that does not change as ports are added or removed.
 pub(crate) fn create_bridge(name: &str, mac: [u8; 6], mtu: Option<u32>) -> Request {
     let mut message = named(name);
-    furnish_bridge(&mut message, mac, mtu);
+    set_bridge_attributes(&mut message, mac, mtu);
     new_link(format!("create the bridge {name}"), message, NLM_F_CREATE | NLM_F_EXCL).needs(FEATURE_BRIDGE)
 }
 
 /// Applies the settings of [`create_bridge`] to an existing bridge.
 pub(crate) fn configure_bridge(name: &str, mac: [u8; 6], mtu: Option<u32>) -> Request {
     let mut message = named(name);
-    furnish_bridge(&mut message, mac, mtu);
+    set_bridge_attributes(&mut message, mac, mtu);
     new_link(format!("configure the bridge {name}"), message, 0)
 }
 
 /// Multicast snooping is disabled: floe runs no querier, so the bridge would flood anyway, and snooping makes the kernel visit every port
 /// whenever one comes up.
-fn furnish_bridge(message: &mut LinkMessage, mac: [u8; 6], mtu: Option<u32>) {
+fn set_bridge_attributes(message: &mut LinkMessage, mac: [u8; 6], mtu: Option<u32>) {
     set_up(message);
     message.attributes.push(LinkAttribute::Address(mac.to_vec()));
     message.attributes.extend(mtu.map(LinkAttribute::Mtu));
@@ -104,7 +104,7 @@ fn furnish_bridge(message: &mut LinkMessage, mac: [u8; 6], mtu: Option<u32>) {
 
 /// Creates a veth pair, with the host end in the bridge and the peer as `eth0` in the namespace, both down. Creating the peer there is four
 /// times as fast as moving it.
-pub(crate) fn create_pair(pair: &Pair<'_>) -> Request {
+pub(crate) fn create_pair(pair: &VethPair<'_>) -> Request {
     let mut peer = named(INTERFACE);
     peer.attributes.push(LinkAttribute::NetNsFd(pair.netns.as_raw_fd()));
     peer.attributes.push(LinkAttribute::Address(pair.mac.to_vec()));
@@ -142,7 +142,7 @@ pub(crate) fn set_mtu(name: &str, mtu: u32) -> Request {
 }
 
 /// Brings a link up by its name.
-pub(crate) fn raise(name: &str) -> Request {
+pub(crate) fn bring_up_by_name(name: &str) -> Request {
     let mut message = named(name);
     set_up(&mut message);
     new_link(format!("bring up the link {name}"), message, 0)
@@ -161,7 +161,7 @@ pub(crate) fn configure_port(name: &str, alias: &str, hairpin: bool) -> Request 
 
 /// Stops a link from generating IPv6 addresses when it comes up. Each such address is announced on every bridge port, so the cost per
 /// allocation would grow with their number.
-pub(crate) fn silence(name: &str) -> Request {
+pub(crate) fn disable_ipv6_autoconf(name: &str) -> Request {
     let mut message = named(name);
     let mode = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
     message.attributes.push(LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![mode])]));
@@ -288,14 +288,14 @@ fn read_info(link: &mut LinkState, info: LinkInfo) {
 pub(crate) fn parse_address(kind: u16, payload: &[u8]) -> Option<AddressState> {
     let RouteNetlinkMessage::NewAddress(message) = parse(kind, payload)? else { return None };
     let (link, prefix_len) = (message.header.index, message.header.prefix_len);
-    let of = |local: bool| {
+    let find_address = |local: bool| {
         message.attributes.iter().find_map(|attribute| match attribute {
             AddressAttribute::Local(IpAddr::V4(address)) if local => Some(*address),
             AddressAttribute::Address(IpAddr::V4(address)) if !local => Some(*address),
             _ => None,
         })
     };
-    let address = of(true).or_else(|| of(false))?;
+    let address = find_address(true).or_else(|| find_address(false))?;
     Some(AddressState { link, address, prefix_len })
 }
 
@@ -363,7 +363,7 @@ mod tests {
     use crate::attributes::frames;
     use std::os::fd::AsFd;
 
-    fn reread<T>(request: &Request, parse: impl Fn(u16, &[u8]) -> Option<T>) -> Option<T> {
+    fn parse_back<T>(request: &Request, parse: impl Fn(u16, &[u8]) -> Option<T>) -> Option<T> {
         let frame = frames(request.bytes()).next().unwrap();
         parse(frame.kind, frame.payload)
     }
@@ -371,7 +371,7 @@ mod tests {
     #[test]
     fn the_bridge_is_created_up_with_a_fixed_address() {
         let mac = [2, 0xf1, 10, 0, 0, 1];
-        let link = reread(&create_bridge("floe", mac, Some(1400)), parse_link).unwrap();
+        let link = parse_back(&create_bridge("floe", mac, Some(1400)), parse_link).unwrap();
         assert_eq!((link.name.as_str(), link.kind.as_str()), ("floe", "bridge"));
         assert!(link.up);
         assert_eq!(link.mac, mac);
@@ -381,10 +381,10 @@ mod tests {
     #[test]
     fn a_pair_is_created_in_the_bridge() {
         let file = std::fs::File::open("/dev/null").unwrap();
-        let pair = Pair { host_interface: "fl0", bridge: 7, netns: file.as_fd(), mac: [2, 0xf1, 10, 0, 0, 2], mtu: None };
-        let link = reread(&create_pair(&pair), parse_link).unwrap();
+        let pair = VethPair { host_interface: "fl0", bridge: 7, netns: file.as_fd(), mac: [2, 0xf1, 10, 0, 0, 2], mtu: None };
+        let link = parse_back(&create_pair(&pair), parse_link).unwrap();
         assert_eq!((link.kind.as_str(), link.bridge, link.up), ("veth", Some(7), false));
-        let port = reread(&configure_port("fl0", "floe/floe/a", true), parse_link).unwrap();
+        let port = parse_back(&configure_port("fl0", "floe/floe/a", true), parse_link).unwrap();
         assert!(port.hairpin);
         assert_eq!(port.alias, "floe/floe/a");
     }
@@ -392,16 +392,16 @@ mod tests {
     #[test]
     fn addresses_and_routes_are_read_back() {
         let address = Ipv4Addr::new(10, 0, 0, 2);
-        let state = reread(&add_address(3, address, 24), parse_address).unwrap();
+        let state = parse_back(&add_address(3, address, 24), parse_address).unwrap();
         assert_eq!(state, AddressState { link: 3, address, prefix_len: 24 });
-        let route = reread(&add_default_route(address), parse_route).unwrap();
+        let route = parse_back(&add_default_route(address), parse_route).unwrap();
         assert_eq!(route.destination, Subnet::new(Ipv4Addr::UNSPECIFIED, 0));
         assert_eq!(route.gateway, Some(address));
     }
 
     #[test]
-    fn answers_of_another_kind_are_nothing() {
-        assert!(reread(&add_default_route(Ipv4Addr::LOCALHOST), parse_link).is_none());
+    fn other_message_types_do_not_parse() {
+        assert!(parse_back(&add_default_route(Ipv4Addr::LOCALHOST), parse_link).is_none());
         assert!(parse_link(16, &[1, 2, 3]).is_none());
     }
 }

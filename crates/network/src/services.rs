@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use crate::conntrack::Stale;
+use crate::actor::NetworkActor;
+use crate::conntrack::StaleFilter;
 use crate::error::{KernelError, Unavailable};
 use crate::nft::Ruleset;
 use crate::nft::services::{Bucket, change, reset};
-use crate::owner::Owner;
 use crate::subnet::Subnet;
 use crate::{balance, plan, rtnl};
 
@@ -68,7 +68,7 @@ impl Services {
     }
 }
 
-impl Owner {
+impl NetworkActor {
     pub(crate) fn services_table(&self) -> String {
         format!("{}-services", self.config.table)
     }
@@ -128,9 +128,9 @@ impl Owner {
     fn buckets_of(&self, address: Ipv4Addr) -> BTreeSet<Bucket> {
         let mut by_port = BTreeMap::<u16, Vec<_>>::new();
         for backend in self.services.backends.get(&address).into_iter().flatten() {
-            let ip = match backend.attachment.as_ref().map(|id| self.held.get(id)) {
+            let ip = match backend.attachment.as_ref().map(|id| self.attached.get(id)) {
                 Some(None) => continue,
-                Some(Some(held)) => held.attachment.link.as_ref().map_or(*backend.to.ip(), |link| link.address),
+                Some(Some(entry)) => entry.attachment.link.as_ref().map_or(*backend.to.ip(), |link| link.address),
                 None => *backend.to.ip(),
             };
             by_port.entry(backend.service_port).or_default().push((SocketAddrV4::new(ip, backend.to.port()), backend.weight));
@@ -152,7 +152,7 @@ impl Owner {
             added.extend(new.difference(&old));
             let backends = |buckets: &BTreeSet<Bucket>| buckets.iter().map(|bucket| bucket.backend).collect::<BTreeSet<_>>();
             stale.extend(
-                backends(&old).difference(&backends(&new)).map(|backend| Stale::Withdrawn { service: *address, backend: *backend }),
+                backends(&old).difference(&backends(&new)).map(|backend| StaleFilter::Withdrawn { service: *address, backend: *backend }),
             );
             if !new.is_empty() {
                 self.services.written.insert(*address, new);
@@ -161,7 +161,7 @@ impl Owner {
         let requests = change(&self.services_table(), &deleted, &added);
         // The table may be gone after a firewall reload.
         let written = self.kernel.netfilter.transaction(&requests).or_else(|_| self.write_services());
-        self.janitor.forget(stale);
+        self.janitor.flush_conntrack(stale);
         written
     }
 

@@ -94,19 +94,19 @@ impl EvalError {
     pub(crate) fn locate(failure: Failure, sources: &[Source]) -> Self {
         let fallback = Source { name: String::new(), text: "".into() };
         let source = sources.get(failure.span.file as usize).unwrap_or(&fallback);
-        let place = source.place(failure.span.start);
-        let shown = Shown::cut(&place, failure.span);
+        let position = source.position(failure.span.start);
+        let snippet = Snippet::new(&position, failure.span);
         let report = Report {
             kind: failure.kind,
             message: printable(&failure.message),
             file: source.name.clone(),
-            line: place.line,
-            column: place.column,
-            line_text: shown.text,
-            trace: failure.trace.iter().map(|step| step.locate(sources)).collect(),
+            line: position.line,
+            column: position.column,
+            line_text: snippet.text,
+            trace: failure.trace.iter().map(|frame| frame.locate(sources)).collect(),
             trace_omitted: failure.trace_omitted,
-            caret_start: shown.caret_start,
-            caret_len: shown.caret_len,
+            caret_start: snippet.caret_start,
+            caret_len: snippet.caret_len,
         };
         Self { report: Box::new(report) }
     }
@@ -137,8 +137,8 @@ impl fmt::Display for EvalError {
             let indent: String = self.line_text.chars().take(self.caret_start).map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
             write!(f, "\n    {}\n    {indent}{}", self.line_text, "^".repeat(self.caret_len))?;
         }
-        for step in &self.trace {
-            write!(f, "\n  {} ({}:{}:{})", step.message, step.file, step.line, step.column)?;
+        for frame in &self.trace {
+            write!(f, "\n  {} ({}:{}:{})", frame.message, frame.file, frame.line, frame.column)?;
         }
         if self.trace_omitted > 0 {
             write!(f, "\n  and {} more calls outside these", self.trace_omitted)?;
@@ -152,14 +152,14 @@ impl std::error::Error for EvalError {}
 /// Sanitises a message. It is truncated because it can quote names and strings from the program, and control characters are replaced
 /// because they would let a file send escape sequences to the user's terminal.
 fn printable(text: &str) -> String {
-    let mut shown: String = text.chars().take(MAX_MESSAGE_CHARS).map(visible).collect();
+    let mut out: String = text.chars().take(MAX_MESSAGE_CHARS).map(replace_control).collect();
     if text.chars().nth(MAX_MESSAGE_CHARS).is_some() {
-        shown.push_str("...");
+        out.push_str("...");
     }
-    shown
+    out
 }
 
-fn visible(c: char) -> char {
+fn replace_control(c: char) -> char {
     if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c }
 }
 
@@ -170,7 +170,7 @@ pub(crate) struct Source {
     pub(crate) text: std::rc::Rc<str>,
 }
 
-struct Place<'a> {
+struct Position<'a> {
     line: usize,
     column: usize,
     line_start: usize,
@@ -178,7 +178,7 @@ struct Place<'a> {
 }
 
 impl Source {
-    fn place(&self, offset: u32) -> Place<'_> {
+    fn position(&self, offset: u32) -> Position<'_> {
         let text: &str = &self.text;
         let mut offset = (offset as usize).min(text.len());
         while !text.is_char_boundary(offset) {
@@ -188,7 +188,7 @@ impl Source {
         let line_start = before.rfind('\n').map_or(0, |at| at + 1);
         let line_end = after.find('\n').map_or(text.len(), |at| offset + at);
         let line_text = text.get(line_start..line_end).unwrap_or("");
-        Place {
+        Position {
             line: before.matches('\n').count() + 1,
             column: before.get(line_start..).unwrap_or("").chars().count() + 1,
             line_start,
@@ -197,19 +197,19 @@ impl Source {
     }
 }
 
-struct Shown {
+struct Snippet {
     text: String,
     caret_start: usize,
     caret_len: usize,
 }
 
-impl Shown {
-    fn cut(place: &Place<'_>, span: Span) -> Self {
-        let end = (span.end as usize).saturating_sub(place.line_start).min(place.line_text.len());
-        let start = (span.start as usize).saturating_sub(place.line_start);
-        let width = place.line_text.get(start..end).map_or(1, |text| text.chars().count().max(1));
-        let line: String = place.line_text.chars().map(visible).collect();
-        let first = place.column - 1;
+impl Snippet {
+    fn new(position: &Position<'_>, span: Span) -> Self {
+        let end = (span.end as usize).saturating_sub(position.line_start).min(position.line_text.len());
+        let start = (span.start as usize).saturating_sub(position.line_start);
+        let width = position.line_text.get(start..end).map_or(1, |text| text.chars().count().max(1));
+        let line: String = position.line_text.chars().map(replace_control).collect();
+        let first = position.column - 1;
         if line.chars().count() <= MAX_LINE_CHARS {
             return Self { text: line, caret_start: first, caret_len: width };
         }
@@ -225,17 +225,17 @@ impl Shown {
 
 /// A trace frame whose span has not been resolved to a position yet.
 #[derive(Debug, Clone)]
-pub(crate) struct Step {
+pub(crate) struct Frame {
     message: String,
     span: Span,
 }
 
-impl Step {
+impl Frame {
     fn locate(&self, sources: &[Source]) -> TraceEntry {
         let (file, line, column) = match sources.get(self.span.file as usize) {
             Some(source) => {
-                let place = source.place(self.span.start);
-                (source.name.clone(), place.line, place.column)
+                let position = source.position(self.span.start);
+                (source.name.clone(), position.line, position.column)
             }
             None => (String::new(), 0, 0),
         };
@@ -249,7 +249,7 @@ pub(crate) struct Failure {
     pub(crate) kind: ErrorKind,
     pub(crate) message: String,
     pub(crate) span: Span,
-    trace: Vec<Step>,
+    trace: Vec<Frame>,
     trace_omitted: usize,
 }
 
@@ -267,9 +267,9 @@ impl Failure {
     }
 
     /// Adds an outer frame to the trace.
-    pub(crate) fn within(mut self: Box<Self>, span: Span, message: impl FnOnce() -> String) -> Box<Self> {
+    pub(crate) fn with_frame(mut self: Box<Self>, span: Span, message: impl FnOnce() -> String) -> Box<Self> {
         if self.trace.len() < MAX_TRACE {
-            self.trace.push(Step { message: message(), span });
+            self.trace.push(Frame { message: message(), span });
         } else {
             self.trace_omitted += 1;
         }

@@ -85,7 +85,7 @@ pub fn eval_with_args(
 pub fn evaluate(request: &Request<'_>) -> Result<Evaluation, EvalError> {
     with_root(request, |evaluator, value, root| {
         let value = call_file(evaluator, value, root, request.args)?;
-        let thunk = evaluator.done(value, root)?;
+        let thunk = evaluator.alloc_value(value, root)?;
         let value = crate::json::render(evaluator, thunk, root)?;
         Ok(Evaluation { value, messages: take(&mut evaluator.messages), read: take(&mut evaluator.imports.read) })
     })
@@ -100,13 +100,13 @@ pub(crate) fn with_root<T: Send>(
     request.limits.check().map_err(|message| EvalError::whole_file(ErrorKind::Limit, name, message))?;
     let path = NixPath::new(name).map_err(|error| EvalError::whole_file(ErrorKind::File, name, error.to_string()))?;
     let stack = BASE_STACK_BYTES + request.limits.depth as usize * STACK_BYTES_PER_LEVEL;
-    let failed = |message: String| EvalError::whole_file(ErrorKind::Internal, name, message);
+    let internal_error = |message: String| EvalError::whole_file(ErrorKind::Internal, name, message);
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("nix-eval".into()).stack_size(stack);
         let thread = builder
             .spawn_scoped(scope, || run(request, &path, finish))
-            .map_err(|error| failed(format!("cannot start a thread to evaluate on: {error}")))?;
-        thread.join().unwrap_or_else(|_| Err(failed("the evaluator failed: please report this file".into())))
+            .map_err(|error| internal_error(format!("cannot start a thread to evaluate on: {error}")))?;
+        thread.join().unwrap_or_else(|_| Err(internal_error("the evaluator failed: please report this file".into())))
     })
 }
 
@@ -115,11 +115,11 @@ fn run<T>(
     path: &NixPath,
     finish: impl FnOnce(&mut Evaluator<'_>, Value, ExprId) -> Fallible<T>,
 ) -> Result<T, EvalError> {
-    let early = |failure: Box<Failure>| EvalError::whole_file(failure.kind, request.source_name, failure.message.clone());
-    let mut evaluator = Evaluator::new(request.limits, request.files).map_err(early)?;
+    let without_position = |failure: Box<Failure>| EvalError::whole_file(failure.kind, request.source_name, failure.message.clone());
+    let mut evaluator = Evaluator::new(request.limits, request.files).map_err(without_position)?;
     match evaluator.evaluate_root(path, request.source).and_then(|(value, root)| finish(&mut evaluator, value, root)) {
         Ok(result) => Ok(result),
-        Err(failure) if evaluator.program.sources.is_empty() => Err(early(failure)),
+        Err(failure) if evaluator.program.sources.is_empty() => Err(without_position(failure)),
         Err(failure) => Err(EvalError::locate(*failure, &evaluator.program.sources)),
     }
 }
@@ -143,19 +143,19 @@ fn call_file(evaluator: &mut Evaluator<'_>, value: Value, root: ExprId, args: Op
     }
     let mut entries = Vec::new();
     for (name, json) in args.into_iter().flatten() {
-        let argument = crate::json::value(evaluator, json.clone(), root)?;
-        entries.push((evaluator.intern(name, root)?, evaluator.done(argument, root)?));
+        let argument = crate::json::to_value(evaluator, json.clone(), root)?;
+        entries.push((evaluator.intern(name, root)?, evaluator.alloc_value(argument, root)?));
     }
     let library = evaluator.intern(LIBRARY_ARGUMENT, root)?;
-    if names(lambda, library) && entries.iter().all(|entry| entry.0 != library) {
+    if has_formal(lambda, library) && entries.iter().all(|entry| entry.0 != library) {
         entries.push((library, evaluator.library(root)?));
     }
     let argument = evaluator.attrs(entries, root)?;
-    let argument = evaluator.done(argument, root)?;
+    let argument = evaluator.alloc_value(argument, root)?;
     evaluator.call(value.clone(), argument, root)
 }
 
-fn names(lambda: &Lambda, argument: crate::syntax::Symbol) -> bool {
+fn has_formal(lambda: &Lambda, argument: crate::syntax::Symbol) -> bool {
     match &lambda.param {
         Param::Name(_) => false,
         Param::Pattern(pattern) => pattern.formals.iter().any(|formal| formal.0 == argument),

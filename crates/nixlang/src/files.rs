@@ -25,7 +25,7 @@ pub enum PathError {
     Home(String),
     /// The path's `..` components escape the job's directory.
     #[error("the path '{0}' leaves the job file's directory: move the file into it")]
-    LeavesFolder(String),
+    EscapesRoot(String),
     /// The path is longer than [`MAX_PATH_BYTES`].
     #[error("the path has {0} bytes, the most is {MAX_PATH_BYTES}")]
     TooLong(usize),
@@ -37,7 +37,7 @@ pub enum PathError {
 impl NixPath {
     /// The job's directory itself.
     #[must_use]
-    pub fn folder() -> Self {
+    pub fn root() -> Self {
         Self { text: String::new() }
     }
 
@@ -46,7 +46,7 @@ impl NixPath {
     /// # Errors
     /// If the path is absolute, escapes the directory or is otherwise invalid.
     pub fn new(text: &str) -> Result<Self, PathError> {
-        Self::folder().join(text)
+        Self::root().join(text)
     }
 
     /// Normalises `text` as a path relative to the directory `self`.
@@ -69,7 +69,7 @@ impl NixPath {
         if self.text.is_empty() {
             return self.append(text);
         }
-        Self::folder().append(&format!("{}{text}", self.text))
+        Self::root().append(&format!("{}{text}", self.text))
     }
 
     fn append(&self, text: &str) -> Result<Self, PathError> {
@@ -86,7 +86,7 @@ impl NixPath {
                 "" | "." => {}
                 ".." => {
                     if parts.pop().is_none() {
-                        return Err(PathError::LeavesFolder(text.to_owned()));
+                        return Err(PathError::EscapesRoot(text.to_owned()));
                     }
                 }
                 name => parts.push(name),
@@ -108,7 +108,7 @@ impl NixPath {
     /// The parent directory. The job's directory is its own parent.
     #[must_use]
     pub fn parent(&self) -> Self {
-        let text = self.text.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let text = self.text.rsplit_once('/').map_or("", |(dir, _)| dir);
         Self { text: text.to_owned() }
     }
 
@@ -133,7 +133,7 @@ pub enum FilesError {
     NotFound,
     /// The path is a directory. `import` then tries its `default.nix`.
     #[error("it is a directory")]
-    IsFolder,
+    IsDir,
     /// The file exceeds the requested size limit.
     #[error("it has more than {0} bytes")]
     TooLarge(usize),
@@ -170,14 +170,14 @@ impl MemoryFiles {
     /// # Errors
     /// If a path is invalid or outside the directory.
     pub fn new<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, PathError> {
-        let mut folder = Self::default();
+        let mut dir = Self::default();
         for (path, text) in files {
-            folder.files.insert(NixPath::new(path)?, text.to_owned());
+            dir.files.insert(NixPath::new(path)?, text.to_owned());
         }
-        Ok(folder)
+        Ok(dir)
     }
 
-    fn is_folder(&self, path: &NixPath) -> bool {
+    fn is_dir(&self, path: &NixPath) -> bool {
         if path.as_str().is_empty() {
             return true;
         }
@@ -191,13 +191,13 @@ impl Files for MemoryFiles {
         match self.files.get(path) {
             Some(text) if text.len() > max_bytes => Err(FilesError::TooLarge(max_bytes)),
             Some(text) => Ok(text.clone()),
-            None if self.is_folder(path) => Err(FilesError::IsFolder),
+            None if self.is_dir(path) => Err(FilesError::IsDir),
             None => Err(FilesError::NotFound),
         }
     }
 
     fn exists(&self, path: &NixPath) -> bool {
-        self.files.contains_key(path) || self.is_folder(path)
+        self.files.contains_key(path) || self.is_dir(path)
     }
 }
 
@@ -211,12 +211,12 @@ mod tests {
         for (given, want) in [("./a//b/../c.nix", "a/c.nix"), (".", ""), ("a/..", ""), ("a/", "a")] {
             assert_eq!(NixPath::new(given).unwrap().as_str(), want, "{given}");
         }
-        assert_eq!(NixPath::folder().to_string(), ".");
+        assert_eq!(NixPath::root().to_string(), ".");
     }
 
     #[test]
-    fn paths_that_leave_are_refused() {
-        assert_eq!(NixPath::new("a/../../b"), Err(PathError::LeavesFolder("a/../../b".into())));
+    fn escaping_paths_are_rejected() {
+        assert_eq!(NixPath::new("a/../../b"), Err(PathError::EscapesRoot("a/../../b".into())));
         assert_eq!(NixPath::new("/etc"), Err(PathError::Absolute("/etc".into())));
         assert_eq!(NixPath::new("~/x"), Err(PathError::Home("~/x".into())));
         assert_eq!(NixPath::new("a\0"), Err(PathError::ZeroByte));
@@ -233,14 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn memory_files_know_folders_and_sizes() {
+    fn memory_files_handle_directories_and_size_limits() {
         let files = MemoryFiles::new([("a/default.nix", "12345")]).unwrap();
         let file = NixPath::new("a/default.nix").unwrap();
         assert_eq!(files.read(&file, 5), Ok("12345".into()));
         assert_eq!(files.read(&file, 4), Err(FilesError::TooLarge(4)));
-        let folder = NixPath::new("a").unwrap();
-        assert_eq!(files.read(&folder, 5), Err(FilesError::IsFolder));
-        assert!(files.exists(&folder) && files.exists(&file));
+        let dir = NixPath::new("a").unwrap();
+        assert_eq!(files.read(&dir, 5), Err(FilesError::IsDir));
+        assert!(files.exists(&dir) && files.exists(&file));
         assert_eq!(files.read(&NixPath::new("b").unwrap(), 5), Err(FilesError::NotFound));
         assert!(!files.exists(&NixPath::new("b").unwrap()));
     }

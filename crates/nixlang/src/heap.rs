@@ -20,7 +20,7 @@ pub(crate) enum Pending {
     /// `set.name`, from `inherit (set) name`.
     Select(ThunkId, Symbol),
     /// An unsupported builtin, which fails when forced.
-    Refused(&'static str),
+    Unsupported(&'static str),
 }
 
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ struct Env {
 }
 
 /// The empty environment.
-pub(crate) const EMPTY: EnvId = EnvId(0);
+pub(crate) const EMPTY_ENV: EnvId = EnvId(0);
 
 /// All thunks and environments of one evaluation.
 #[derive(Debug)]
@@ -49,19 +49,19 @@ pub(crate) struct Heap {
     slots: Vec<ThunkId>,
 }
 
-fn number(len: usize) -> u32 {
+fn to_index(len: usize) -> u32 {
     // `MAX_MEMORY_BYTES` stops a program before it has 2^32 objects.
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
 impl Heap {
     pub(crate) fn new() -> Self {
-        let empty = Env { parent: EMPTY, base: 0 };
+        let empty = Env { parent: EMPTY_ENV, base: 0 };
         Self { thunks: Vec::new(), origins: Vec::new(), envs: vec![empty], slots: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, thunk: Thunk, origin: ExprId) -> ThunkId {
-        let id = ThunkId(number(self.thunks.len()));
+        let id = ThunkId(to_index(self.thunks.len()));
         self.thunks.push(thunk);
         self.origins.push(origin);
         id
@@ -82,8 +82,8 @@ impl Heap {
 
     /// Creates a child environment of `parent`. Its slots must be filled with [`Heap::push_slot`] before another environment is created.
     pub(crate) fn open_env(&mut self, parent: EnvId) -> EnvId {
-        let id = EnvId(number(self.envs.len()));
-        self.envs.push(Env { parent, base: number(self.slots.len()) });
+        let id = EnvId(to_index(self.envs.len()));
+        self.envs.push(Env { parent, base: to_index(self.slots.len()) });
         id
     }
 

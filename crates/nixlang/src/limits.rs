@@ -84,18 +84,18 @@ impl Default for Limits {
 impl Limits {
     /// Checks that no limit exceeds the maximum that the evaluator can safely support.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let above = |name: &str, value: u64, most: u64| Err(format!("limits: {name} is {value}, the most is {most}"));
+        let too_large = |name: &str, value: u64, max: u64| Err(format!("limits: {name} is {value}, the most is {max}"));
         if self.depth > MAX_DEPTH {
-            return above("depth", self.depth.into(), MAX_DEPTH.into());
+            return too_large("depth", self.depth.into(), MAX_DEPTH.into());
         }
         if self.memory_bytes > MAX_MEMORY_BYTES {
-            return above("memory_bytes", self.memory_bytes, MAX_MEMORY_BYTES);
+            return too_large("memory_bytes", self.memory_bytes, MAX_MEMORY_BYTES);
         }
         if self.output_depth > MAX_OUTPUT_DEPTH {
-            return above("output_depth", self.output_depth.into(), MAX_OUTPUT_DEPTH.into());
+            return too_large("output_depth", self.output_depth.into(), MAX_OUTPUT_DEPTH.into());
         }
         if self.source_bytes > MAX_SOURCE_BYTES {
-            return above("source_bytes", self.source_bytes as u64, MAX_SOURCE_BYTES as u64);
+            return too_large("source_bytes", self.source_bytes as u64, MAX_SOURCE_BYTES as u64);
         }
         Ok(())
     }

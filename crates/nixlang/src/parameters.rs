@@ -49,7 +49,7 @@ pub fn parameters(request: &Request<'_>) -> Result<Parameters, EvalError> {
         let Param::Pattern(pattern) = &lambda.param else { return Ok(Parameters::default()) };
         // Defaults may refer to each other. A required parameter is bound to an empty set.
         let empty = evaluator.attrs(Vec::new(), root)?;
-        let empty = evaluator.done(empty, root)?;
+        let empty = evaluator.alloc_value(empty, root)?;
         let scope = evaluator.fill_pattern(pattern, &vec![None; pattern.formals.len()], env, empty, root)?;
         let named = pattern.formals.iter().map(|&(name, default)| {
             let kind = match default.map(|default| evaluator.eval(default, scope)) {

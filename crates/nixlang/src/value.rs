@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_a_name_wins() {
+    fn first_duplicate_wins() {
         let set = attrs(&[(2, 1), (1, 7), (2, 9)]);
         assert_eq!(set.get(Symbol(2)), Some(ThunkId(1)));
         assert_eq!((set.len(), set.get(Symbol(4))), (2, None));

@@ -21,14 +21,14 @@ const CHECKSUM_BYTES: usize = 4;
 /// Number of characters after the prefix.
 const BODY_CHARS: usize = (SECRET_BYTES + CHECKSUM_BYTES) * 4 / 3;
 const CHECKSUM_DOMAIN: &[u8] = b"floe bootstrap secret checksum 1\0";
-const QUESTION: &[u8] = b"floe bootstrap question 1\0";
-const ANSWER: &[u8] = b"floe bootstrap answer 1\0";
-const TOKEN: &[u8] = b"floe bootstrap token 1\0";
+const REQUEST_DOMAIN: &[u8] = b"floe bootstrap question 1\0";
+const RESPONSE_DOMAIN: &[u8] = b"floe bootstrap answer 1\0";
+const TOKEN_DOMAIN: &[u8] = b"floe bootstrap token 1\0";
 
 /// Size of the random salt that makes each message key unique.
 pub const SALT_BYTES: usize = 32;
 /// Maximum size of an encrypted message.
-pub const MAX_SEALED_BYTES: usize = 4096;
+pub const MAX_CIPHERTEXT_BYTES: usize = 4096;
 
 /// A bootstrap secret parse error. No message quotes the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,12 +43,12 @@ pub enum SecretError {
 
 /// Why a message could not be decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OpenError {
+pub enum DecryptError {
     /// The message was not encrypted with our secret for this purpose.
     #[error("it was not authenticated with this server's bootstrap secret: do all initial servers have the same one?")]
-    OtherSecret,
+    WrongSecret,
     /// The message exceeds the size limit.
-    #[error("it is larger than {MAX_SEALED_BYTES} bytes: is the peer running a newer version?")]
+    #[error("it is larger than {MAX_CIPHERTEXT_BYTES} bytes: is the peer running a newer version?")]
     TooLarge,
 }
 
@@ -58,18 +58,18 @@ pub struct BootstrapSecret(Zeroizing<[u8; SECRET_BYTES]>);
 
 /// An encrypted message that only holders of the secret can read or create.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sealed {
+pub struct Envelope {
     /// The sender.
     pub from: AgentId,
     /// Random for each message.
     pub salt: [u8; SALT_BYTES],
     /// The encrypted body.
-    pub sealed: Vec<u8>,
+    pub ciphertext: Vec<u8>,
 }
 
 impl BootstrapSecret {
     /// Generates a secret.
-    pub fn draw() -> Self {
+    pub fn generate() -> Self {
         Self(random::bytes())
     }
 
@@ -90,58 +90,58 @@ impl BootstrapSecret {
     }
 
     /// Encrypts a request sent by `from`.
-    pub fn ask(&self, from: AgentId, question: &[u8]) -> Sealed {
-        self.seal(from, question, |salt| self.key(salt, &[QUESTION, from.bytes()]))
+    pub fn encrypt_request(&self, from: AgentId, request: &[u8]) -> Envelope {
+        self.encrypt(from, request, |salt| self.key(salt, &[REQUEST_DOMAIN, from.bytes()]))
     }
 
     /// Decrypts a request.
     ///
     /// # Errors
     /// If it is not a request that a holder of the secret encrypted under that sender ID.
-    pub fn hear(&self, question: &Sealed) -> Result<Vec<u8>, OpenError> {
-        open(question, self.key(&question.salt, &[QUESTION, question.from.bytes()]))
+    pub fn decrypt_request(&self, request: &Envelope) -> Result<Vec<u8>, DecryptError> {
+        decrypt(request, self.key(&request.salt, &[REQUEST_DOMAIN, request.from.bytes()]))
     }
 
     /// Encrypts the response of `from` to `request`.
-    pub fn answer(&self, from: AgentId, question: &Sealed, answer: &[u8]) -> Sealed {
-        self.seal(from, answer, |salt| self.key(salt, &answer_context(&from, question)))
+    pub fn encrypt_response(&self, from: AgentId, request: &Envelope, response: &[u8]) -> Envelope {
+        self.encrypt(from, response, |salt| self.key(salt, &response_context(&from, request)))
     }
 
     /// Decrypts a response to `request`.
     ///
     /// # Errors
     /// If it does not respond to this exact request, or was not encrypted by a holder of the secret.
-    pub fn read_answer(&self, question: &Sealed, answer: &Sealed) -> Result<Vec<u8>, OpenError> {
-        open(answer, self.key(&answer.salt, &answer_context(&answer.from, question)))
+    pub fn decrypt_response(&self, request: &Envelope, response: &Envelope) -> Result<Vec<u8>, DecryptError> {
+        decrypt(response, self.key(&response.salt, &response_context(&response.from, request)))
     }
 
     /// The join token of the initial server `id`, for the cluster whose CA has this fingerprint. It is deterministic, so a repeated request
     /// reveals nothing new.
     pub fn join_token(&self, fingerprint: Fingerprint, id: AgentId) -> JoinToken {
         let mut secret = Zeroizing::new([0; crate::token::SECRET_BYTES]);
-        self.derive(&fingerprint.0, &[TOKEN, id.bytes()], secret.as_mut_slice());
-        JoinToken::of(fingerprint, &secret)
+        self.derive(&fingerprint.0, &[TOKEN_DOMAIN, id.bytes()], secret.as_mut_slice());
+        JoinToken::from_parts(fingerprint, &secret)
     }
 
-    fn seal(&self, from: AgentId, body: &[u8], key: impl FnOnce(&[u8; SALT_BYTES]) -> aead::LessSafeKey) -> Sealed {
+    fn encrypt(&self, from: AgentId, body: &[u8], key: impl FnOnce(&[u8; SALT_BYTES]) -> aead::LessSafeKey) -> Envelope {
         let salt = *random::bytes();
-        let mut sealed = body.to_vec();
-        let done = key(&salt).seal_in_place_append_tag(nonce(), aead::Aad::empty(), &mut sealed);
-        done.expect("invariant: a message is shorter than the cipher's limit of 256 GiB");
-        Sealed { from, salt, sealed }
+        let mut ciphertext = body.to_vec();
+        let result = key(&salt).seal_in_place_append_tag(nonce(), aead::Aad::empty(), &mut ciphertext);
+        result.expect("invariant: a message is shorter than the cipher's limit of 256 GiB");
+        Envelope { from, salt, ciphertext }
     }
 
     fn key(&self, salt: &[u8; SALT_BYTES], context: &[&[u8]]) -> aead::LessSafeKey {
         let mut key = Zeroizing::new([0; 32]);
         self.derive(salt, context, key.as_mut_slice());
         let key = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, key.as_slice());
-        aead::LessSafeKey::new(key.expect("invariant: a key of ChaCha20 has 32 bytes"))
+        aead::LessSafeKey::new(key.expect("invariant: a ChaCha20 key has 32 bytes"))
     }
 
-    pub(crate) fn derive(&self, salt: &[u8; 32], context: &[&[u8]], into: &mut [u8]) {
+    pub(crate) fn derive(&self, salt: &[u8; 32], context: &[&[u8]], output: &mut [u8]) {
         let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(self.0.as_slice());
-        let expanded = extracted.expand(context, Length(into.len())).and_then(|key| key.fill(into));
-        expanded.expect("invariant: at most 32 bytes are asked of a hash that gives 8160");
+        let expanded = extracted.expand(context, Length(output.len())).and_then(|key| key.fill(output));
+        expanded.expect("invariant: at most 32 bytes are derived, and HKDF-SHA256 allows 8160");
     }
 }
 
@@ -155,22 +155,22 @@ impl hkdf::KeyType for Length {
 }
 
 /// The HKDF info that a response is bound to.
-fn answer_context<'a>(from: &'a AgentId, question: &'a Sealed) -> [&'a [u8]; 4] {
-    [ANSWER, from.bytes(), question.from.bytes(), &question.salt]
+fn response_context<'a>(from: &'a AgentId, request: &'a Envelope) -> [&'a [u8]; 4] {
+    [RESPONSE_DOMAIN, from.bytes(), request.from.bytes(), &request.salt]
 }
 
-fn open(message: &Sealed, key: aead::LessSafeKey) -> Result<Vec<u8>, OpenError> {
-    if message.sealed.len() > MAX_SEALED_BYTES {
-        return Err(OpenError::TooLarge);
+fn decrypt(message: &Envelope, key: aead::LessSafeKey) -> Result<Vec<u8>, DecryptError> {
+    if message.ciphertext.len() > MAX_CIPHERTEXT_BYTES {
+        return Err(DecryptError::TooLarge);
     }
-    let mut sealed = message.sealed.clone();
-    let opened = key.open_in_place(nonce(), aead::Aad::empty(), &mut sealed).map_err(|_| OpenError::OtherSecret)?;
-    Ok(opened.to_vec())
+    let mut ciphertext = message.ciphertext.clone();
+    let plaintext = key.open_in_place(nonce(), aead::Aad::empty(), &mut ciphertext).map_err(|_| DecryptError::WrongSecret)?;
+    Ok(plaintext.to_vec())
 }
 
 fn checksum(secret: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let digest: [u8; 32] = Sha256::new().chain_update(CHECKSUM_DOMAIN).chain_update(secret).finalize().into();
-    *digest.first_chunk().expect("invariant: 32 bytes have 4 in front")
+    *digest.first_chunk().expect("invariant: a SHA-256 digest has at least 4 bytes")
 }
 
 /// Each key encrypts one message, so the nonce can be fixed.

@@ -5,7 +5,7 @@
 
 use crate::{
     AgentId, ClusterId, Name, Role, Validity,
-    parse::{self, Flaw},
+    parse::{self, ParseError},
 };
 use floe_model::{Nanos, Timestamp};
 use x509_parser::prelude::*;
@@ -17,7 +17,7 @@ pub(crate) struct Leaf {
     pub(crate) cluster: ClusterId,
     pub(crate) role: Role,
     /// The ID in the subject alternative name.
-    pub(crate) written_id: AgentId,
+    pub(crate) claimed_id: AgentId,
     /// The ID computed from the public key.
     pub(crate) key_id: AgentId,
     pub(crate) validity: Validity,
@@ -42,27 +42,28 @@ pub(crate) fn cluster_uri(cluster: ClusterId) -> String {
 }
 
 /// Parses an agent certificate.
-pub(crate) fn read_leaf(der: &[u8]) -> Result<Leaf, Flaw> {
-    let certificate = read(der)?;
-    let (cluster, role, written_id) = read_agent_uri(only_uri(&certificate)?).ok_or("its alternative name is not that of a floe agent")?;
+pub(crate) fn parse_leaf(der: &[u8]) -> Result<Leaf, ParseError> {
+    let certificate = parse_der(der)?;
+    let (cluster, role, claimed_id) =
+        parse_agent_uri(single_uri(&certificate)?).ok_or("its alternative name is not that of a floe agent")?;
     let usage = certificate.extended_key_usage().ok().flatten().ok_or("it does not specify a key usage")?;
     if !(usage.value.server_auth && usage.value.client_auth) {
         return Err("its key usage does not allow both client and server authentication");
     }
     Ok(Leaf {
-        name: parse::only_name(certificate.subject())?,
+        name: parse::common_name(certificate.subject())?,
         cluster,
         role,
-        written_id,
-        key_id: AgentId::of_public_key(certificate.public_key().raw),
+        claimed_id,
+        key_id: AgentId::from_public_key(certificate.public_key().raw),
         validity: validity(&certificate),
     })
 }
 
 /// Parses a CA certificate.
-pub(crate) fn read_root(der: &[u8]) -> Result<Root, Flaw> {
-    let certificate = read(der)?;
-    let cluster = only_uri(&certificate)?.strip_prefix("floe://").and_then(|text| text.parse().ok());
+pub(crate) fn parse_root(der: &[u8]) -> Result<Root, ParseError> {
+    let certificate = parse_der(der)?;
+    let cluster = single_uri(&certificate)?.strip_prefix("floe://").and_then(|text| text.parse().ok());
     if !certificate.is_ca() {
         return Err("it is not a CA certificate");
     }
@@ -73,7 +74,7 @@ pub(crate) fn read_root(der: &[u8]) -> Result<Root, Flaw> {
     })
 }
 
-fn read(der: &[u8]) -> Result<X509Certificate<'_>, Flaw> {
+fn parse_der(der: &[u8]) -> Result<X509Certificate<'_>, ParseError> {
     if der.len() > crate::MAX_CERTIFICATE_BYTES {
         return Err("it is larger than 4096 bytes");
     }
@@ -85,7 +86,7 @@ fn read(der: &[u8]) -> Result<X509Certificate<'_>, Flaw> {
     Ok(certificate)
 }
 
-fn only_uri<'a>(certificate: &X509Certificate<'a>) -> Result<&'a str, Flaw> {
+fn single_uri<'a>(certificate: &X509Certificate<'a>) -> Result<&'a str, ParseError> {
     let names = certificate.subject_alternative_name().ok().flatten();
     match names.map(|names| names.value.general_names.as_slice()) {
         Some([GeneralName::URI(uri)]) => Ok(uri),
@@ -93,13 +94,13 @@ fn only_uri<'a>(certificate: &X509Certificate<'a>) -> Result<&'a str, Flaw> {
     }
 }
 
-fn read_agent_uri(uri: &str) -> Option<(ClusterId, Role, AgentId)> {
+fn parse_agent_uri(uri: &str) -> Option<(ClusterId, Role, AgentId)> {
     let mut parts = uri.strip_prefix("floe://")?.split('/');
-    let read = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-    parts.next().is_none().then_some(read)
+    let fields = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    parts.next().is_none().then_some(fields)
 }
 
 pub(crate) fn validity(certificate: &X509Certificate<'_>) -> Validity {
-    let moment = |time: ASN1Time| Timestamp(Nanos::from_secs(time.timestamp()).0);
-    Validity { not_before: moment(certificate.validity.not_before), not_after: moment(certificate.validity.not_after) }
+    let to_timestamp = |time: ASN1Time| Timestamp(Nanos::from_secs(time.timestamp()).0);
+    Validity { not_before: to_timestamp(certificate.validity.not_before), not_after: to_timestamp(certificate.validity.not_after) }
 }

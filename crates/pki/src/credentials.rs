@@ -4,8 +4,8 @@
 mod verifier;
 
 use crate::{
-    AgentId, CertificateDer, Clock, Fingerprint, Keypair, Lag, Peer, PeerError, Trust, Validity, certificate,
-    lag::LagWatch,
+    AgentId, CertificateDer, Clock, ClockLag, Fingerprint, Keypair, Peer, PeerError, Trust, Validity, certificate,
+    clock_lag::LagTracker,
     tls::{self, ALPN_H2},
 };
 use floe_model::Timestamp;
@@ -14,7 +14,7 @@ use std::{
     fmt,
     sync::{Arc, PoisonError, RwLock},
 };
-use verifier::{Presenter, Verifier, Wanted};
+use verifier::{CertResolver, ExpectedPeer, Verifier};
 
 /// Why the agent cannot use a certificate as its own.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +23,7 @@ pub enum CredentialsError {
     #[error(
         "the certificate is for the key of {certificate}, and this agent's key is that of {ours}: restore the identity file, or run `floe operator reset -data-dir DIR` to join again"
     )]
-    OtherKey {
+    KeyMismatch {
         /// The ID of the certificate's key.
         certificate: AgentId,
         /// The ID of the agent's key.
@@ -33,7 +33,7 @@ pub enum CredentialsError {
     #[error(
         "the agent's own certificate is not valid under the CAs that it trusts: check the clock, or run `floe operator reset -data-dir DIR` to join the cluster again"
     )]
-    Own(#[source] PeerError),
+    Invalid(#[source] PeerError),
 }
 
 /// Key, certificate and trusted CAs of a running agent. Clones share them, including replacements.
@@ -45,7 +45,7 @@ struct Shared {
     clock: Clock,
     /// Locked only to clone or swap the pointer.
     current: RwLock<Arc<Material>>,
-    lag: LagWatch,
+    clock_lag: LagTracker,
 }
 
 /// The parts that are replaced atomically.
@@ -68,7 +68,7 @@ impl Credentials {
     /// If the certificate is for another key, or is invalid under `trust`.
     pub fn new(key: Keypair, certificate: CertificateDer<'static>, trust: Trust, clock: Clock) -> Result<Self, CredentialsError> {
         let material = Material::new(&key, certificate, trust)?;
-        Ok(Self(Arc::new(Shared { key, clock, current: RwLock::new(Arc::new(material)), lag: LagWatch::default() })))
+        Ok(Self(Arc::new(Shared { key, clock, current: RwLock::new(Arc::new(material)), clock_lag: LagTracker::default() })))
     }
 
     /// Replaces the certificate and trusted CAs. Open connections continue; all later handshakes use the new ones.
@@ -113,8 +113,8 @@ impl Credentials {
         let mut config = ServerConfig::builder_with_details(tls::provider(), Arc::new(self.0.clock.clone()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("invariant: ring has cipher suites of TLS 1.3")
-            .with_client_cert_verifier(Arc::new(self.verifier(Wanted::Server)))
-            .with_cert_resolver(Arc::new(Presenter(self.0.clone())));
+            .with_client_cert_verifier(Arc::new(self.verifier(ExpectedPeer::Server)))
+            .with_cert_resolver(Arc::new(CertResolver(self.0.clone())));
         config.alpn_protocols = vec![ALPN_H2.to_vec()];
         // Without tickets there is no resumption and no early data.
         config.send_tls13_tickets = 0;
@@ -124,21 +124,21 @@ impl Credentials {
     /// The configuration for connecting to any server of the cluster with the agent's certificate. Verifies the server's role but not its
     /// name.
     pub fn client_config(&self) -> Arc<ClientConfig> {
-        self.connecting(Wanted::Server)
+        self.client_config_for(ExpectedPeer::Server)
     }
 
     /// The configuration for connecting to a specific agent of any role. Any other agent at its address is rejected.
     pub fn agent_config(&self, id: AgentId) -> Arc<ClientConfig> {
-        self.connecting(Wanted::Agent(id))
+        self.client_config_for(ExpectedPeer::Agent(id))
     }
 
-    fn connecting(&self, wanted: Wanted) -> Arc<ClientConfig> {
-        let builder = tls::client_builder(Arc::new(self.verifier(wanted)), &self.0.clock);
-        tls::finish_client(builder.with_client_cert_resolver(Arc::new(Presenter(self.0.clone()))))
+    fn client_config_for(&self, expected: ExpectedPeer) -> Arc<ClientConfig> {
+        let builder = tls::client_builder(Arc::new(self.verifier(expected)), &self.0.clock);
+        tls::finish_client(builder.with_client_cert_resolver(Arc::new(CertResolver(self.0.clone()))))
     }
 
-    fn verifier(&self, wanted: Wanted) -> Verifier {
-        Verifier { shared: self.0.clone(), wanted }
+    fn verifier(&self, expected: ExpectedPeer) -> Verifier {
+        Verifier { shared: self.0.clone(), expected }
     }
 
     /// Identifies the peer from a connection's certificates (rustls's `peer_certificates`). Returns `None` if there are none.
@@ -153,13 +153,13 @@ impl Credentials {
     }
 
     /// Evidence from peer certificates of the last two minutes that the local clock is behind, if any.
-    pub fn lag(&self) -> Option<Lag> {
-        self.0.lag.present(self.0.clock.now())
+    pub fn clock_lag(&self) -> Option<ClockLag> {
+        self.0.clock_lag.current(self.0.clock.now())
     }
 
-    /// As [`lag`](Self::lag), but at most once a minute, for logging a warning.
-    pub fn lag_to_tell(&self) -> Option<Lag> {
-        self.0.lag.to_tell(self.0.clock.now())
+    /// As [`clock_lag`](Self::lag), but at most once a minute, for logging a warning.
+    pub fn clock_lag_to_log(&self) -> Option<ClockLag> {
+        self.0.clock_lag.take_for_log(self.0.clock.now())
     }
 }
 
@@ -175,7 +175,7 @@ impl Shared {
         if let Err(PeerError::NotYetValid { name, not_before, now }) = &verified {
             // Anyone can forge a certificate that starts tomorrow. Only one that will verify then is evidence about clocks.
             if trust.verify(chain, *not_before).is_ok() {
-                self.lag.note(Lag { name: name.clone(), not_before: *not_before, now: *now });
+                self.clock_lag.record(ClockLag { name: name.clone(), not_before: *not_before, now: *now });
             }
         }
         verified
@@ -183,15 +183,15 @@ impl Shared {
 }
 
 impl Material {
-    fn new(key: &Keypair, own: CertificateDer<'static>, trust: Trust) -> Result<Self, CredentialsError> {
-        let leaf = certificate::read_leaf(&own).map_err(|flaw| CredentialsError::Own(PeerError::Malformed(flaw)))?;
+    fn new(key: &Keypair, leaf_der: CertificateDer<'static>, trust: Trust) -> Result<Self, CredentialsError> {
+        let leaf = certificate::parse_leaf(&leaf_der).map_err(|reason| CredentialsError::Invalid(PeerError::Malformed(reason)))?;
         if leaf.key_id != key.id() {
-            return Err(CredentialsError::OtherKey { certificate: leaf.key_id, ours: key.id() });
+            return Err(CredentialsError::KeyMismatch { certificate: leaf.key_id, ours: key.id() });
         }
         // Verify at the certificate's own expiry time, so that the local clock does not matter.
-        let signer = trust.check(&own, &leaf, leaf.validity.not_after).map_err(CredentialsError::Own)?;
+        let signer = trust.check(&leaf_der, &leaf, leaf.validity.not_after).map_err(CredentialsError::Invalid)?;
         let issuer = Fingerprint::of(signer);
-        let certified = Arc::new(CertifiedKey::new(vec![own, signer.clone()], key.tls()));
+        let certified = Arc::new(CertifiedKey::new(vec![leaf_der, signer.clone()], key.tls_key()));
         let validity = leaf.validity;
         Ok(Self { certified, me: leaf.into(), validity, issuer, trust })
     }

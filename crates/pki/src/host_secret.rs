@@ -69,7 +69,7 @@ impl HostSecret {
     pub fn join_token(&self, ca: Fingerprint) -> JoinToken {
         let mut secret = Zeroizing::new([0; crate::token::SECRET_BYTES]);
         self.key.derive(&self.serial, &[TOKEN_DOMAIN], secret.as_mut_slice());
-        JoinToken::of(ca, &secret)
+        JoinToken::from_parts(ca, &secret)
     }
 
     /// The text of the secret's file, zeroed when dropped.
@@ -108,18 +108,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_valid_for_one_cluster_name_and_role() {
-        let cluster = BootstrapSecret::draw();
+    fn secret_is_valid_for_one_cluster_name_and_role() {
+        let cluster = BootstrapSecret::generate();
         let secret = HostSecret::issue(&cluster, "web", Role::Client);
         assert!(secret.is_for(&cluster, "web", Role::Client));
         assert!(!secret.is_for(&cluster, "web", Role::Server));
         assert!(!secret.is_for(&cluster, "db", Role::Client));
-        assert!(!secret.is_for(&BootstrapSecret::draw(), "web", Role::Client));
+        assert!(!secret.is_for(&BootstrapSecret::generate(), "web", Role::Client));
     }
 
     #[test]
-    fn the_token_hash_follows_the_secret_and_not_the_ca() {
-        let cluster = BootstrapSecret::draw();
+    fn token_hash_depends_on_secret_but_not_ca() {
+        let cluster = BootstrapSecret::generate();
         let [first, second] = [(); 2].map(|()| HostSecret::issue(&cluster, "web", Role::Client));
         let [old, new] = [b"old", b"new"].map(|ca| Fingerprint::of(ca));
         assert_eq!(first.join_token(old).hash(), first.join_token(new).hash());
@@ -127,8 +127,8 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_read_back_unless_it_is_damaged() {
-        let cluster = BootstrapSecret::draw();
+    fn text_round_trips_unless_damaged() {
+        let cluster = BootstrapSecret::generate();
         let secret = HostSecret::issue(&cluster, "web", Role::Server);
         let text = secret.text();
         assert_eq!(format!("{}\n", *text).parse(), Ok(secret));

@@ -20,7 +20,7 @@ pub enum IdentityError {
     EmptyName,
     /// The name is too long.
     #[error("the agent's name has {0} bytes, and at most {MAX_NAME_BYTES} are allowed: shorten it")]
-    LongName(usize),
+    NameTooLong(usize),
     /// The name contains an invalid character.
     #[error("the agent's name has the character {0:?}: use letters and digits of ASCII, '-', '_' and '.'")]
     NameCharacter(char),
@@ -35,9 +35,9 @@ pub struct AgentId(Uuid);
 
 impl AgentId {
     /// The ID of the key with this SubjectPublicKeyInfo.
-    pub(crate) fn of_public_key(spki: &[u8]) -> Self {
+    pub(crate) fn from_public_key(spki: &[u8]) -> Self {
         let digest: [u8; 32] = Sha256::digest(spki).into();
-        let (first, _) = digest.split_first_chunk().expect("invariant: 32 bytes have 16 in front");
+        let (first, _) = digest.split_first_chunk().expect("invariant: a SHA-256 digest has at least 16 bytes");
         Self(uuid::Builder::from_custom_bytes(*first).into_uuid())
     }
 
@@ -52,7 +52,7 @@ pub struct ClusterId(Uuid);
 
 impl ClusterId {
     /// Generates a unique ID.
-    pub fn draw() -> Self {
+    pub fn generate() -> Self {
         Self(uuid::Builder::from_random_bytes(*random::bytes()).into_uuid())
     }
 }
@@ -126,10 +126,10 @@ impl FromStr for Name {
             return Err(IdentityError::EmptyName);
         }
         if text.len() > MAX_NAME_BYTES {
-            return Err(IdentityError::LongName(text.len()));
+            return Err(IdentityError::NameTooLong(text.len()));
         }
         match text.chars().find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))) {
-            Some(wrong) => Err(IdentityError::NameCharacter(wrong)),
+            Some(invalid) => Err(IdentityError::NameCharacter(invalid)),
             None => Ok(Self(text.to_owned())),
         }
     }
@@ -147,37 +147,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_read_in_the_form_in_which_they_are_written() {
-        let cluster = ClusterId::draw();
+    fn ids_parse_only_in_canonical_form() {
+        let cluster = ClusterId::generate();
         assert_eq!(cluster.to_string().parse(), Ok(cluster));
         let text = cluster.to_string();
-        for wrong in
+        for invalid in
             [text.to_uppercase(), text.replace('-', ""), format!("{{{text}}}"), format!("{text} "), String::new(), "x".repeat(5000)]
         {
-            let error = wrong.parse::<ClusterId>().unwrap_err();
+            let error = invalid.parse::<ClusterId>().unwrap_err();
             assert!(error.to_string().len() < 300, "{error}");
         }
     }
 
     #[test]
-    fn every_cluster_has_an_id_of_its_own() {
-        assert_ne!(ClusterId::draw(), ClusterId::draw());
+    fn cluster_ids_are_unique() {
+        assert_ne!(ClusterId::generate(), ClusterId::generate());
     }
 
     #[test]
-    fn names_are_bounded_and_plain() {
+    fn name_length_and_characters_are_validated() {
         for good in ["a", "server-1.example_x", &"n".repeat(MAX_NAME_BYTES)] {
             assert_eq!(good.parse::<Name>().unwrap().as_str(), good);
         }
         assert_eq!("".parse::<Name>(), Err(IdentityError::EmptyName));
-        assert_eq!("n".repeat(256).parse::<Name>(), Err(IdentityError::LongName(256)));
-        for wrong in ['/', ' ', '\n', '\0', 'ä', '=', ','] {
-            assert_eq!(format!("a{wrong}").parse::<Name>(), Err(IdentityError::NameCharacter(wrong)));
+        assert_eq!("n".repeat(256).parse::<Name>(), Err(IdentityError::NameTooLong(256)));
+        for invalid in ['/', ' ', '\n', '\0', 'ä', '=', ','] {
+            assert_eq!(format!("a{invalid}").parse::<Name>(), Err(IdentityError::NameCharacter(invalid)));
         }
     }
 
     #[test]
-    fn roles_are_words() {
+    fn roles_round_trip_as_text() {
         for role in [Role::Server, Role::Client] {
             assert_eq!(role.to_string().parse(), Ok(role));
         }

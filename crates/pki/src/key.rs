@@ -44,7 +44,7 @@ impl Keypair {
         let mut pkcs8 = Zeroizing::new(Vec::with_capacity(PKCS8_PREFIX.len() + seed.len()));
         pkcs8.extend_from_slice(&PKCS8_PREFIX);
         pkcs8.extend_from_slice(seed);
-        Self::from_pkcs8(&pkcs8).expect("invariant: 32 bytes behind the prefix are an Ed25519 key")
+        Self::from_pkcs8(&pkcs8).expect("invariant: the prefix and a 32-byte seed form an Ed25519 key")
     }
 
     /// Parses a PKCS#8 key of version 1 (as floe and OpenSSL write it) or 2.
@@ -65,7 +65,7 @@ impl Keypair {
 
     /// The agent ID derived from this key.
     pub fn id(&self) -> AgentId {
-        AgentId::of_public_key(&self.spki)
+        AgentId::from_public_key(&self.spki)
     }
 
     /// Builds a certificate signing request (PKCS#10, DER) for `name`, signed with this key to prove possession to the CA.
@@ -79,7 +79,7 @@ impl Keypair {
     }
 
     /// The signing key for rustls.
-    pub(crate) fn tls(&self) -> Arc<dyn SigningKey> {
+    pub(crate) fn tls_key(&self) -> Arc<dyn SigningKey> {
         self.signing.clone()
     }
 
@@ -121,7 +121,7 @@ mod tests {
     const GOLDEN: &str = "324be2de-a8bc-8446-9b02-33e51fa48902";
 
     #[test]
-    fn an_id_follows_from_the_key_and_never_changes() {
+    fn id_derivation_is_stable() {
         let key = Keypair::from_seed(&[7; 32]);
         assert_eq!(key.id().to_string(), GOLDEN);
         assert_eq!(key.id(), GOLDEN.parse().unwrap());
@@ -129,28 +129,28 @@ mod tests {
     }
 
     #[test]
-    fn a_key_survives_its_bytes() {
+    fn pkcs8_round_trips() {
         let key = Keypair::generate();
-        let again = Keypair::from_pkcs8(key.pkcs8()).unwrap();
-        assert_eq!(again.id(), key.id());
-        assert_eq!(again.pkcs8(), key.pkcs8());
+        let parsed = Keypair::from_pkcs8(key.pkcs8()).unwrap();
+        assert_eq!(parsed.id(), key.id());
+        assert_eq!(parsed.pkcs8(), key.pkcs8());
         assert_ne!(Keypair::generate().id(), key.id());
     }
 
     #[test]
-    fn what_is_no_key_is_refused() {
+    fn invalid_keys_are_rejected() {
         let key = Keypair::generate();
-        let cut_short = key.pkcs8().split_last().unwrap().1;
-        let beheaded = key.pkcs8().split_first().unwrap().1;
-        for wrong in [&[], cut_short, beheaded, b"-----BEGIN PRIVATE KEY-----"] {
-            assert_eq!(Keypair::from_pkcs8(wrong).unwrap_err(), KeyError::Malformed);
+        let truncated = key.pkcs8().split_last().unwrap().1;
+        let missing_first_byte = key.pkcs8().split_first().unwrap().1;
+        for invalid in [&[], truncated, missing_first_byte, b"-----BEGIN PRIVATE KEY-----"] {
+            assert_eq!(Keypair::from_pkcs8(invalid).unwrap_err(), KeyError::Malformed);
         }
         let p256 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         assert_eq!(Keypair::from_pkcs8(p256.serialized_der()).unwrap_err(), KeyError::Malformed);
     }
 
     #[test]
-    fn a_key_is_printed_without_its_secret() {
+    fn debug_omits_private_key() {
         let key = Keypair::from_seed(&[0xab; 32]);
         let text = format!("{key:?}");
         assert_eq!(text, format!("Keypair {{ id: {:?}, .. }}", key.id()));

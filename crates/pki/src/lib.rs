@@ -5,7 +5,7 @@
 //! | [`identity`] | [`AgentId`], [`ClusterId`], [`Role`], [`Name`]: the fields of a certificate |
 //! | [`key`] | [`Keypair`]: the key that an agent's ID is derived from |
 //! | [`request`] | [`Request`]: a certificate signing request, with proof of key possession |
-//! | [`authority`] | [`Authority`]: the cluster's certificate authority (CA), which issues certificates |
+//! | [`ca`] | [`Ca`]: the cluster's certificate authority (CA), which issues certificates |
 //! | [`trust`] | [`Trust`]: the trusted CAs; verifies a chain and returns its [`Peer`] |
 //! | [`credentials`] | [`Credentials`]: a running agent's key, certificate and trust, replaceable at runtime |
 //! | [`pinned`] | TLS for a joining agent, which knows only the CA fingerprint |
@@ -13,7 +13,7 @@
 //! | [`bootstrap`] | [`BootstrapSecret`]: authenticates the initial servers before a CA exists |
 //! | [`host_secret`] | [`HostSecret`]: lets a declared host join without a token |
 //! | [`validity`] | [`Validity`] and when to renew |
-//! | [`lag`] | [`Lag`]: detects from peer certificates that the local clock is behind |
+//! | [`clock_lag`] | [`ClockLag`]: detects from peer certificates that the local clock is behind |
 //!
 //! Invariants:
 //! - An agent ID is always computed from a public key, never taken from a claim.
@@ -23,15 +23,15 @@
 //! - The crate does no file I/O, and creates no tasks, threads or sockets.
 #![forbid(unsafe_code)]
 
-pub mod authority;
 pub mod bootstrap;
+pub mod ca;
 mod certificate;
+pub mod clock_lag;
 pub mod credentials;
 mod fingerprint;
 pub mod host_secret;
 pub mod identity;
 pub mod key;
-pub mod lag;
 mod parse;
 mod peer_error;
 pub mod pinned;
@@ -43,14 +43,14 @@ pub mod trust;
 pub mod validity;
 pub mod web;
 
-pub use authority::{Authority, AuthorityError};
 pub use bootstrap::BootstrapSecret;
+pub use ca::{Ca, CaError};
+pub use clock_lag::ClockLag;
 pub use credentials::{Credentials, CredentialsError};
 pub use fingerprint::Fingerprint;
 pub use host_secret::HostSecret;
 pub use identity::{AgentId, ClusterId, IdentityError, Name, Role};
 pub use key::{KeyError, Keypair};
-pub use lag::Lag;
 pub use peer_error::PeerError;
 pub use pinned::{pinned_client_config, unpinned_client_config};
 pub use request::{Request, RequestError};
@@ -64,9 +64,9 @@ pub use rustls::{ServerConfig, pki_types::CertificateDer};
 /// Maximum size of a certificate. Ours are about 530 bytes, or 790 with the longest name.
 pub const MAX_CERTIFICATE_BYTES: usize = 4096;
 /// Maximum length of a peer's certificate chain. Ours have two: the leaf and the CA.
-pub const MAX_CHAIN: usize = 4;
+pub const MAX_CHAIN_LEN: usize = 4;
 /// Maximum number of CAs trusted at once. A rotation needs two.
-pub const MAX_AUTHORITIES: usize = 4;
+pub const MAX_CAS: usize = 4;
 /// Maximum size of a certificate request. Ours are about 140 bytes, or 410 with the longest name.
 pub const MAX_REQUEST_BYTES: usize = 2048;
 /// Maximum length of an agent name, in bytes.

@@ -1,6 +1,6 @@
 //! Peer verification errors, with messages that name the likely cause and the remedy.
 
-use crate::{AgentId, ClusterId, Fingerprint, MAX_CHAIN, Name, Role};
+use crate::{AgentId, ClusterId, Fingerprint, MAX_CHAIN_LEN, Name, Role};
 use floe_model::Timestamp;
 use std::error::Error;
 
@@ -11,8 +11,8 @@ pub enum PeerError {
     #[error("the peer presented no certificate: is it an agent that has joined a cluster?")]
     NoCertificate,
     /// The chain is too long.
-    #[error("the peer presented {0} certificates, and at most {MAX_CHAIN} are allowed: it is not a floe agent")]
-    TooMany(usize),
+    #[error("the peer presented {0} certificates, and at most {MAX_CHAIN_LEN} are allowed: it is not a floe agent")]
+    ChainTooLong(usize),
     /// The certificate is not in floe's format.
     #[error("the peer's certificate cannot be used: {0}; is it an agent of a floe cluster?")]
     Malformed(&'static str),
@@ -20,7 +20,7 @@ pub enum PeerError {
     #[error(
         "the peer belongs to cluster {theirs}, and this agent to {ours}: correct the address, or let one of them leave its cluster and join the other"
     )]
-    OtherCluster {
+    WrongCluster {
         /// The cluster that the certificate names.
         theirs: ClusterId,
         /// The local cluster.
@@ -30,7 +30,7 @@ pub enum PeerError {
     #[error(
         "no CA that this agent trusts signed the certificate of {name}: an agent that missed a CA rotation must rejoin (`floe operator reset -data-dir DIR`)"
     )]
-    UnknownAuthority {
+    UnknownCa {
         /// The claimed agent name.
         name: Name,
     },
@@ -64,7 +64,7 @@ pub enum PeerError {
         "the cluster CA is valid from {not_before} to {not_after}, but this machine's clock reads {now}: correct the clock if it is wrong, \
          otherwise rotate the CA"
     )]
-    AuthorityTime {
+    CaNotValidNow {
         /// Start of the CA's validity period.
         not_before: Timestamp,
         /// End of the CA's validity period.
@@ -74,50 +74,50 @@ pub enum PeerError {
     },
     /// The ID in the certificate does not match its key.
     #[error(
-        "the certificate of {name} is written for {written}, but its key has the id {key}: it was not made by floe; let {name} join again (`floe operator reset -data-dir DIR`)"
+        "the certificate of {name} is written for {claimed}, but its key has the id {key}: it was not made by floe; let {name} join again (`floe operator reset -data-dir DIR`)"
     )]
-    ForeignId {
+    IdMismatch {
         /// The agent name.
         name: Name,
         /// The ID in the certificate.
-        written: AgentId,
+        claimed: AgentId,
         /// The ID computed from its key.
         key: AgentId,
     },
     /// The CA signed the certificate, but it is not valid for connections.
-    #[error("the certificate of {name} is not one to connect with ({flaw}): let {name} join again (`floe operator reset -data-dir DIR`)")]
+    #[error("the certificate of {name} is not one to connect with ({reason}): let {name} join again (`floe operator reset -data-dir DIR`)")]
     Unusable {
         /// The agent name.
         name: Name,
         /// The cause.
-        flaw: String,
+        reason: String,
     },
     /// The peer has the wrong role.
-    #[error("{name} is a {has} of the cluster, and a {needs} is needed here: correct the address")]
+    #[error("{name} is a {actual} of the cluster, and a {expected} is needed here: correct the address")]
     WrongRole {
         /// The agent name.
         name: Name,
         /// The peer's role.
-        has: Role,
+        actual: Role,
         /// The required role.
-        needs: Role,
+        expected: Role,
     },
     /// A different agent responded than the one that was dialed.
-    #[error("agent {has} ({name}) responds at the address of agent {needs}: the address now belongs to another machine, correct it")]
-    OtherAgent {
+    #[error("agent {actual} ({name}) responds at the address of agent {expected}: the address now belongs to another machine, correct it")]
+    WrongAgent {
         /// The name of the agent that responded.
         name: Name,
         /// The ID of the agent that responded.
-        has: AgentId,
+        actual: AgentId,
         /// The ID of the agent that was dialed.
-        needs: AgentId,
+        expected: AgentId,
     },
     /// The server's CA is not the one that the join token pins.
     #[error(
         "the server's CA has the fingerprint {presented}, but the join token is for {pinned}: correct the address, or create a token there \
          (a CA rotation invalidates join tokens)"
     )]
-    OtherAuthority {
+    WrongCa {
         /// The fingerprint in the token.
         pinned: Fingerprint,
         /// The fingerprint of the last certificate in the server's chain.
@@ -128,7 +128,7 @@ pub enum PeerError {
 impl PeerError {
     /// Finds the verification error in the source chain of a handshake error from rustls, tokio-rustls or hyper. Returns `None` if the
     /// handshake failed for another reason, or if the peer rejected it (only a TLS alert arrives here).
-    pub fn beneath<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a PeerError> {
+    pub fn find_in<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a PeerError> {
         let mut next = Some(error);
         while let Some(error) = next {
             if let Some(found) = error.downcast_ref() {

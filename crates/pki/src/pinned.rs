@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// The configuration for connecting, without a client certificate, to a server whose CA has this fingerprint. The server's name is not
 /// checked.
 ///
-/// After the handshake, [`Fingerprint::end_of`] finds the CA certificate among the connection's peer certificates.
+/// After the handshake, [`Fingerprint::pinned_ca`] finds the CA certificate among the connection's peer certificates.
 pub fn pinned_client_config(fingerprint: Fingerprint, clock: &Clock) -> Arc<ClientConfig> {
     client_config(Verifier(Some(fingerprint)), clock)
 }
@@ -40,8 +40,8 @@ struct Verifier(Option<Fingerprint>);
 impl Verifier {
     fn check(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<(), PeerError> {
         let Some(fingerprint) = self.0 else { return Ok(()) };
-        let authority = fingerprint.end_of(chain)?.clone().into_owned();
-        let trust = Trust::new(vec![authority]).map_err(|_| PeerError::Malformed("its chain does not end in a CA"))?;
+        let ca = fingerprint.pinned_ca(chain)?.clone().into_owned();
+        let trust = Trust::new(vec![ca]).map_err(|_| PeerError::Malformed("its chain does not end in a CA"))?;
         trust.verify_role(chain, Role::Server, now).map(|_| ())
     }
 }
@@ -49,13 +49,13 @@ impl Verifier {
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(&tls::chain(own, rest), tls::timestamp(now))?;
+        self.check(&tls::chain(leaf, intermediates), tls::timestamp(now))?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -65,16 +65,16 @@ impl ServerCertVerifier for Verifier {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls::refuse_tls12()
+        tls::reject_tls12()
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls::verify_signature(message, own, signature)
+        tls::verify_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

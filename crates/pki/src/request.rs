@@ -54,8 +54,8 @@ impl Request {
         if signature.unused_bits != 0 || webpki::ring::ED25519.verify_signature(key, info.raw, &signature.data).is_err() {
             return Err(RequestError::Signature);
         }
-        let name = parse::only_name(&info.subject).map_err(malformed)?;
-        Ok(Self { name, id: AgentId::of_public_key(spki), key: key.to_vec() })
+        let name = parse::common_name(&info.subject).map_err(malformed)?;
+        Ok(Self { name, id: AgentId::from_public_key(spki), key: key.to_vec() })
     }
 
     /// The requested name. The caller must authorize it.
@@ -80,9 +80,9 @@ impl rcgen::PublicKeyData for Request {
 
 /// Builds a DER request for `name`, signed with `key`.
 pub(crate) fn build(key: &Keypair, name: &Name) -> Vec<u8> {
-    let mut asked = rcgen::CertificateParams::default();
-    asked.distinguished_name = rcgen::DistinguishedName::new();
-    asked.distinguished_name.push(rcgen::DnType::CommonName, name.as_str());
-    let request = asked.serialize_request(&CertificateSigner(key.clone()));
+    let mut params = rcgen::CertificateParams::default();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.distinguished_name.push(rcgen::DnType::CommonName, name.as_str());
+    let request = params.serialize_request(&CertificateSigner(key.clone()));
     request.expect("invariant: a name and an Ed25519 key make a request").der().to_vec()
 }

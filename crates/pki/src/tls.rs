@@ -46,7 +46,7 @@ pub(crate) fn finish_client(mut config: ClientConfig) -> Arc<ClientConfig> {
 }
 
 /// The server configuration for API clients: HTTP/1.1 and HTTP/2 over rustls's default protocol versions.
-pub(crate) fn for_users(certificate: CertificateDer<'static>, key: &Keypair) -> Arc<ServerConfig> {
+pub(crate) fn https_config(certificate: CertificateDer<'static>, key: &Keypair) -> Arc<ServerConfig> {
     let key = PrivatePkcs8KeyDer::from(key.pkcs8().to_vec()).into();
     let versions = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = versions.expect("invariant: ring has cipher suites of TLS 1.3").with_no_client_auth();
@@ -89,21 +89,21 @@ pub(crate) fn timestamp(at: UnixTime) -> Timestamp {
 }
 
 /// Joins the leaf and the intermediates into one chain.
-pub(crate) fn chain<'a>(own: &'a CertificateDer<'_>, rest: &'a [CertificateDer<'_>]) -> Vec<CertificateDer<'a>> {
-    std::iter::once(own).chain(rest).take(crate::MAX_CHAIN + 1).map(|der| CertificateDer::from(der.as_ref())).collect()
+pub(crate) fn chain<'a>(leaf: &'a CertificateDer<'_>, intermediates: &'a [CertificateDer<'_>]) -> Vec<CertificateDer<'a>> {
+    std::iter::once(leaf).chain(intermediates).take(crate::MAX_CHAIN_LEN + 1).map(|der| CertificateDer::from(der.as_ref())).collect()
 }
 
 /// Verifies that the peer holds the private key of `leaf`.
 pub(crate) fn verify_signature(
     message: &[u8],
-    own: &CertificateDer<'_>,
+    leaf: &CertificateDer<'_>,
     signature: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    rustls::crypto::verify_tls13_signature(message, own, signature, &ED25519_ONLY)
+    rustls::crypto::verify_tls13_signature(message, leaf, signature, &ED25519_ONLY)
 }
 
 /// Rejects a TLS 1.2 signature. No configuration with these verifiers offers TLS 1.2.
-pub(crate) fn refuse_tls12() -> Result<HandshakeSignatureValid, Error> {
+pub(crate) fn reject_tls12() -> Result<HandshakeSignatureValid, Error> {
     Err(Error::General("floe supports TLS 1.3 only".to_owned()))
 }
 

@@ -32,7 +32,7 @@ pub enum TokenError {
     NotAToken,
     /// The version is unknown.
     #[error("this join token is of version {0:?}, and this floe knows version {VERSION}: install the version of floe that the servers run")]
-    OtherVersion(String),
+    UnknownVersion(String),
     /// The length is wrong.
     #[error("this join token has {0} characters after its prefix, expected {BODY_CHARS}: copy it again in full")]
     Length(usize),
@@ -57,11 +57,11 @@ pub struct TokenHash(pub [u8; 32]);
 
 impl JoinToken {
     /// Generates a token for the cluster whose CA has this fingerprint.
-    pub fn draw(fingerprint: Fingerprint) -> Self {
-        Self::of(fingerprint, &random::bytes())
+    pub fn generate(fingerprint: Fingerprint) -> Self {
+        Self::from_parts(fingerprint, &random::bytes())
     }
 
-    pub(crate) fn of(fingerprint: Fingerprint, secret: &[u8; SECRET_BYTES]) -> Self {
+    pub(crate) fn from_parts(fingerprint: Fingerprint, secret: &[u8; SECRET_BYTES]) -> Self {
         Self { fingerprint, secret: *secret }
     }
 
@@ -95,7 +95,7 @@ impl FromStr for JoinToken {
         let rest = text.trim().strip_prefix(PREFIX).ok_or(TokenError::NotAToken)?;
         let (version, body) = rest.split_once('-').ok_or(TokenError::NotAToken)?;
         if version != VERSION {
-            return Err(TokenError::OtherVersion(version.chars().take(8).collect()));
+            return Err(TokenError::UnknownVersion(version.chars().take(8).collect()));
         }
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
         if let Some(at) = body.chars().position(|c| !allowed(c)) {
@@ -118,7 +118,7 @@ impl FromStr for JoinToken {
 
 fn checksum(payload: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let digest: [u8; 32] = Sha256::new().chain_update(CHECKSUM_DOMAIN).chain_update(payload).finalize().into();
-    *digest.first_chunk().expect("invariant: 32 bytes have 4 in front")
+    *digest.first_chunk().expect("invariant: a SHA-256 digest has at least 4 bytes")
 }
 
 impl Drop for JoinToken {

@@ -1,7 +1,7 @@
 //! The trusted CAs of one cluster, and certificate verification against them. During a rotation there are two, the old and the new.
 
 use crate::{
-    AgentId, CertificateDer, ClusterId, Fingerprint, MAX_AUTHORITIES, MAX_CHAIN, Name, PeerError, Role, Validity,
+    AgentId, CertificateDer, ClusterId, Fingerprint, MAX_CAS, MAX_CHAIN_LEN, Name, PeerError, Role, Validity,
     certificate::{self, Leaf, Root},
 };
 use floe_model::{Nanos, Timestamp};
@@ -14,7 +14,7 @@ pub enum TrustError {
     #[error("no CA is given: an agent needs the certificate of its cluster's CA")]
     Empty,
     /// The set is too large.
-    #[error("{0} CAs are given, and at most {MAX_AUTHORITIES} are allowed: remove those that are no longer used")]
+    #[error("{0} CAs are given, and at most {MAX_CAS} are allowed: remove those that are no longer used")]
     TooMany(usize),
     /// A certificate is not a CA certificate in floe's format.
     #[error(
@@ -23,7 +23,7 @@ pub enum TrustError {
     Malformed(&'static str),
     /// The CAs belong to different clusters.
     #[error("the CAs are of two clusters, {0} and {1}: keep those of one")]
-    TwoClusters(ClusterId, ClusterId),
+    MixedClusters(ClusterId, ClusterId),
 }
 
 /// The verified identity of the other end of a connection.
@@ -43,9 +43,9 @@ pub struct Peer {
 
 impl Peer {
     /// Returns this peer if it has `role`.
-    pub(crate) fn must_be(self, role: Role) -> Result<Self, PeerError> {
+    pub(crate) fn require_role(self, role: Role) -> Result<Self, PeerError> {
         if self.role != role {
-            return Err(PeerError::WrongRole { name: self.name, has: self.role, needs: role });
+            return Err(PeerError::WrongRole { name: self.name, actual: self.role, expected: role });
         }
         Ok(self)
     }
@@ -58,7 +58,7 @@ impl From<Leaf> for Peer {
     }
 }
 
-/// The trusted CAs of one cluster: at least one and at most [`MAX_AUTHORITIES`].
+/// The trusted CAs of one cluster: at least one and at most [`MAX_CAS`].
 #[derive(Clone, Debug)]
 pub struct Trust {
     cluster: ClusterId,
@@ -73,14 +73,14 @@ impl Trust {
     /// # Errors
     /// If there are none or too many, one is not a CA certificate, or they belong to different clusters.
     pub fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, TrustError> {
-        if certificates.len() > MAX_AUTHORITIES {
+        if certificates.len() > MAX_CAS {
             return Err(TrustError::TooMany(certificates.len()));
         }
         let roots =
-            certificates.iter().map(|der| certificate::read_root(der)).collect::<Result<Vec<_>, _>>().map_err(TrustError::Malformed)?;
+            certificates.iter().map(|der| certificate::parse_root(der)).collect::<Result<Vec<_>, _>>().map_err(TrustError::Malformed)?;
         let cluster = roots.first().ok_or(TrustError::Empty)?.cluster;
         if let Some(other) = roots.iter().find(|root| root.cluster != cluster) {
-            return Err(TrustError::TwoClusters(cluster, other.cluster));
+            return Err(TrustError::MixedClusters(cluster, other.cluster));
         }
         let anchor = |der| webpki::anchor_from_trusted_cert(der).map(|anchor| anchor.to_owned());
         let anchors = certificates.iter().map(anchor).collect::<Result<_, _>>();
@@ -104,9 +104,9 @@ impl Trust {
     /// # Errors
     /// If the chain is empty or too long, or the certificate is not currently valid for this cluster.
     pub fn verify(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<Peer, PeerError> {
-        let own = first(chain)?;
-        let leaf = certificate::read_leaf(own).map_err(PeerError::Malformed)?;
-        self.check(own, &leaf, now)?;
+        let leaf_der = first_certificate(chain)?;
+        let leaf = certificate::parse_leaf(leaf_der).map_err(PeerError::Malformed)?;
+        self.check(leaf_der, &leaf, now)?;
         Ok(leaf.into())
     }
 
@@ -115,15 +115,15 @@ impl Trust {
     /// # Errors
     /// As `verify`, and if the peer has another role.
     pub fn verify_role(&self, chain: &[CertificateDer<'_>], role: Role, now: Timestamp) -> Result<Peer, PeerError> {
-        self.verify(chain, now)?.must_be(role)
+        self.verify(chain, now)?.require_role(role)
     }
 
     /// Verifies `leaf_der`, whose parsed claims are `leaf`, at `now`. Returns the certificate of the CA that signed it.
-    pub(crate) fn check(&self, own: &CertificateDer<'_>, leaf: &Leaf, now: Timestamp) -> Result<&CertificateDer<'static>, PeerError> {
+    pub(crate) fn check(&self, leaf_der: &CertificateDer<'_>, leaf: &Leaf, now: Timestamp) -> Result<&CertificateDer<'static>, PeerError> {
         let (name, validity) = (&leaf.name, leaf.validity);
         // The claims are still unverified here, but a false one can only change which error is returned.
         if leaf.cluster != self.cluster {
-            return Err(PeerError::OtherCluster { theirs: leaf.cluster, ours: self.cluster });
+            return Err(PeerError::WrongCluster { theirs: leaf.cluster, ours: self.cluster });
         }
         if now > validity.not_after {
             return Err(PeerError::Expired { name: name.clone(), not_after: validity.not_after, now });
@@ -131,41 +131,41 @@ impl Trust {
         if now < validity.not_before {
             return Err(PeerError::NotYetValid { name: name.clone(), not_before: validity.not_before, now });
         }
-        let (root, signer) = self.signer(own, now).map_err(|error| refusal(name, error))?;
+        let (root, signer) = self.signer(leaf_der, now).map_err(|error| to_peer_error(name, error))?;
         let Validity { not_before, not_after } = root.validity;
         if now < not_before || now > not_after {
-            return Err(PeerError::AuthorityTime { not_before, not_after, now });
+            return Err(PeerError::CaNotValidNow { not_before, not_after, now });
         }
-        if leaf.written_id != leaf.key_id {
-            return Err(PeerError::ForeignId { name: name.clone(), written: leaf.written_id, key: leaf.key_id });
+        if leaf.claimed_id != leaf.key_id {
+            return Err(PeerError::IdMismatch { name: name.clone(), claimed: leaf.claimed_id, key: leaf.key_id });
         }
         Ok(signer)
     }
 
     /// The CA that signed `leaf_der`, both parsed and in DER.
-    fn signer(&self, own: &CertificateDer<'_>, now: Timestamp) -> Result<(&Root, &CertificateDer<'static>), webpki::Error> {
+    fn signer(&self, leaf_der: &CertificateDer<'_>, now: Timestamp) -> Result<(&Root, &CertificateDer<'static>), webpki::Error> {
         let now = UnixTime::since_unix_epoch(Nanos(now.0).to_std());
         let usage = webpki::KeyUsage::server_auth();
-        let own = webpki::EndEntityCert::try_from(own)?;
-        let path = own.verify_for_usage(&[webpki::ring::ED25519], &self.anchors, &[], now, usage, None, None)?;
+        let leaf_der = webpki::EndEntityCert::try_from(leaf_der)?;
+        let path = leaf_der.verify_for_usage(&[webpki::ring::ED25519], &self.anchors, &[], now, usage, None, None)?;
         let mut all = self.anchors.iter().zip(self.roots.iter().zip(&self.certificates));
         all.find(|(anchor, _)| *anchor == path.anchor()).map(|(_, found)| found).ok_or(webpki::Error::UnknownIssuer)
     }
 }
 
 /// The first certificate of a chain, after checking the chain's length.
-fn first<'a, 'b>(chain: &'a [CertificateDer<'b>]) -> Result<&'a CertificateDer<'b>, PeerError> {
-    if chain.len() > MAX_CHAIN {
-        return Err(PeerError::TooMany(chain.len()));
+fn first_certificate<'a, 'b>(chain: &'a [CertificateDer<'b>]) -> Result<&'a CertificateDer<'b>, PeerError> {
+    if chain.len() > MAX_CHAIN_LEN {
+        return Err(PeerError::ChainTooLong(chain.len()));
     }
     chain.first().ok_or(PeerError::NoCertificate)
 }
 
-fn refusal(name: &Name, error: webpki::Error) -> PeerError {
+fn to_peer_error(name: &Name, error: webpki::Error) -> PeerError {
     use webpki::Error as E;
     match error {
-        E::UnknownIssuer | E::InvalidSignatureForPublicKey => PeerError::UnknownAuthority { name: name.clone() },
-        other => PeerError::Unusable { name: name.clone(), flaw: other.to_string() },
+        E::UnknownIssuer | E::InvalidSignatureForPublicKey => PeerError::UnknownCa { name: name.clone() },
+        other => PeerError::Unusable { name: name.clone(), reason: other.to_string() },
     }
 }
 
@@ -174,10 +174,10 @@ impl Fingerprint {
     ///
     /// # Errors
     /// If the chain is empty or too long, or ends in another CA.
-    pub fn end_of<'a, 'b>(self, chain: &'a [CertificateDer<'b>]) -> Result<&'a CertificateDer<'b>, PeerError> {
-        first(chain)?;
+    pub fn pinned_ca<'a, 'b>(self, chain: &'a [CertificateDer<'b>]) -> Result<&'a CertificateDer<'b>, PeerError> {
+        first_certificate(chain)?;
         let last = chain.last().ok_or(PeerError::NoCertificate)?;
         let presented = Fingerprint::of(last);
-        if presented == self { Ok(last) } else { Err(PeerError::OtherAuthority { pinned: self, presented }) }
+        if presented == self { Ok(last) } else { Err(PeerError::WrongCa { pinned: self, presented }) }
     }
 }

@@ -32,9 +32,9 @@ mod tests {
     use base64::{Engine, prelude::BASE64_STANDARD};
 
     fn self_signed(name: &str) -> [String; 2] {
-        let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+        let generated = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         let pem = |label, der: &[u8]| format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64_STANDARD.encode(der));
-        [pem("CERTIFICATE", made.cert.der()), pem("PRIVATE KEY", &made.signing_key.serialize_der())]
+        [pem("CERTIFICATE", generated.cert.der()), pem("PRIVATE KEY", &generated.signing_key.serialize_der())]
     }
 
     #[test]
@@ -43,14 +43,14 @@ mod tests {
         assert!(inspect("x.a.test", &chain, &key).is_ok_and(|validity| validity.not_before < validity.not_after));
         let [exact_chain, exact_key] = self_signed("x.a.test");
         assert!(inspect("*.a.test", &chain, &key).is_ok());
-        for (host, chain, key, why) in [
+        for (host, chain, key, expected) in [
             ("*.a.test", &exact_chain, &exact_key, "other names"),
             ("b.test", &chain, &key, "other names"),
             ("x.a.test", &chain, &other_key, "does not fit"),
             ("x.a.test", &key, &key, "not PEM"),
             ("x.a.test", &chain, &chain, "PEM key"),
         ] {
-            assert!(inspect(host, chain, key).unwrap_err().contains(why), "{why}");
+            assert!(inspect(host, chain, key).unwrap_err().contains(expected), "{expected}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The server side: TLS handshakes and caller identification.
 
-use crate::{Security, channels::tell_lag};
+use crate::{Security, channels::log_clock_lag};
 use floe_pki::Peer;
 use rustls::ServerConfig;
 use std::{
@@ -21,10 +21,10 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 /// The first byte of a TLS connection: the handshake record type.
 const TLS_HANDSHAKE: u8 = 22;
 /// The response to plaintext HTTP from another machine, which would expose the caller's token on the network.
-const SPEAK_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n\
+const HTTPS_REQUIRED_RESPONSE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n\
     this port speaks HTTPS with other machines: write https:// in place of http://\n";
 /// Timeout for a handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The identity of the other end of a connection.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +35,7 @@ pub enum Caller {
     /// A member of the cluster.
     Member(Arc<Peer>),
     /// A caller without a certificate, which can only request to join.
-    Stranger,
+    Anonymous,
 }
 
 /// A plaintext or TLS connection.
@@ -47,32 +47,32 @@ pub enum Stream {
 }
 
 /// Selects the TLS configuration for an API client, given its SNI host name (if any) and the local address that it connected to.
-pub type ChooseTls = Arc<dyn Fn(Option<&str>, IpAddr) -> io::Result<Arc<ServerConfig>> + Send + Sync>;
+pub type TlsSelector = Arc<dyn Fn(Option<&str>, IpAddr) -> io::Result<Arc<ServerConfig>> + Send + Sync>;
 
 /// Accepts connections from either agents or API clients.
 #[derive(Clone)]
-pub struct Acceptor(For);
+pub struct Acceptor(Mode);
 
 #[derive(Clone)]
-enum For {
+enum Mode {
     Agents(Security),
-    Users { tls: Option<ChooseTls>, in_the_clear: bool },
+    Users { tls: Option<TlsSelector>, allow_plaintext: bool },
 }
 
 impl Acceptor {
     /// Accepts agent connections with the given transport security.
     pub fn new(security: Security) -> Self {
-        Self(For::Agents(security))
+        Self(Mode::Agents(security))
     }
 
     /// Accepts API clients: plaintext from loopback, and TLS from elsewhere. With `allow_plaintext`, remote clients may use plaintext too.
-    pub fn for_users(tls: Option<ChooseTls>, in_the_clear: bool) -> Self {
-        Self(For::Users { tls, in_the_clear })
+    pub fn for_users(tls: Option<TlsSelector>, allow_plaintext: bool) -> Self {
+        Self(Mode::Users { tls, allow_plaintext })
     }
 
     /// Whether this accepts API clients rather than agents.
     pub fn is_for_users(&self) -> bool {
-        matches!(self.0, For::Users { .. })
+        matches!(self.0, Mode::Users { .. })
     }
 
     /// Performs the handshake and identifies the caller.
@@ -81,19 +81,19 @@ impl Acceptor {
     /// If the handshake fails or takes longer than ten seconds.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(Stream, Caller)> {
         let credentials = match &self.0 {
-            For::Agents(Security::Tls(credentials)) => credentials,
-            For::Agents(Security::Plain) => return Ok((Stream::Plain(stream), Caller::Trusted)),
-            For::Users { tls, in_the_clear } => {
-                let accepted = timeout(HANDSHAKE, user(stream, tls.as_ref(), *in_the_clear)).await;
+            Mode::Agents(Security::Tls(credentials)) => credentials,
+            Mode::Agents(Security::Plain) => return Ok((Stream::Plain(stream), Caller::Trusted)),
+            Mode::Users { tls, allow_plaintext } => {
+                let accepted = timeout(HANDSHAKE_TIMEOUT, accept_user(stream, tls.as_ref(), *allow_plaintext)).await;
                 return Ok((accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??, Caller::Trusted));
             }
         };
         let handshake = TlsAcceptor::from(credentials.server_config()).accept(stream);
-        let done = timeout(HANDSHAKE, handshake).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
-        let stream = done.inspect_err(|_| tell_lag(credentials))?;
+        let result = timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
+        let stream = result.inspect_err(|_| log_clock_lag(credentials))?;
         let caller = match credentials.peer(stream.get_ref().1.peer_certificates()) {
             Ok(Some(peer)) => Caller::Member(Arc::new(peer)),
-            Ok(None) => Caller::Stranger,
+            Ok(None) => Caller::Anonymous,
             Err(error) => return Err(io::Error::other(error)),
         };
         Ok((Stream::Tls(Box::new(stream)), caller))
@@ -101,21 +101,21 @@ impl Acceptor {
 }
 
 /// Accepts an API client. The first byte distinguishes TLS from plain HTTP, so both share one port.
-async fn user(mut stream: TcpStream, tls: Option<&ChooseTls>, in_the_clear: bool) -> io::Result<Stream> {
+async fn accept_user(mut stream: TcpStream, tls: Option<&TlsSelector>, allow_plaintext: bool) -> io::Result<Stream> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     if first == [TLS_HANDSHAKE]
-        && let Some(choose) = tls
+        && let Some(select) = tls
     {
-        let here = stream.local_addr()?.ip().to_canonical();
+        let local_ip = stream.local_addr()?.ip().to_canonical();
         let started = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-        let config = choose(started.client_hello().server_name(), here)?;
+        let config = select(started.client_hello().server_name(), local_ip)?;
         return Ok(Stream::Tls(Box::new(started.into_stream(config).await?)));
     }
-    if in_the_clear || stream.peer_addr()?.ip().to_canonical().is_loopback() {
+    if allow_plaintext || stream.peer_addr()?.ip().to_canonical().is_loopback() {
         return Ok(Stream::Plain(stream));
     }
-    stream.write_all(SPEAK_TLS).await?;
+    stream.write_all(HTTPS_REQUIRED_RESPONSE).await?;
     stream.shutdown().await?;
     Err(io::Error::other("a remote caller sent plaintext HTTP to the HTTPS port"))
 }

@@ -2,7 +2,7 @@
 
 use crate::CallError;
 use bytes::Bytes;
-use floe_pki::{Credentials, Lag, PeerError};
+use floe_pki::{ClockLag, Credentials, PeerError};
 use http_body_util::{BodyExt, Full, Limited, combinators::UnsyncBoxBody};
 use hyper::{
     Request, Response,
@@ -28,13 +28,13 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 /// How long a connection may be idle before a keepalive ping is sent.
-const PING_EVERY: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for the keepalive ping. A silent connection is closed after the ping interval plus this timeout.
-pub const SILENCE: Duration = Duration::from_secs(5);
+pub const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for connecting, regardless of the call's deadline.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of cached addresses at which those without a live connection are evicted.
-const REMEMBERED: usize = 64;
+const MAX_CACHED_ADDRESSES: usize = 64;
 
 /// Transport security between agents.
 #[derive(Clone)]
@@ -46,19 +46,19 @@ pub enum Security {
 }
 
 impl Security {
-    /// Evidence from peer certificates that the local clock is behind, if any. See [`Credentials::lag`].
-    pub fn lag(&self) -> Option<Lag> {
+    /// Evidence from peer certificates that the local clock is behind, if any. See [`Credentials::clock_lag`].
+    pub fn clock_lag(&self) -> Option<ClockLag> {
         match self {
             Security::Plain => None,
-            Security::Tls(credentials) => credentials.lag(),
+            Security::Tls(credentials) => credentials.clock_lag(),
         }
     }
 }
 
 /// Logs a warning if a handshake failed because the local clock is behind, at most once a minute.
-pub(crate) fn tell_lag(credentials: &Credentials) {
-    if let Some(lag) = credentials.lag_to_tell() {
-        tracing::warn!("{lag}");
+pub(crate) fn log_clock_lag(credentials: &Credentials) {
+    if let Some(clock_lag) = credentials.clock_lag_to_log() {
+        tracing::warn!("{clock_lag}");
     }
 }
 
@@ -66,55 +66,55 @@ pub(crate) fn tell_lag(credentials: &Credentials) {
 pub type StreamedBody = UnsyncBoxBody<Bytes, io::Error>;
 
 /// A buffered or streaming request body.
-enum Sent {
-    Whole(Full<Bytes>),
+enum RequestBody {
+    Buffered(Full<Bytes>),
     Streamed(StreamedBody),
 }
 
-impl Body for Sent {
+impl Body for RequestBody {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match self.get_mut() {
-            Sent::Whole(body) => Pin::new(body).poll_frame(context).map_err(|never| match never {}),
-            Sent::Streamed(body) => Pin::new(body).poll_frame(context),
+            RequestBody::Buffered(body) => Pin::new(body).poll_frame(context).map_err(|never| match never {}),
+            RequestBody::Streamed(body) => Pin::new(body).poll_frame(context),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Sent::Whole(body) => body.is_end_stream(),
-            Sent::Streamed(body) => body.is_end_stream(),
+            RequestBody::Buffered(body) => body.is_end_stream(),
+            RequestBody::Streamed(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Sent::Whole(body) => body.size_hint(),
-            Sent::Streamed(body) => body.size_hint(),
+            RequestBody::Buffered(body) => body.size_hint(),
+            RequestBody::Streamed(body) => body.size_hint(),
         }
     }
 }
 
-type Sender = SendRequest<Sent>;
+type Sender = SendRequest<RequestBody>;
 
 /// The connection state of one address. It is locked while connecting, so concurrent calls share one attempt.
-type Slot = Arc<AsyncMutex<Line>>;
+type Slot = Arc<AsyncMutex<ConnectionState>>;
 
 /// The latest connection to an address.
 #[derive(Default)]
-struct Line {
+struct ConnectionState {
     sender: Option<Sender>,
     /// Incremented for each new connection.
-    number: u64,
+    generation: u64,
     /// When the last connection attempt timed out.
-    unanswered: Option<Instant>,
+    timed_out_at: Option<Instant>,
 }
 
-impl Line {
+impl ConnectionState {
     /// The connection, unless it is known to be closed.
-    fn alive(&self) -> Option<&Sender> {
+    fn live_sender(&self) -> Option<&Sender> {
         self.sender.as_ref().filter(|sender| !sender.is_closed())
     }
 }
@@ -122,32 +122,32 @@ impl Line {
 /// Connections to other agents. Clones share them.
 #[derive(Clone)]
 pub struct Channels {
-    dial: Dial,
+    dialer: Dialer,
     slots: Arc<Mutex<HashMap<String, Slot>>>,
 }
 
 #[derive(Clone)]
-enum Dial {
-    By(Security),
+enum Dialer {
+    Security(Security),
     /// A fixed configuration, for an agent that has no credentials yet.
-    With(Arc<ClientConfig>),
+    Config(Arc<ClientConfig>),
 }
 
 impl Channels {
     /// Creates a pool with the given transport security.
     pub fn new(security: Security) -> Self {
-        Self { dial: Dial::By(security), slots: Arc::default() }
+        Self { dialer: Dialer::Security(security), slots: Arc::default() }
     }
 
     /// Creates a pool that uses the caller's TLS configuration.
     pub fn with_config(config: Arc<ClientConfig>) -> Self {
-        Self { dial: Dial::With(config), slots: Arc::default() }
+        Self { dialer: Dialer::Config(config), slots: Arc::default() }
     }
 
     /// The URI scheme of requests.
     fn scheme(&self) -> &'static str {
-        match self.dial {
-            Dial::By(Security::Plain) => "http",
+        match self.dialer {
+            Dialer::Security(Security::Plain) => "http",
             _ => "https",
         }
     }
@@ -162,7 +162,7 @@ impl Channels {
     /// # Errors
     /// If connecting fails, the connection breaks, or the call times out.
     pub async fn call(&self, address: &str, request: Request<Full<Bytes>>, deadline: Duration) -> Result<Response<Incoming>, CallError> {
-        self.send(address, request.map(Sent::Whole), deadline).await
+        self.send(address, request.map(RequestBody::Buffered), deadline).await
     }
 
     /// As [`Channels::call`], with a request body that keeps streaming after the response has started.
@@ -170,22 +170,22 @@ impl Channels {
     /// # Errors
     /// As [`Channels::call`].
     pub async fn stream(&self, address: &str, request: Request<StreamedBody>, deadline: Duration) -> Result<Response<Incoming>, CallError> {
-        self.send(address, request.map(Sent::Streamed), deadline).await
+        self.send(address, request.map(RequestBody::Streamed), deadline).await
     }
 
-    async fn send(&self, address: &str, request: Request<Sent>, deadline: Duration) -> Result<Response<Incoming>, CallError> {
+    async fn send(&self, address: &str, request: Request<RequestBody>, deadline: Duration) -> Result<Response<Incoming>, CallError> {
         let end = Instant::now() + deadline;
-        let late = |unsent| CallError::Timeout { address: address.to_owned(), after: deadline, unsent };
+        let timed_out = |unsent| CallError::Timeout { address: address.to_owned(), after: deadline, unsent };
         let mut request = request;
         let mut dead = None;
         loop {
-            let connected = timeout_at(end, self.connection(address, dead)).await.map_err(|_| late(true))?;
-            let (mut sender, number) = connected.map_err(|source| CallError::Connect { address: address.to_owned(), source })?;
-            match timeout_at(end, sender.try_send_request(request)).await.map_err(|_| late(false))? {
+            let connected = timeout_at(end, self.connection(address, dead)).await.map_err(|_| timed_out(true))?;
+            let (mut sender, generation) = connected.map_err(|source| CallError::Connect { address: address.to_owned(), source })?;
+            match timeout_at(end, sender.try_send_request(request)).await.map_err(|_| timed_out(false))? {
                 Ok(response) => return Ok(response),
                 Err(mut failed) => match failed.take_message() {
                     // The connection had died unnoticed. The request was not sent, so retry it on a new connection.
-                    Some(unsent) if dead.is_none() => (request, dead) = (unsent, Some(number)),
+                    Some(unsent) if dead.is_none() => (request, dead) = (unsent, Some(generation)),
                     message => {
                         let reason = floe_errors::chain(failed.error());
                         return Err(CallError::Broken { address: address.to_owned(), reason, unsent: message.is_some() });
@@ -197,46 +197,46 @@ impl Channels {
 
     /// Returns the live connection to `address` and its generation, or opens a new one. Never returns the generation `dead`.
     async fn connection(&self, address: &str, dead: Option<u64>) -> io::Result<(Sender, u64)> {
-        let asked = Instant::now();
-        let line = self.slot(address).lock_owned().await;
-        if let Some(sender) = line.alive().filter(|_| dead != Some(line.number)) {
-            return Ok((sender.clone(), line.number));
+        let requested_at = Instant::now();
+        let state = self.slot(address).lock_owned().await;
+        if let Some(sender) = state.live_sender().filter(|_| dead != Some(state.generation)) {
+            return Ok((sender.clone(), state.generation));
         }
         // Another call's attempt timed out while this one waited. Fail now instead of queueing for the same timeout, so the caller can try
         // another server.
-        if line.unanswered.is_some_and(|at| at > asked) {
-            return Err(unanswered());
+        if state.timed_out_at.is_some_and(|at| at > requested_at) {
+            return Err(connect_timeout_error());
         }
         // Connect in a separate task, so that the attempt outlives a call with a short deadline and serves the next one. Otherwise no call
         // could reach a server whose connect time exceeds the deadline.
-        tokio::spawn(self.clone().make(line, address.to_owned())).await.map_err(io::Error::other)?
+        tokio::spawn(self.clone().reconnect(state, address.to_owned())).await.map_err(io::Error::other)?
     }
 
-    async fn make(self, mut line: OwnedMutexGuard<Line>, address: String) -> io::Result<(Sender, u64)> {
-        line.sender = None;
-        let Ok(made) = timeout(CONNECT, self.connect(&address)).await else {
-            line.unanswered = Some(Instant::now());
-            return Err(unanswered());
+    async fn reconnect(self, mut state: OwnedMutexGuard<ConnectionState>, address: String) -> io::Result<(Sender, u64)> {
+        state.sender = None;
+        let Ok(result) = timeout(CONNECT_TIMEOUT, self.connect(&address)).await else {
+            state.timed_out_at = Some(Instant::now());
+            return Err(connect_timeout_error());
         };
-        let sender = made?;
-        line.number += 1;
-        line.sender = Some(sender.clone());
-        Ok((sender, line.number))
+        let sender = result?;
+        state.generation += 1;
+        state.sender = Some(sender.clone());
+        Ok((sender, state.generation))
     }
 
     /// Evidence from peer certificates that the local clock is behind, if any.
-    pub fn lag(&self) -> Option<Lag> {
-        match &self.dial {
-            Dial::By(security) => security.lag(),
-            Dial::With(_) => None,
+    pub fn clock_lag(&self) -> Option<ClockLag> {
+        match &self.dialer {
+            Dialer::Security(security) => security.clock_lag(),
+            Dialer::Config(_) => None,
         }
     }
 
     fn slot(&self, address: &str) -> Slot {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        if slots.len() >= REMEMBERED && !slots.contains_key(address) {
+        if slots.len() >= MAX_CACHED_ADDRESSES && !slots.contains_key(address) {
             // A slot with another reference is about to be used.
-            slots.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|line| line.alive().is_some()));
+            slots.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|state| state.live_sender().is_some()));
         }
         Arc::clone(slots.entry(address.to_owned()).or_default())
     }
@@ -245,35 +245,35 @@ impl Channels {
         let stream = TcpStream::connect(address).await?;
         // Disable Nagle's algorithm, so that small messages are not delayed.
         stream.set_nodelay(true)?;
-        let (config, credentials) = match &self.dial {
-            Dial::By(Security::Plain) => return speak(stream).await,
-            Dial::By(Security::Tls(credentials)) => (credentials.client_config(), Some(credentials)),
-            Dial::With(config) => (Arc::clone(config), None),
+        let (config, credentials) = match &self.dialer {
+            Dialer::Security(Security::Plain) => return start_http2(stream).await,
+            Dialer::Security(Security::Tls(credentials)) => (credentials.client_config(), Some(credentials)),
+            Dialer::Config(config) => (Arc::clone(config), None),
         };
         let connected = TlsConnector::from(config).connect(floe_pki::server_name(), stream).await;
         if let (Err(_), Some(credentials)) = (&connected, credentials) {
-            tell_lag(credentials);
+            log_clock_lag(credentials);
         }
-        speak(connected.map_err(plainly)?).await
+        start_http2(connected.map_err(unwrap_peer_error)?).await
     }
 }
 
-fn unanswered() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("not connected in {CONNECT:?}"))
+fn connect_timeout_error() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("not connected in {CONNECT_TIMEOUT:?}"))
 }
 
 /// Replaces a TLS error with the peer verification error inside it, whose message is clearer.
-fn plainly(error: io::Error) -> io::Error {
-    match PeerError::beneath(&error) {
-        Some(refusal) => io::Error::new(io::ErrorKind::InvalidData, refusal.clone()),
+fn unwrap_peer_error(error: io::Error) -> io::Error {
+    match PeerError::find_in(&error) {
+        Some(peer_error) => io::Error::new(io::ErrorKind::InvalidData, peer_error.clone()),
         None => error,
     }
 }
 
 /// Performs the HTTP/2 handshake, and spawns a task that drives the connection until it ends.
-async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S) -> io::Result<Sender> {
+async fn start_http2<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S) -> io::Result<Sender> {
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(SILENCE).keep_alive_while_idle(true);
+    builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT).keep_alive_while_idle(true);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     tokio::spawn(async move {
         if let Err(error) = connection.await {

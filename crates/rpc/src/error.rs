@@ -38,12 +38,12 @@ pub enum CallError {
 
 impl CallError {
     /// Whether the connection was refused, which means that no process is serving the address.
-    pub fn is_nobody_there(&self) -> bool {
+    pub fn is_connection_refused(&self) -> bool {
         matches!(self, CallError::Connect { source, .. } if source.kind() == std::io::ErrorKind::ConnectionRefused)
     }
 
     /// Whether a peer responded, but this side rejected its certificate.
-    pub fn is_distrust(&self) -> bool {
+    pub fn is_untrusted_peer(&self) -> bool {
         matches!(self, CallError::Connect { source, .. } if source.kind() == std::io::ErrorKind::InvalidData)
     }
 

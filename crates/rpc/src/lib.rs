@@ -30,7 +30,7 @@ pub mod error;
 pub mod pipes;
 pub mod servers;
 
-pub use accept::{Acceptor, Caller, ChooseTls, Stream};
+pub use accept::{Acceptor, Caller, Stream, TlsSelector};
 pub use channels::{Channels, Security, StreamedBody, read_body};
 pub use error::CallError;
 pub use pipes::Pipes;

@@ -11,15 +11,15 @@
 //! Callers never wait for a pipe to open. Without one, the caller sends an ordinary request, which also reports any connection error. An
 //! agent that shuts down sends a goodbye frame and receives no more calls on the pipe; it still responds to the calls in flight.
 
-mod answering;
 mod frames;
+mod serve;
 
 use crate::{CallError, Channels, StreamedBody};
-pub use answering::answer_calls;
 use bytes::Bytes;
 use frames::{Frames, GOODBYE};
 pub use frames::{MAX_PIPED_BYTES, Outgoing};
 use hyper::{Request, body::Incoming};
+pub use serve::serve_pipe;
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
@@ -31,15 +31,15 @@ use tokio::{
 };
 
 /// Capacity of the queue of outgoing calls.
-const QUEUED: usize = 1024;
+const QUEUE_CAPACITY: usize = 1024;
 /// Timeout for the peer to accept a pipe.
-const OPEN: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before retrying a pipe that failed to open.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Outcome {
     /// The call was executed.
     Done,
     /// The call was rejected without any effect.
@@ -50,9 +50,9 @@ pub enum Verdict {
 
 /// The response to a call.
 #[derive(Debug)]
-pub struct Answer {
+pub struct Response {
     /// The outcome.
-    pub verdict: Verdict,
+    pub outcome: Outcome,
     /// The result, or the error.
     pub body: Bytes,
 }
@@ -63,13 +63,13 @@ pub struct Pipes {
     channels: Channels,
     path: &'static str,
     target_header: &'static str,
-    known: Arc<Mutex<Known>>,
+    peers: Arc<Mutex<Peers>>,
 }
 
-type Known = HashMap<String, Way>;
+type Peers = HashMap<String, PeerPipe>;
 
 /// The address of an agent and the state of its pipe.
-struct Way {
+struct PeerPipe {
     address: String,
     state: State,
 }
@@ -78,28 +78,28 @@ enum State {
     Opening,
     Open(Arc<Pipe>),
     /// Opening failed at this time.
-    None(Instant),
+    Failed(Instant),
 }
 
 struct Pipe {
     /// Dropping the last sender ends the request body, which tells the peer that no more calls will come.
     calls: mpsc::Sender<Bytes>,
-    waiting: Arc<Waiting>,
+    pending: Arc<PendingCalls>,
 }
 
 /// The callers that await a response, by call ID. `None` once the pipe has closed.
-struct Waiting(Mutex<Option<Callers>>);
+struct PendingCalls(Mutex<Option<Callers>>);
 
 #[derive(Default)]
 struct Callers {
-    last: u64,
-    by_number: HashMap<u64, oneshot::Sender<Answer>>,
+    last_id: u64,
+    by_id: HashMap<u64, oneshot::Sender<Response>>,
 }
 
 impl Pipes {
     /// Creates pipes that are opened at `path`, with the target agent's ID in `target_header`.
     pub fn new(channels: Channels, path: &'static str, target_header: &'static str) -> Self {
-        Self { channels, path, target_header, known: Arc::default() }
+        Self { channels, path, target_header, peers: Arc::default() }
     }
 
     /// Makes a call over the pipe to an agent. Returns `None`, without sending, if there is no pipe yet or the body is too large; the
@@ -111,7 +111,7 @@ impl Pipes {
         name: &str,
         body: &[u8],
         deadline: Duration,
-    ) -> Option<Result<Answer, CallError>> {
+    ) -> Option<Result<Response, CallError>> {
         if body.len() > MAX_PIPED_BYTES {
             return None;
         }
@@ -120,33 +120,35 @@ impl Pipes {
 
     /// Returns the open pipe to an agent. Otherwise starts opening one, unless an attempt is running or failed recently.
     fn pipe(&self, address: &str, target: &str) -> Option<Arc<Pipe>> {
-        let mut known = lock(&self.known);
-        match known.get(target).filter(|way| way.address == address).map(|way| &way.state) {
+        let mut peers = lock(&self.peers);
+        match peers.get(target).filter(|peer| peer.address == address).map(|peer| &peer.state) {
             Some(State::Open(pipe)) => return Some(Arc::clone(pipe)),
             Some(State::Opening) => return None,
-            Some(State::None(since)) if since.elapsed() < AGAIN => return None,
+            Some(State::Failed(since)) if since.elapsed() < RETRY_INTERVAL => return None,
             _ => {}
         }
-        known.insert(target.to_owned(), Way { address: address.to_owned(), state: State::Opening });
+        peers.insert(target.to_owned(), PeerPipe { address: address.to_owned(), state: State::Opening });
         tokio::spawn(self.clone().open(address.to_owned(), target.to_owned()));
         None
     }
 
     async fn open(self, address: String, target: String) {
-        let (calls, queue) = mpsc::channel(QUEUED);
+        let (calls, queue) = mpsc::channel(QUEUE_CAPACITY);
         let request = Request::post(self.channels.uri(&address, self.path)).header(self.target_header, &target);
-        let answers = match request.body(StreamedBody::new(Outgoing::new(queue))) {
-            Ok(request) => self.channels.stream(&address, request, OPEN).await.ok().filter(|answer| answer.status().is_success()),
+        let responses = match request.body(StreamedBody::new(Outgoing::new(queue))) {
+            Ok(request) => {
+                self.channels.stream(&address, request, OPEN_TIMEOUT).await.ok().filter(|response| response.status().is_success())
+            }
             Err(_) => None,
         };
-        let mut known = lock(&self.known);
+        let mut peers = lock(&self.peers);
         // The agent's address may have changed in the meantime.
-        let Some(way) = known.get_mut(&target).filter(|way| way.address == address) else { return };
-        way.state = State::None(Instant::now());
-        if let Some(answers) = answers {
-            let waiting = Arc::new(Waiting(Mutex::new(Some(Callers::default()))));
-            way.state = State::Open(Arc::new(Pipe { calls, waiting: Arc::clone(&waiting) }));
-            tokio::spawn(hear(answers.into_body(), waiting, Arc::downgrade(&self.known), target));
+        let Some(peer) = peers.get_mut(&target).filter(|peer| peer.address == address) else { return };
+        peer.state = State::Failed(Instant::now());
+        if let Some(responses) = responses {
+            let pending = Arc::new(PendingCalls(Mutex::new(Some(Callers::default()))));
+            peer.state = State::Open(Arc::new(Pipe { calls, pending: Arc::clone(&pending) }));
+            tokio::spawn(dispatch_responses(responses.into_body(), pending, Arc::downgrade(&self.peers), target));
         }
     }
 }
@@ -156,79 +158,79 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Dispatches a pipe's responses to the waiting callers until the pipe closes.
-async fn hear(answers: Incoming, waiting: Arc<Waiting>, known: Weak<Mutex<Known>>, target: String) {
-    let forget = || {
-        let Some(known) = known.upgrade() else { return };
-        let mut known = lock(&known);
-        if matches!(known.get(&target), Some(Way { state: State::Open(pipe), .. }) if Arc::ptr_eq(&pipe.waiting, &waiting)) {
-            known.remove(&target);
+async fn dispatch_responses(responses: Incoming, pending: Arc<PendingCalls>, peers: Weak<Mutex<Peers>>, target: String) {
+    let remove_pipe = || {
+        let Some(peers) = peers.upgrade() else { return };
+        let mut peers = lock(&peers);
+        if matches!(peers.get(&target), Some(PeerPipe { state: State::Open(pipe), .. }) if Arc::ptr_eq(&pipe.pending, &pending)) {
+            peers.remove(&target);
         }
     };
-    let mut answers = Frames::of(answers);
-    while let Ok(Some(frame)) = answers.next().await {
-        if frame.number == GOODBYE {
-            forget();
+    let mut responses = Frames::new(responses);
+    while let Ok(Some(frame)) = responses.next().await {
+        if frame.id == GOODBYE {
+            remove_pipe();
             continue;
         }
-        let caller = lock(&waiting.0).as_mut().and_then(|callers| callers.by_number.remove(&frame.number));
+        let caller = lock(&pending.0).as_mut().and_then(|callers| callers.by_id.remove(&frame.id));
         if let Some(caller) = caller {
             // The caller may have been cancelled.
-            drop(caller.send(Answer { verdict: Verdict::of(&frame.word), body: frame.body }));
+            drop(caller.send(Response { outcome: Outcome::from_tag(&frame.tag), body: frame.body }));
         }
     }
-    forget();
-    lock(&waiting.0).take();
+    remove_pipe();
+    lock(&pending.0).take();
 }
 
-impl Waiting {
-    fn enter(&self) -> Option<(u64, oneshot::Receiver<Answer>)> {
+impl PendingCalls {
+    fn register(&self) -> Option<(u64, oneshot::Receiver<Response>)> {
         let mut callers = lock(&self.0);
         let callers = callers.as_mut()?;
-        callers.last += 1;
-        let (tell, told) = oneshot::channel();
-        callers.by_number.insert(callers.last, tell);
-        Some((callers.last, told))
+        callers.last_id += 1;
+        let (sender, receiver) = oneshot::channel();
+        callers.by_id.insert(callers.last_id, sender);
+        Some((callers.last_id, receiver))
     }
 }
 
 /// Guard for a call in flight. Unregisters it on drop, for example when the caller is cancelled.
-struct UnderWay<'a>(&'a Waiting, u64);
+struct InFlight<'a>(&'a PendingCalls, u64);
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         if let Some(callers) = lock(&self.0.0).as_mut() {
-            callers.by_number.remove(&self.1);
+            callers.by_id.remove(&self.1);
         }
     }
 }
 
 impl Pipe {
-    async fn call(&self, address: &str, name: &str, body: &[u8], deadline: Duration) -> Option<Result<Answer, CallError>> {
+    async fn call(&self, address: &str, name: &str, body: &[u8], deadline: Duration) -> Option<Result<Response, CallError>> {
         let end = Instant::now() + deadline;
-        let late = |unsent| CallError::Timeout { address: address.to_owned(), after: deadline, unsent };
-        let (number, answer) = self.waiting.enter()?;
-        let _under_way = UnderWay(&self.waiting, number);
-        match timeout_at(end, self.calls.send(frames::encode(number, name, body))).await {
+        let timed_out = |unsent| CallError::Timeout { address: address.to_owned(), after: deadline, unsent };
+        let (id, response) = self.pending.register()?;
+        let _in_flight = InFlight(&self.pending, id);
+        match timeout_at(end, self.calls.send(frames::encode(id, name, body))).await {
             Ok(Ok(())) => {}
-            Ok(Err(_over)) => return None,
-            Err(_) => return Some(Err(late(true))),
+            Ok(Err(_closed)) => return None,
+            Err(_) => return Some(Err(timed_out(true))),
         }
         let broken = |_| CallError::Broken { address: address.to_owned(), reason: "before a response arrived".to_owned(), unsent: false };
-        Some(timeout_at(end, answer).await.map_err(|_| late(false)).and_then(|answer| answer.map_err(broken)))
+        Some(timeout_at(end, response).await.map_err(|_| timed_out(false)).and_then(|response| response.map_err(broken)))
     }
 }
 
-impl Verdict {
-    fn word(self) -> &'static str {
+impl Outcome {
+    fn tag(self) -> &'static str {
         match self {
-            Verdict::Done => "done",
-            Verdict::Refused => "refused",
-            Verdict::Failed => "failed",
+            Outcome::Done => "done",
+            Outcome::Refused => "refused",
+            Outcome::Failed => "failed",
         }
     }
 
-    fn of(word: &[u8]) -> Self {
-        let all = [Verdict::Done, Verdict::Refused];
-        all.into_iter().find(|verdict| verdict.word().as_bytes() == word).unwrap_or(Verdict::Failed)
+    fn from_tag(tag: &[u8]) -> Self {
+        let all = [Outcome::Done, Outcome::Refused];
+        all.into_iter().find(|outcome| outcome.tag().as_bytes() == tag).unwrap_or(Outcome::Failed)
     }
 }

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[derive(Clone)]
 pub struct Servers {
     channels: Channels,
-    known: Arc<Mutex<Known>>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
-struct Known {
+struct State {
     configured: Vec<String>,
     /// In order of preference.
     list: Vec<String>,
@@ -20,7 +20,7 @@ struct Known {
 impl Servers {
     /// Starts with the configured servers.
     pub fn new(channels: Channels, configured: Vec<String>) -> Self {
-        Self { channels, known: Arc::new(Mutex::new(Known { list: configured.clone(), configured })) }
+        Self { channels, state: Arc::new(Mutex::new(State { list: configured.clone(), configured })) }
     }
 
     /// The connection pool for these servers.
@@ -39,7 +39,7 @@ impl Servers {
     }
 
     /// Records that a server did not respond. If it is the preferred one, it moves to the end.
-    pub fn failed(&self, address: &str) {
+    pub fn mark_failed(&self, address: &str) {
         let list = &mut self.lock().list;
         if list.first().is_some_and(|first| first == address) {
             list.rotate_left(1);
@@ -52,26 +52,26 @@ impl Servers {
         if servers.is_empty() {
             return;
         }
-        let mut known = self.lock();
+        let mut state = self.lock();
         let mut learned = servers.to_vec();
-        if let Some(at) = learned.iter().position(|s| Some(s) == known.list.first()) {
+        if let Some(at) = learned.iter().position(|s| Some(s) == state.list.first()) {
             learned.rotate_left(at);
         }
-        learned.extend(known.configured.iter().filter(|c| !servers.contains(c)).cloned());
-        known.list = learned;
+        learned.extend(state.configured.iter().filter(|c| !servers.contains(c)).cloned());
+        state.list = learned;
     }
 
     /// Replaces the configured addresses. Those that are no longer configured are removed until the cluster reports them again.
     pub fn configure(&self, configured: Vec<String>) {
-        let mut known = self.lock();
-        let old = std::mem::replace(&mut known.configured, configured.clone());
-        known.list.retain(|server| !old.contains(server) || configured.contains(server));
-        let new: Vec<String> = configured.into_iter().filter(|server| !known.list.contains(server)).collect();
-        known.list.extend(new);
+        let mut state = self.lock();
+        let old = std::mem::replace(&mut state.configured, configured.clone());
+        state.list.retain(|server| !old.contains(server) || configured.contains(server));
+        let new: Vec<String> = configured.into_iter().filter(|server| !state.list.contains(server)).collect();
+        state.list.extend(new);
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -89,16 +89,16 @@ mod tests {
     }
 
     #[test]
-    fn whoever_fails_is_asked_last() {
+    fn failed_server_moves_to_the_end() {
         let s = servers(&["a", "b", "c"]);
-        s.failed("b");
-        assert_eq!(s.all(), ["a", "b", "c"], "nobody asks b now");
-        s.failed("a");
+        s.mark_failed("b");
+        assert_eq!(s.all(), ["a", "b", "c"], "b is not the preferred server");
+        s.mark_failed("a");
         assert_eq!(s.all(), ["b", "c", "a"]);
     }
 
     #[test]
-    fn another_configuration_replaces_what_only_the_old_one_named() {
+    fn reconfigure_drops_previously_configured_servers() {
         let s = servers(&["a", "x"]);
         learn(&s, &["b", "a"]);
         s.configure(vec!["y".to_owned(), "b".to_owned()]);
@@ -108,13 +108,13 @@ mod tests {
     }
 
     #[test]
-    fn what_the_cluster_says_goes_first_and_the_present_one_is_kept() {
+    fn learned_servers_go_first_and_current_one_is_kept() {
         let s = servers(&["a", "x"]);
         learn(&s, &["b", "a", "c"]);
         assert_eq!(s.all(), ["a", "c", "b", "x"]);
         learn(&s, &["b", "c"]);
-        assert_eq!(s.all(), ["b", "c", "a", "x"], "a is no server any more, but stands in the configuration");
+        assert_eq!(s.all(), ["b", "c", "a", "x"], "a is no longer a server, but is still configured");
         learn(&s, &[]);
-        assert_eq!(s.first().as_deref(), Some("b"), "a server that knows none says nothing");
+        assert_eq!(s.first().as_deref(), Some("b"), "an empty update is ignored");
     }
 }

@@ -17,7 +17,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 fn main() -> ExitCode {
@@ -51,8 +51,8 @@ fn bench(runs: usize, only: &str) -> Result<()> {
     write_bundle(root.path())?;
     // One zygote for all tasks, as in the agent.
     let zygote = Zygote::new("/proc/self/exe", root.path());
-    let contestants = ["floe exec", "floe raw_exec", "crun run", "runc run"].into_iter().filter(|name| name.contains(only));
-    let mut times: Vec<(&str, Vec<Duration>)> = contestants.map(|name| (name, Vec::new())).collect();
+    let runtimes = ["floe exec", "floe raw_exec", "crun run", "runc run"].into_iter().filter(|name| name.contains(only));
+    let mut times: Vec<(&str, Vec<Duration>)> = runtimes.map(|name| (name, Vec::new())).collect();
     for run in 0..=runs {
         for (name, samples) in &mut times {
             // A move between cgroups synchronizes all CPUs, unless it closely follows another one. The pause gives each runtime an idle
@@ -111,7 +111,7 @@ fn run_floe(root: &Path, driver: Driver, zygote: &Zygote) -> Result<()> {
     let dir = root.join("shim");
     let handle = spawn(&spec(root, driver, "/bin/true", &[]), &dir, zygote)?;
     if let Attached::Running(process) = reattach(&handle)? {
-        ensure!(process.wait(PATIENCE)?, "the task did not end");
+        ensure!(process.wait(TIMEOUT)?, "the task did not end");
     }
     match reattach(&handle)? {
         Attached::Exited(status) if status.is_success() => Ok(destroy(&dir)?),
@@ -179,10 +179,10 @@ fn print_table(times: &mut [(&str, Vec<Duration>)]) {
     println!("{:<14} {:>5} {:>9} {:>9} {:>9} {:>12}", "", "runs", "p50 ms", "mean ms", "p95 ms", "p50 ratio");
     for (name, samples) in times {
         samples.sort();
-        let at = |part: usize| samples.get(samples.len() * part / 100).copied().map_or(0.0, milliseconds);
+        let percentile = |percent: usize| samples.get(samples.len() * percent / 100).copied().map_or(0.0, milliseconds);
         let mean = samples.iter().copied().map(milliseconds).sum::<f64>() / f64::from(u32::try_from(samples.len()).unwrap_or(1).max(1));
-        let p50 = at(50);
+        let p50 = percentile(50);
         let ratio = p50 / *base.get_or_insert(p50);
-        println!("{name:<14} {:>5} {p50:>9.2} {mean:>9.2} {:>9.2} {ratio:>12.2}", samples.len(), at(95));
+        println!("{name:<14} {:>5} {p50:>9.2} {mean:>9.2} {:>9.2} {ratio:>12.2}", samples.len(), percentile(95));
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::mount::{Root, path_of};
+use crate::mount::{Root, fd_path};
 use crate::spec::{Driver, TaskSpec};
 
 /// Search path used if the task's environment has no `PATH`.
@@ -54,13 +54,13 @@ pub(crate) fn candidates(spec: &TaskSpec) -> Vec<PathBuf> {
         return vec![root.join(command)];
     }
     // An image provides its own executables.
-    let own = match spec.driver {
+    let in_task_dir = match spec.driver {
         Driver::Image => Vec::new(),
-        Driver::Exec | Driver::RawExec | Driver::External => vec![spec.seen_dirs().local.join(command), root.join(command)],
+        Driver::Exec | Driver::RawExec | Driver::External => vec![spec.visible_dirs().local.join(command), root.join(command)],
     };
     // To a shell, an empty PATH element means the working directory. Here that would be the shim's, so it is skipped.
-    let listed = search_path(spec).split(':').filter(|dir| dir.starts_with('/')).map(|dir| Path::new(dir).join(command));
-    own.into_iter().chain(listed).collect()
+    let in_path = search_path(spec).split(':').filter(|dir| dir.starts_with('/')).map(|dir| Path::new(dir).join(command));
+    in_task_dir.into_iter().chain(in_path).collect()
 }
 
 fn search_path(spec: &TaskSpec) -> &str {
@@ -70,19 +70,19 @@ fn search_path(spec: &TaskSpec) -> &str {
 /// Returns the first candidate that is an executable file. `probe` looks up a path in the task's file system.
 pub(crate) fn resolve(spec: &TaskSpec, probe: impl Fn(&Path) -> io::Result<Option<Metadata>>) -> Result<PathBuf, CommandError> {
     let command = || spec.command.clone();
-    let mut refused = None;
+    let mut first_error = None;
     for path in candidates(spec) {
         match probe(&path) {
             Ok(None) => {}
-            Ok(Some(metadata)) if metadata.is_dir() => refused = refused.or(Some(CommandError::Directory { command: command() })),
+            Ok(Some(metadata)) if metadata.is_dir() => first_error = first_error.or(Some(CommandError::Directory { command: command() })),
             Ok(Some(metadata)) if metadata.permissions().mode() & 0o111 == 0 => {
-                refused = refused.or(Some(CommandError::NotExecutable { command: command(), path }));
+                first_error = first_error.or(Some(CommandError::NotExecutable { command: command(), path }));
             }
             Ok(Some(_)) => return Ok(path),
             Err(source) => return Err(CommandError::Lookup { command: command(), path, source }),
         }
     }
-    Err(refused.unwrap_or_else(|| CommandError::NotFound { command: command(), searched: searched(spec) }))
+    Err(first_error.unwrap_or_else(|| CommandError::NotFound { command: command(), searched: searched(spec) }))
 }
 
 /// Like [`resolve`], for the task's main command. As in Nomad, a command that a template or an artifact delivered is made executable.
@@ -97,15 +97,15 @@ pub(crate) fn prepare(spec: &TaskSpec, probe: impl Fn(&Path) -> io::Result<Optio
 /// Adds mode 0555 to a file in the task's or the allocation's directory; `None` if nothing changed. The task controls these directories, so
 /// symbolic and hard links are left alone.
 fn make_executable(spec: &TaskSpec, path: &Path) -> Option<()> {
-    let seen = spec.seen_dirs();
-    if spec.driver == Driver::Image || path.starts_with(&seen.secrets) {
+    let visible = spec.visible_dirs();
+    if spec.driver == Driver::Image || path.starts_with(&visible.secrets) {
         return None;
     }
-    let dirs = [(seen.alloc, spec.dirs.alloc.as_path()), (spec.task_root(), spec.dirs.task())];
-    let (relative, host) = dirs.iter().find_map(|(seen, host)| Some((path.strip_prefix(seen).ok()?, *host)))?;
+    let dirs = [(visible.alloc, spec.dirs.alloc.as_path()), (spec.task_root(), spec.dirs.task())];
+    let (relative, host) = dirs.iter().find_map(|(visible, host)| Some((path.strip_prefix(visible).ok()?, *host)))?;
     let file = Root::open(host).ok()?.find_no_follow(relative).ok()?;
-    let metadata = fs::metadata(path_of(&file)).ok().filter(|m| m.is_file() && m.nlink() == 1 && m.mode() & 0o555 != 0o555)?;
-    fs::set_permissions(path_of(&file), fs::Permissions::from_mode((metadata.mode() & 0o777) | 0o555)).ok()
+    let metadata = fs::metadata(fd_path(&file)).ok().filter(|m| m.is_file() && m.nlink() == 1 && m.mode() & 0o555 != 0o555)?;
+    fs::set_permissions(fd_path(&file), fs::Permissions::from_mode((metadata.mode() & 0o777) | 0o555)).ok()
 }
 
 /// Checks that `dir` is a directory. `probe` looks up a path in the task's file system.
@@ -125,7 +125,7 @@ fn searched(spec: &TaskSpec) -> String {
     if spec.driver == Driver::Image {
         return format!("PATH={} of the image", search_path(spec));
     }
-    format!("{}, {}, PATH={}", spec.seen_dirs().local.display(), spec.task_root().display(), search_path(spec))
+    format!("{}, {}, PATH={}", spec.visible_dirs().local.display(), spec.task_root().display(), search_path(spec))
 }
 
 /// Explains why `execve` failed for a file that exists and is executable.
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn where_commands_are_looked_for() {
+    fn candidates_are_in_search_order() {
         assert_eq!(paths(&spec(Driver::Exec, "/bin/sh", None)), ["/bin/sh"]);
         assert_eq!(paths(&spec(Driver::Exec, "local/app", None)), ["/local/app"]);
         assert_eq!(paths(&spec(Driver::RawExec, "local/app", None)), ["/d/web/local/app"]);
@@ -173,18 +173,18 @@ mod tests {
     }
 
     #[test]
-    fn first_executable_file_wins_over_refused_ones() {
+    fn first_executable_candidate_wins() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("plain"), "").unwrap();
-        let answer = |path: &Path| match path.to_str().unwrap() {
+        let probe = |path: &Path| match path.to_str().unwrap() {
             "/local/app" => std::fs::metadata(dir.path()).map(Some),
             "/a/app" => std::fs::metadata(dir.path().join("plain")).map(Some),
             "/b/app" => std::fs::metadata("/bin/sh").map(Some),
             _ => Ok(None),
         };
-        assert_eq!(resolve(&spec(Driver::Exec, "app", Some("/a:/b")), answer).unwrap(), Path::new("/b/app"));
-        assert!(resolve(&spec(Driver::Exec, "app", Some("/a")), answer).unwrap_err().to_string().contains("is a directory"));
-        assert!(resolve(&spec(Driver::Exec, "/a/app", None), answer).unwrap_err().to_string().contains("not executable"));
+        assert_eq!(resolve(&spec(Driver::Exec, "app", Some("/a:/b")), probe).unwrap(), Path::new("/b/app"));
+        assert!(resolve(&spec(Driver::Exec, "app", Some("/a")), probe).unwrap_err().to_string().contains("is a directory"));
+        assert!(resolve(&spec(Driver::Exec, "/a/app", None), probe).unwrap_err().to_string().contains("not executable"));
     }
 
     #[test]

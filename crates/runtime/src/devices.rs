@@ -84,9 +84,9 @@ pub struct Hook {
 }
 
 /// Devices that libcontainer creates in every `/dev`. A node at one of these paths must be the same device.
-const EVERYWHERE: &[&str] = &["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty"];
+const STANDARD_DEVICES: &[&str] = &["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty"];
 /// Paths used by every container's own mounts and symlinks.
-const TAKEN: &[&str] = &[
+const RESERVED_PATHS: &[&str] = &[
     "/dev/pts",
     "/dev/shm",
     "/dev/mqueue",
@@ -108,13 +108,13 @@ impl DeviceEdits {
 
     /// Describes the first invalid edit, if any.
     pub(crate) fn problem(&self, is_plain: fn(&Path) -> bool) -> Option<String> {
-        let of_node = |node: &DeviceNode| {
+        let check_node = |node: &DeviceNode| {
             let (path, host) = (&node.path, &node.host_path);
             let below_dev = is_plain(path) && path.starts_with("/dev") && path != Path::new("/dev");
-            if !below_dev || node.is_taken() {
+            if !below_dev || node.is_reserved() {
                 return Some(format!("node {} must be below /dev and must not conflict with a standard container path", path.display()));
             }
-            if EVERYWHERE.iter().any(|p| path == Path::new(p)) && (path != host || node.numbers.is_some()) {
+            if STANDARD_DEVICES.iter().any(|p| path == Path::new(p)) && (path != host || node.numbers.is_some()) {
                 return Some(format!("node {} is a standard container device and cannot be replaced", path.display()));
             }
             let ids = [node.uid, node.gid].into_iter().flatten();
@@ -122,11 +122,11 @@ impl DeviceEdits {
                 .any(|id| id >= ID_RANGE_SIZE)
                 .then(|| format!("node {} has an owner outside the container's ID range", path.display()))
         };
-        let of_mount = |mount: &DeviceMount| {
+        let check_mount = |mount: &DeviceMount| {
             let to = &mount.destination;
             let reserved = ["/proc", "/sys", "/dev"].iter().any(|prefix| to.starts_with(prefix));
-            let good = is_plain(to) && to != Path::new("/") && !reserved && mount.source.is_absolute();
-            (!good).then(|| {
+            let is_valid = is_plain(to) && to != Path::new("/") && !reserved && mount.source.is_absolute();
+            (!is_valid).then(|| {
                 format!(
                     "mount {} must be absolute, without '..', and not at /, /proc, /sys or /dev (from {})",
                     to.display(),
@@ -134,26 +134,26 @@ impl DeviceEdits {
                 )
             })
         };
-        let nodes = self.nodes.iter().find_map(of_node);
+        let nodes = self.nodes.iter().find_map(check_node);
         let group = || self.groups.iter().find(|g| **g >= ID_RANGE_SIZE).map(|g| format!("group {g} is outside the container's ID range"));
         let hook = |hook: &Hook| (!hook.path.is_absolute()).then(|| format!("hook {} must be absolute", hook.path.display()));
-        nodes.or_else(|| self.mounts.iter().find_map(of_mount)).or_else(group).or_else(|| self.hooks.iter().find_map(hook))
+        nodes.or_else(|| self.mounts.iter().find_map(check_mount)).or_else(group).or_else(|| self.hooks.iter().find_map(hook))
     }
 }
 
 impl DeviceNode {
     /// Whether libcontainer creates this node in every container.
-    pub(crate) fn is_everywhere(&self) -> bool {
-        EVERYWHERE.iter().any(|p| self.path == Path::new(p))
+    pub(crate) fn is_standard(&self) -> bool {
+        STANDARD_DEVICES.iter().any(|p| self.path == Path::new(p))
     }
 
     /// Whether every container uses this path for something else.
-    pub(crate) fn is_taken(&self) -> bool {
-        TAKEN.iter().any(|taken| self.path.starts_with(taken))
+    pub(crate) fn is_reserved(&self) -> bool {
+        RESERVED_PATHS.iter().any(|reserved| self.path.starts_with(reserved))
     }
 
     /// The node's permission bits in the container.
-    pub(crate) fn bits(&self) -> u32 {
+    pub(crate) fn permissions(&self) -> u32 {
         let allowed = if self.read { 0o444 } else { 0 } | if self.write { 0o222 } else { 0 };
         let mode = self.mode.unwrap_or(0o666);
         let all = if self.uid.is_none() { mode | (mode >> 6 & 0o7) } else { mode };
@@ -172,27 +172,27 @@ mod tests {
     }
 
     #[test]
-    fn permissions_come_from_what_is_allowed_and_said() {
-        let bits = |mode, uid, read, write| DeviceNode { mode, uid, read, write, ..node("/dev/x") }.bits();
-        assert_eq!(bits(None, None, true, true), 0o666);
-        assert_eq!(bits(None, None, true, false), 0o444);
-        assert_eq!(bits(Some(0o660), None, true, true), 0o666, "the task has it, whoever it runs as");
-        assert_eq!(bits(Some(0o660), Some(0), true, true), 0o660);
-        assert_eq!(bits(Some(0o660), Some(0), false, true), 0o220);
+    fn permissions_combine_mode_and_allowed_access() {
+        let permissions = |mode, uid, read, write| DeviceNode { mode, uid, read, write, ..node("/dev/x") }.permissions();
+        assert_eq!(permissions(None, None, true, true), 0o666);
+        assert_eq!(permissions(None, None, true, false), 0o444);
+        assert_eq!(permissions(Some(0o660), None, true, true), 0o666, "the task has access under any user");
+        assert_eq!(permissions(Some(0o660), Some(0), true, true), 0o660);
+        assert_eq!(permissions(Some(0o660), Some(0), false, true), 0o220);
     }
 
     #[test]
-    fn places_that_are_taken_are_refused() {
+    fn reserved_paths_are_rejected() {
         let problem = |edits: DeviceEdits| edits.problem(|path| path.is_absolute());
-        let of_node = |n: DeviceNode| problem(DeviceEdits { nodes: vec![n], ..DeviceEdits::default() });
+        let check_node = |n: DeviceNode| problem(DeviceEdits { nodes: vec![n], ..DeviceEdits::default() });
         for good in ["/dev/nvidia0", "/dev/dri/card0", "/dev/urandom"] {
-            assert_eq!(of_node(node(good)), None, "{good}");
+            assert_eq!(check_node(node(good)), None, "{good}");
         }
         for bad in ["/dev", "/dev/shm/x", "/dev/console", "/srv/x", "dev/x"] {
-            assert!(of_node(node(bad)).is_some(), "{bad}");
+            assert!(check_node(node(bad)).is_some(), "{bad}");
         }
-        assert!(of_node(DeviceNode { host_path: "/dev/zero".into(), ..node("/dev/null") }).is_some());
-        assert!(of_node(DeviceNode { uid: Some(ID_RANGE_SIZE), ..node("/dev/x") }).is_some());
+        assert!(check_node(DeviceNode { host_path: "/dev/zero".into(), ..node("/dev/null") }).is_some());
+        assert!(check_node(DeviceNode { uid: Some(ID_RANGE_SIZE), ..node("/dev/x") }).is_some());
         let mount = |to: &str| DeviceMount { source: "/a".into(), destination: to.into(), read_only: true, no_exec: false };
         for (to, good) in [("/usr/bin/x", true), ("/", false), ("/proc/driver", false), ("/dev/x", false)] {
             assert_eq!(problem(DeviceEdits { mounts: vec![mount(to)], ..DeviceEdits::default() }).is_none(), good, "{to}");

@@ -22,11 +22,11 @@ use std::process::{Child, Command, Stdio};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::task::TaskProcess;
 
 /// Environment variable that selects helper mode. Its value is ignored.
-pub(crate) const MARK: &str = "FLOE_ENTER";
+pub(crate) const HELPER_ENV: &str = "FLOE_ENTER";
 /// Maximum combined size of a command and its arguments.
 pub const MAX_ENTER_COMMAND_BYTES: usize = 64 * 1024;
 
@@ -77,7 +77,7 @@ pub enum Streams {
 
 /// A program running inside a task. It is killed when [`EnterSession::control`] is closed.
 #[derive(Debug)]
-pub struct Entered {
+pub struct EnterSession {
     /// The program's standard streams.
     pub streams: Streams,
     /// Receives the exit message (see [`EXIT_MESSAGE_BYTES`]). Closing it kills the program.
@@ -87,11 +87,11 @@ pub struct Entered {
 }
 
 /// Length of the exit message; see [`exit_status`].
-pub const EXIT_BYTES: usize = 5;
+pub const EXIT_MESSAGE_BYTES: usize = 5;
 
 /// Decodes an exit message the way a shell would: the exit code, or 128 plus the signal number. Returns `None` if it is malformed.
-pub fn exit_status(told: [u8; EXIT_BYTES]) -> Option<i32> {
-    let [EXITED, status @ ..] = told else { return None };
+pub fn exit_status(message: [u8; EXIT_MESSAGE_BYTES]) -> Option<i32> {
+    let [EXITED, status @ ..] = message else { return None };
     let status = i32::from_ne_bytes(status);
     Some(if libc::WIFSIGNALED(status) { 128 + libc::WTERMSIG(status) } else { libc::WEXITSTATUS(status) })
 }
@@ -113,37 +113,38 @@ impl TaskProcess {
     ///
     /// # Errors
     /// If the task has exited or the program cannot be started. Nothing is left behind then.
-    pub fn enter(&self, request: &EnterRequest, exe: &Path) -> Result<Entered, EnterError> {
+    pub fn enter(&self, request: &EnterRequest, exe: &Path) -> Result<EnterSession, EnterError> {
         check(request)?;
-        let what = || "start a helper";
-        let (control, theirs) = UnixStream::pair().doing(what)?;
-        let pipe = || crate::process::standard_pipe().doing(|| "create a pipe");
+        let operation = || "start a helper";
+        let (control, theirs) = UnixStream::pair().context(operation)?;
+        let pipe = || crate::process::stdio_pipe().context(|| "create a pipe");
         let ((stdout, stdout_write), (stderr, stderr_write)) = (pipe()?, pipe()?);
         let mut command = Command::new(exe);
-        command.arg("shim").arg(&self.handle().dir).env_clear().env(MARK, "1").current_dir("/");
-        let helper = command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(stdout_write).stderr(stderr_write).spawn().doing(what)?;
+        command.arg("shim").arg(&self.handle().dir).env_clear().env(HELPER_ENV, "1").current_dir("/");
+        let helper =
+            command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(stdout_write).stderr(stderr_write).spawn().context(operation)?;
         // `command` holds the child's ends, which must not stay open in this process.
         drop(command);
-        let mut started = Entering { control, helper: Some(helper) };
+        let mut pending = PendingSession { control, helper: Some(helper) };
         let (stdin_read, stdin) = pipe()?;
-        started.ask(request, stdin_read)?;
-        let terminal = started.wait()?;
-        let Entering { control, helper } = &mut started;
+        pending.send_request(request, stdin_read)?;
+        let terminal = pending.wait()?;
+        let PendingSession { control, helper } = &mut pending;
         let streams = match (terminal, request.terminal) {
             (Some(terminal), true) => Streams::Terminal(terminal),
             _ => Streams::Pipes { stdin, stdout, stderr },
         };
-        let helper = helper.take().ok_or_else(|| SystemError::new(what(), io::Error::from(io::ErrorKind::NotFound)))?;
-        Ok(Entered { streams, control: control.try_clone().doing(what)?, helper })
+        let helper = helper.take().ok_or_else(|| SystemError::new(operation(), io::Error::from(io::ErrorKind::NotFound)))?;
+        Ok(EnterSession { streams, control: control.try_clone().context(operation)?, helper })
     }
 }
 
 fn check(request: &EnterRequest) -> Result<(), EnterError> {
-    let bytes: usize = request.command.iter().map(|word| word.len() + 1).sum();
+    let bytes: usize = request.command.iter().map(|arg| arg.len() + 1).sum();
     let problem = match request.command.first() {
         None => "a command is needed".to_owned(),
         Some(first) if first.is_empty() => "the command is empty".to_owned(),
-        _ if request.command.iter().any(|word| word.contains('\0')) => "the command contains a NUL byte".to_owned(),
+        _ if request.command.iter().any(|arg| arg.contains('\0')) => "the command contains a NUL byte".to_owned(),
         _ if bytes > MAX_ENTER_COMMAND_BYTES => {
             format!("the command has {bytes} bytes with its arguments, and {MAX_ENTER_COMMAND_BYTES} are allowed: pass data by its input")
         }
@@ -153,34 +154,34 @@ fn check(request: &EnterRequest) -> Result<(), EnterError> {
 }
 
 /// A helper that has not reported its result yet. Dropping it disconnects and reaps the helper.
-struct Entering {
+struct PendingSession {
     control: UnixStream,
     helper: Option<Child>,
 }
 
-impl Entering {
-    fn ask(&mut self, request: &EnterRequest, stdin: OwnedFd) -> Result<(), SystemError> {
-        let what = || "ask a helper";
-        let json = serde_json::to_vec(request).map_err(io::Error::other).doing(what)?;
-        let length = u32::try_from(json.len()).map_err(io::Error::other).doing(what)?;
-        send_descriptor(&self.control, &length.to_le_bytes(), stdin.as_fd()).doing(what)?;
-        self.control.write_all(&json).doing(what)
+impl PendingSession {
+    fn send_request(&mut self, request: &EnterRequest, stdin: OwnedFd) -> Result<(), SystemError> {
+        let operation = || "ask a helper";
+        let json = serde_json::to_vec(request).map_err(io::Error::other).context(operation)?;
+        let length = u32::try_from(json.len()).map_err(io::Error::other).context(operation)?;
+        send_descriptor(&self.control, &length.to_le_bytes(), stdin.as_fd()).context(operation)?;
+        self.control.write_all(&json).context(operation)
     }
 
     /// Waits until the program is running. Returns the master of its terminal, if it has one.
     fn wait(&mut self) -> Result<Option<OwnedFd>, EnterError> {
-        let what = || "wait for a helper";
+        let operation = || "wait for a helper";
         let mut terminal = None;
         loop {
             let mut kind = [0];
-            let (read, descriptor) = receive_descriptor(&self.control, &mut kind).doing(what)?;
+            let (read, descriptor) = receive_descriptor(&self.control, &mut kind).context(operation)?;
             match (read, kind) {
                 (1, [TERMINAL]) => terminal = descriptor,
                 (1, [STARTED]) => return Ok(terminal),
                 (1, [FAILED]) => {
-                    let mut words = String::new();
-                    self.control.read_to_string(&mut words).doing(what)?;
-                    return Err(EnterError::Refused(words));
+                    let mut message = String::new();
+                    self.control.read_to_string(&mut message).context(operation)?;
+                    return Err(EnterError::Refused(message));
                 }
                 _ => {
                     // The helper was killed, most likely along with the task that it was entering.
@@ -191,7 +192,7 @@ impl Entering {
     }
 }
 
-impl Drop for Entering {
+impl Drop for PendingSession {
     fn drop(&mut self) {
         if let Some(mut helper) = self.helper.take() {
             // The helper exits when the socket is closed.
@@ -223,12 +224,12 @@ pub fn send_descriptor(socket: &UnixStream, bytes: &[u8], descriptor: BorrowedFd
 /// # Errors
 /// If the receive fails.
 pub fn receive_descriptor(socket: &UnixStream, bytes: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
-    let mut part = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+    let mut iov = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
     // Suitably aligned control buffer for one descriptor.
     let mut space = [0u64; 8];
     // SAFETY: an all-zero `msghdr` is valid and empty.
     let mut header: libc::msghdr = unsafe { MaybeUninit::zeroed().assume_init() };
-    header.msg_iov = &raw mut part;
+    header.msg_iov = &raw mut iov;
     header.msg_iovlen = 1;
     header.msg_control = space.as_mut_ptr().cast();
     header.msg_controllen = size_of_val(&space);
@@ -256,22 +257,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_are_told_as_a_shell_does() {
-        let told = |status: i32| exit_status([&[EXITED][..], &status.to_ne_bytes()].concat().try_into().unwrap());
-        assert_eq!((told(3 << 8), told(9), told(0)), (Some(3), Some(137), Some(0)));
+    fn exit_status_follows_shell_convention() {
+        let decode = |status: i32| exit_status([&[EXITED][..], &status.to_ne_bytes()].concat().try_into().unwrap());
+        assert_eq!((decode(3 << 8), decode(9), decode(0)), (Some(3), Some(137), Some(0)));
         assert_eq!(exit_status([b'?', 0, 0, 0, 0]), None);
     }
 
     #[test]
-    fn descriptors_travel() {
+    fn descriptor_is_passed_over_a_socket() {
         let (one, other) = UnixStream::pair().unwrap();
-        let (read, write) = crate::process::standard_pipe().unwrap();
+        let (read, write) = crate::process::stdio_pipe().unwrap();
         send_descriptor(&one, b"T", write.as_fd()).unwrap();
         drop(write);
         let mut kind = [0];
-        let (length, got) = receive_descriptor(&other, &mut kind).unwrap();
+        let (length, received) = receive_descriptor(&other, &mut kind).unwrap();
         assert_eq!((length, kind), (1, *b"T"));
-        std::fs::File::from(got.unwrap()).write_all(b"x").unwrap();
+        std::fs::File::from(received.unwrap()).write_all(b"x").unwrap();
         let mut text = String::new();
         std::fs::File::from(read).read_to_string(&mut text).unwrap();
         assert_eq!(text, "x");
@@ -280,12 +281,12 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_checked_up_to_the_bound() {
-        let of = |words: &[&str]| check(&EnterRequest { command: words.iter().map(|w| (*w).to_owned()).collect(), terminal: false });
-        of(&["sh", ""]).unwrap();
-        of(&["sh", &"x".repeat(MAX_ENTER_COMMAND_BYTES - 4)]).unwrap();
-        for words in [&[][..], &[""], &["a\0"], &["sh", &"x".repeat(MAX_ENTER_COMMAND_BYTES - 3)]] {
-            assert!(matches!(of(words), Err(EnterError::Command(_))));
+    fn commands_are_validated() {
+        let validate = |args: &[&str]| check(&EnterRequest { command: args.iter().map(|w| (*w).to_owned()).collect(), terminal: false });
+        validate(&["sh", ""]).unwrap();
+        validate(&["sh", &"x".repeat(MAX_ENTER_COMMAND_BYTES - 4)]).unwrap();
+        for args in [&[][..], &[""], &["a\0"], &["sh", &"x".repeat(MAX_ENTER_COMMAND_BYTES - 3)]] {
+            assert!(matches!(validate(args), Err(EnterError::Command(_))));
         }
     }
 }

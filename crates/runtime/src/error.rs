@@ -30,13 +30,13 @@ impl SystemError {
 }
 
 /// Attaches the attempted operation to a standard library or nix error.
-pub(crate) trait Doing<T> {
+pub(crate) trait Context<T> {
     /// Names the operation; `operation` is only called on failure.
-    fn doing<S: Into<String>>(self, operation: impl FnOnce() -> S) -> Result<T, SystemError>;
+    fn context<S: Into<String>>(self, operation: impl FnOnce() -> S) -> Result<T, SystemError>;
 }
 
-impl<T, E: Into<io::Error>> Doing<T> for Result<T, E> {
-    fn doing<S: Into<String>>(self, operation: impl FnOnce() -> S) -> Result<T, SystemError> {
+impl<T, E: Into<io::Error>> Context<T> for Result<T, E> {
+    fn context<S: Into<String>>(self, operation: impl FnOnce() -> S) -> Result<T, SystemError> {
         self.map_err(|source| SystemError::new(operation(), source))
     }
 }

@@ -49,14 +49,14 @@ mod user;
 mod volumes;
 mod zygote;
 
-pub use cgroup::{Cgroup, Layout, NEEDED_CONTROLLERS, TaskStats, Tree};
+pub use cgroup::{Cgroup, Hierarchy, Layout, REQUIRED_CONTROLLERS, TaskStats};
 pub use devices::{DeviceEdits, DeviceMount, DeviceNode, Hook, NodeType};
 pub use enter::{
-    EXIT_BYTES, EnterError, EnterRequest, Entered, MAX_ENTER_COMMAND_BYTES, Streams, exit_status, receive_descriptor, resize,
+    EXIT_MESSAGE_BYTES, EnterError, EnterRequest, EnterSession, MAX_ENTER_COMMAND_BYTES, Streams, exit_status, receive_descriptor, resize,
     send_descriptor,
 };
 pub use error::{SystemError, chain};
-pub use external::{DriverError, DriverState, ExternalDriver, ExternalTask, clear_leftovers};
+pub use external::{DriverError, DriverState, ExternalDriver, ExternalTask, clean_up_external_tasks};
 pub use namespaces::HostNamespaces;
 pub use options::{ContainerOptions, JournalSpec};
 pub use orphans::{stop_gracefully, stop_orphans};
@@ -64,16 +64,16 @@ pub use preflight::{Problem, image_preflight, preflight};
 pub use process::{ProcessId, boot_id};
 pub use quota::Project;
 pub use records::{ExitStatus, Started, TaskHandle};
-pub use secrets::{give_up_mount, mount_secrets, own_mount, share_mount, unmount_secrets};
+pub use secrets::{make_private_mount, make_shared_mount, mount_secrets, remove_private_mount, unmount_secrets};
 pub use signal::{Signal, UnknownSignal};
 pub use socket::connect;
 pub use spec::{
     Bind, CpuQuota, DEFAULT_CGROUP_PARENT, DEFAULT_EXEC_USER, DEFAULT_ID_RANGE_START, DEFAULT_IMAGE_USER, DEFAULT_PIDS, DEFAULT_SHM_BYTES,
     Driver, ID_RANGE_SIZE, ImageRoot, LogSpec, MAX_HOSTNAME_BYTES, MAX_ID_BYTES, MAX_IMAGE_LAYERS, MAX_LOG_FILES, MAX_OOM_SCORE_ADJ,
-    MAX_STORE_PATHS, Resources, SHIMS_CGROUP, SeenDirs, SpecError, TaskDirs, TaskSpec, Tmpfs, Ulimit, ViewEntry, default_host_view,
+    MAX_STORE_PATHS, Resources, SHIMS_CGROUP, SpecError, TaskDirs, TaskSpec, Tmpfs, Ulimit, ViewEntry, VisibleDirs, default_host_view,
 };
 pub use storage::{MountTable, UnmappedPath, unmapped_paths};
 pub use task::{Attached, Leftovers, SignalError, SpawnError, TaskProcess, destroy, reap_leftovers, reattach, spawn};
-pub use user::ids_of;
+pub use user::resolve_ids;
 pub use volumes::{Volume, VolumeError, open_volume, open_volume_source};
 pub use zygote::Zygote;

@@ -12,7 +12,7 @@ use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
 use nix::unistd::UnlinkatFlags;
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 
 /// The log files of one stream.
 #[derive(Debug)]
@@ -26,16 +26,16 @@ pub(crate) struct RotatingLog {
     max_files: u64,
     max_file_bytes: u64,
     lost_bytes: u64,
-    lost_because: Option<String>,
+    loss_reason: Option<String>,
 }
 
 impl RotatingLog {
     /// Opens the highest-numbered file for appending, or starts at 0. Creates the directory if it is missing.
     pub(crate) fn open(dir_path: &Path, prefix: &str, max_files: u32, max_file_bytes: u64) -> Result<Self, SystemError> {
-        fs::create_dir_all(dir_path).doing(|| format!("create log directory {}", dir_path.display()))?;
+        fs::create_dir_all(dir_path).context(|| format!("create log directory {}", dir_path.display()))?;
         let dir = nix::fcntl::open(dir_path, OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty())
-            .doing(|| format!("open log directory {}", dir_path.display()))?;
-        let index = numbers(dir_path, prefix).into_iter().max().unwrap_or(0);
+            .context(|| format!("open log directory {}", dir_path.display()))?;
+        let index = file_numbers(dir_path, prefix).into_iter().max().unwrap_or(0);
         let (file, size) = open_file(&dir, dir_path, prefix, index)?;
         let mut log = Self {
             dir,
@@ -47,7 +47,7 @@ impl RotatingLog {
             max_files: max_files.max(1).into(),
             max_file_bytes: max_file_bytes.max(1),
             lost_bytes: 0,
-            lost_because: None,
+            loss_reason: None,
         };
         log.delete_old();
         Ok(log)
@@ -60,7 +60,7 @@ impl RotatingLog {
             let note = format!(
                 "[floe: {} bytes of output were lost here: {}]\n",
                 self.lost_bytes,
-                self.lost_because.as_deref().unwrap_or("unknown")
+                self.loss_reason.as_deref().unwrap_or("unknown")
             );
             if self.write_rotating(note.as_bytes()).is_err() {
                 self.lost_bytes += bytes.len() as u64;
@@ -70,7 +70,7 @@ impl RotatingLog {
         }
         if let Err((written, error)) = self.write_rotating(bytes) {
             self.lost_bytes += (bytes.len() - written) as u64;
-            self.lost_because = Some(error.to_string());
+            self.loss_reason = Some(error.to_string());
         }
     }
 
@@ -78,21 +78,21 @@ impl RotatingLog {
     fn write_rotating(&mut self, bytes: &[u8]) -> Result<(), (usize, io::Error)> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            let room = usize::try_from(self.max_file_bytes.saturating_sub(self.size)).unwrap_or(usize::MAX);
-            let piece = rest.get(..piece_len(rest, room, self.size > 0)).unwrap_or(rest);
-            let done = bytes.len() - rest.len();
-            if piece.is_empty() {
-                self.rotate().map_err(|error| (done, error))?;
+            let available = usize::try_from(self.max_file_bytes.saturating_sub(self.size)).unwrap_or(usize::MAX);
+            let chunk = rest.get(..chunk_len(rest, available, self.size > 0)).unwrap_or(rest);
+            let written = bytes.len() - rest.len();
+            if chunk.is_empty() {
+                self.rotate().map_err(|error| (written, error))?;
                 continue;
             }
-            match self.file.write(piece) {
-                Ok(0) => return Err((done, io::ErrorKind::WriteZero.into())),
+            match self.file.write(chunk) {
+                Ok(0) => return Err((written, io::ErrorKind::WriteZero.into())),
                 Ok(count) => {
                     self.size += count as u64;
                     rest = rest.get(count..).unwrap_or_default();
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err((done, error)),
+                Err(error) => return Err((written, error)),
             }
         }
         Ok(())
@@ -107,7 +107,7 @@ impl RotatingLog {
     }
 
     fn delete_old(&mut self) {
-        for number in numbers(&self.dir_path, &self.prefix) {
+        for number in file_numbers(&self.dir_path, &self.prefix) {
             if number + self.max_files <= self.index {
                 let name = format!("{}.{number}", self.prefix);
                 // A failed deletion is retried at the next rotation.
@@ -119,19 +119,19 @@ impl RotatingLog {
 
 /// How much of `rest` to write to a file with `available` bytes left. If it does not all fit, stops at the last newline so that lines stay
 /// whole. A line longer than a whole file is split.
-fn piece_len(rest: &[u8], room: usize, file_has_content: bool) -> usize {
-    if rest.len() <= room {
+fn chunk_len(rest: &[u8], available: usize, file_has_content: bool) -> usize {
+    if rest.len() <= available {
         return rest.len();
     }
-    let fitting = rest.get(..room).unwrap_or(rest);
+    let fitting = rest.get(..available).unwrap_or(rest);
     match fitting.iter().rposition(|byte| *byte == b'\n') {
         Some(end) => end + 1,
         None if file_has_content => 0,
-        None => room,
+        None => available,
     }
 }
 
-fn numbers(dir: &Path, prefix: &str) -> Vec<u64> {
+fn file_numbers(dir: &Path, prefix: &str) -> Vec<u64> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     entries.flatten().filter_map(|entry| entry.file_name().to_str()?.strip_prefix(prefix)?.strip_prefix('.')?.parse().ok()).collect()
 }
@@ -139,12 +139,12 @@ fn numbers(dir: &Path, prefix: &str) -> Vec<u64> {
 fn open_file(dir: &OwnedFd, dir_path: &Path, prefix: &str, index: u64) -> Result<(File, u64), SystemError> {
     let name = format!("{prefix}.{index}");
     let flags = OFlag::O_WRONLY | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK;
-    let what = || format!("open log file {}", dir_path.join(&name).display());
-    let fd = openat(dir.as_fd(), name.as_str(), flags, Mode::from_bits_truncate(0o644)).doing(what)?;
+    let operation = || format!("open log file {}", dir_path.join(&name).display());
+    let fd = openat(dir.as_fd(), name.as_str(), flags, Mode::from_bits_truncate(0o644)).context(operation)?;
     let file = File::from(fd);
-    let metadata = file.metadata().doing(what)?;
+    let metadata = file.metadata().context(operation)?;
     if !metadata.is_file() {
-        return Err(SystemError::new(what(), io::Error::other("it is not a regular file")));
+        return Err(SystemError::new(operation(), io::Error::other("it is not a regular file")));
     }
     Ok((file, metadata.len()))
 }
@@ -215,10 +215,10 @@ mod tests {
     }
 
     #[test]
-    fn piece_lengths() {
-        assert_eq!(piece_len(b"ab\ncd", 5, true), 5);
-        assert_eq!(piece_len(b"ab\ncd", 4, true), 3);
-        assert_eq!(piece_len(b"abcd\n", 3, true), 0);
-        assert_eq!(piece_len(b"abcd\n", 3, false), 3);
+    fn chunk_lengths() {
+        assert_eq!(chunk_len(b"ab\ncd", 5, true), 5);
+        assert_eq!(chunk_len(b"ab\ncd", 4, true), 3);
+        assert_eq!(chunk_len(b"abcd\n", 3, true), 0);
+        assert_eq!(chunk_len(b"abcd\n", 3, false), 3);
     }
 }

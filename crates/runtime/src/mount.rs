@@ -12,11 +12,11 @@ use nix::mount::{MsFlags, mount};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::fchownat;
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 
 /// A path to an open descriptor. Unlike the original path, its target cannot be swapped.
-pub(crate) fn path_of(held: &OwnedFd) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}", held.as_raw_fd()))
+pub(crate) fn fd_path(fd: &OwnedFd) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd()))
 }
 
 /// Mount restrictions. `nosuid` and `nodev` always apply.
@@ -62,18 +62,18 @@ impl DetachedTree {
     }
 
     fn open(source: &Path, flags: u32) -> Result<Self, SystemError> {
-        let what = || format!("open {} to mount it", source.display());
-        let path = CString::new(source.as_os_str().as_bytes()).map_err(io::Error::from).doing(what)?;
+        let operation = || format!("open {} to mount it", source.display());
+        let path = CString::new(source.as_os_str().as_bytes()).map_err(io::Error::from).context(operation)?;
         let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | flags;
         // SAFETY: the path is a NUL-terminated string that lives during the call.
         let fd = unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) };
-        Ok(Self { fd: new_fd(fd).doing(what)?, source: source.to_owned() })
+        Ok(Self { fd: new_fd(fd).context(operation)?, source: source.to_owned() })
     }
 
     /// Applies `access` to the whole tree.
     pub(crate) fn restrict(&self, access: Access) -> Result<(), SystemError> {
         set_attributes(self.fd.as_fd(), libc::AT_RECURSIVE, access.attributes(), None)
-            .doing(|| format!("restrict the mount of {}", self.source.display()))
+            .context(|| format!("restrict the mount of {}", self.source.display()))
     }
 
     /// ID-maps the tree, so that on-disk ID N appears as ID N in the user namespace. Returns `false` if the file system does not support
@@ -83,7 +83,7 @@ impl DetachedTree {
     }
 
     /// Like [`Self::map_ids`], but only for the tree's root mount.
-    pub(crate) fn map_top(&self, user_namespace: BorrowedFd<'_>) -> Result<bool, SystemError> {
+    pub(crate) fn map_root_ids(&self, user_namespace: BorrowedFd<'_>) -> Result<bool, SystemError> {
         self.map(0, user_namespace)
     }
 
@@ -165,7 +165,7 @@ impl Root {
     /// Opens a directory as the root.
     pub(crate) fn open(path: &Path) -> Result<Self, SystemError> {
         let fd = nix::fcntl::open(path, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())
-            .doing(|| format!("open {}", path.display()))?;
+            .context(|| format!("open {}", path.display()))?;
         Ok(Self { fd, owner: None })
     }
 
@@ -175,9 +175,9 @@ impl Root {
     }
 
     /// Gives a new entry the owner set by [`Self::owned_by`].
-    pub(crate) fn give_away(&self, folder: BorrowedFd<'_>, name: &OsStr) -> nix::Result<()> {
+    pub(crate) fn chown_new(&self, dir: BorrowedFd<'_>, name: &OsStr) -> nix::Result<()> {
         match self.owner {
-            Some(id) => fchownat(folder, name, Some(id.into()), Some(id.into()), AtFlags::AT_SYMLINK_NOFOLLOW),
+            Some(id) => fchownat(dir, name, Some(id.into()), Some(id.into()), AtFlags::AT_SYMLINK_NOFOLLOW),
             None => Ok(()),
         }
     }
@@ -206,54 +206,54 @@ impl Root {
     }
 
     /// Opens a directory, creating it and its parents if they are missing.
-    pub(crate) fn directory(&self, path: &Path) -> Result<OwnedFd, SystemError> {
-        let what = || {
+    pub(crate) fn ensure_dir(&self, path: &Path) -> Result<OwnedFd, SystemError> {
+        let operation = || {
             format!(
                 "create mount point {} in the task's file system (choose a destination that exists, or one below /local or /alloc)",
                 path.display()
             )
         };
-        let mut at = PathBuf::from("/");
-        let mut current = self.find(&at).doing(what)?;
+        let mut prefix = PathBuf::from("/");
+        let mut current = self.find(&prefix).context(operation)?;
         for part in path.components() {
             let Component::Normal(name) = part else { continue };
-            at.push(name);
-            current = match self.find(&at) {
+            prefix.push(name);
+            current = match self.find(&prefix) {
                 Err(Errno::ENOENT) => {
-                    mkdirat(current.as_fd(), name, Mode::from_bits_truncate(0o755)).doing(what)?;
-                    self.give_away(current.as_fd(), name).doing(what)?;
-                    self.find(&at).doing(what)?
+                    mkdirat(current.as_fd(), name, Mode::from_bits_truncate(0o755)).context(operation)?;
+                    self.chown_new(current.as_fd(), name).context(operation)?;
+                    self.find(&prefix).context(operation)?
                 }
-                found => found.doing(what)?,
+                found => found.context(operation)?,
             };
         }
         Ok(current)
     }
 
     /// Opens a regular file, creating an empty one if it is missing.
-    pub(crate) fn file(&self, path: &Path) -> Result<OwnedFd, SystemError> {
+    pub(crate) fn ensure_file(&self, path: &Path) -> Result<OwnedFd, SystemError> {
         if let Ok(found) = self.find(path) {
             return Ok(found);
         }
-        let what = || format!("create mount point {} in the task's file system", path.display());
-        let parent = self.directory(path.parent().unwrap_or(Path::new("/")))?;
-        let name = path.file_name().ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput)).doing(what)?;
+        let operation = || format!("create mount point {} in the task's file system", path.display());
+        let parent = self.ensure_dir(path.parent().unwrap_or(Path::new("/")))?;
+        let name = path.file_name().ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput)).context(operation)?;
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        drop(nix::fcntl::openat(parent.as_fd(), name, flags, Mode::from_bits_truncate(0o644)).doing(what)?);
-        self.give_away(parent.as_fd(), name).doing(what)?;
-        self.find(path).doing(what)
+        drop(nix::fcntl::openat(parent.as_fd(), name, flags, Mode::from_bits_truncate(0o644)).context(operation)?);
+        self.chown_new(parent.as_fd(), name).context(operation)?;
+        self.find(path).context(operation)
     }
 }
 
 /// Mounts a new file system of type `kind`.
 pub(crate) fn mount_new(kind: &str, target: &Path, flags: MsFlags, options: &str) -> Result<(), SystemError> {
-    mount(Some(kind), target, Some(kind), flags, Some(options)).doing(|| format!("mount a new {kind} at {}", target.display()))
+    mount(Some(kind), target, Some(kind), flags, Some(options)).context(|| format!("mount a new {kind} at {}", target.display()))
 }
 
 /// Recursively sets the mount propagation type.
 pub(crate) fn set_propagation(target: &Path, flags: MsFlags) -> Result<(), SystemError> {
     mount(None::<&str>, target, None::<&str>, flags | MsFlags::MS_REC, None::<&str>)
-        .doing(|| format!("change the propagation of {}", target.display()))
+        .context(|| format!("change the propagation of {}", target.display()))
 }
 
 #[cfg(test)]
@@ -268,28 +268,28 @@ mod tests {
     };
 
     #[test]
-    fn what_is_swapped_for_a_link_is_never_mounted_in_place_of_a_volume() {
+    fn symlink_swap_never_redirects_a_volume() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().canonicalize().unwrap();
-        for folder in ["above/data", "outside/data"] {
-            fs::create_dir_all(dir.join(folder)).unwrap();
+        for subdir in ["above/data", "outside/data"] {
+            fs::create_dir_all(dir.join(subdir)).unwrap();
         }
         symlink(dir.join("outside"), dir.join("link")).unwrap();
         let own = fs::metadata(dir.join("above/data")).unwrap().ino();
         while_swapped(&dir.join("above"), &dir.join("link"), || {
-            let Ok(held) = open_volume(&dir.join("above/data")) else { return false };
-            let tree = DetachedTree::clone_of(&path_of(&held)).unwrap();
+            let Ok(fd) = open_volume(&dir.join("above/data")) else { return false };
+            let tree = DetachedTree::clone_of(&fd_path(&fd)).unwrap();
             assert_eq!(fstat(&tree.fd).unwrap().st_ino, own);
             true
         });
     }
 
     #[test]
-    fn a_mount_point_that_is_swapped_for_a_link_is_always_found_inside() {
+    fn symlink_swap_never_moves_a_mount_point_outside_the_root() {
         let dir = tempfile::tempdir().unwrap();
         let at = |path: &str| dir.path().join(path);
-        for folder in ["task/root/own", "task/root/other", "other"] {
-            fs::create_dir_all(at(folder)).unwrap();
+        for subdir in ["task/root/own", "task/root/other", "other"] {
+            fs::create_dir_all(at(subdir)).unwrap();
         }
         // This link escapes when resolved from the host's root, but not from the task's.
         symlink("../../other", at("task/root/link")).unwrap();
@@ -298,7 +298,7 @@ mod tests {
         let root = Root::open(&at("task/root")).unwrap();
         while_swapped(&at("task/root/own"), &at("task/root/link"), || {
             // The new directory may already have been swapped away.
-            drop(root.directory(Path::new("/own/made")));
+            drop(root.ensure_dir(Path::new("/own/made")));
             let found = fstat(root.find(Path::new("/own")).unwrap()).unwrap().st_ino;
             assert!(found == own || found == other);
             found == own

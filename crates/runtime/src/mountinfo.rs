@@ -1,6 +1,6 @@
 //! Parses the mount table of the current mount namespace.
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
@@ -27,12 +27,12 @@ impl MountInfo {
     /// All mounts, in creation order.
     pub(crate) fn all() -> Result<Vec<Self>, SystemError> {
         let path = "/proc/thread-self/mountinfo";
-        let text = std::fs::read_to_string(path).doing(|| format!("read {path}"))?;
+        let text = std::fs::read_to_string(path).context(|| format!("read {path}"))?;
         Ok(text.lines().filter_map(Self::parse).collect())
     }
 
     /// Whether it receives mount events from a master.
-    pub(crate) fn hears_of_others(&self) -> bool {
+    pub(crate) fn is_slave(&self) -> bool {
         self.propagation.iter().any(|p| p.starts_with("master:"))
     }
 
@@ -84,9 +84,9 @@ mod tests {
         let shared = MountInfo::parse(r"36 35 98:0 /mnt1 /mnt\0402\134x rw,noatime master:1 shared:2 - ext3 /dev/root rw").unwrap();
         assert_eq!((shared.root.as_path(), shared.point.as_path()), (Path::new("/mnt1"), Path::new(r"/mnt 2\x")));
         assert_eq!((shared.device.as_str(), shared.propagation.clone()), ("98:0", vec!["master:1".to_owned(), "shared:2".to_owned()]));
-        assert!(shared.hears_of_others() && shared.fs_type == "ext3");
+        assert!(shared.is_slave() && shared.fs_type == "ext3");
         let private = MountInfo::parse("36 35 98:0 / / rw - ext3 /dev/root rw,errors=continue").unwrap();
-        assert!(private.propagation.is_empty() && !private.hears_of_others());
+        assert!(private.propagation.is_empty() && !private.is_slave());
         assert_eq!(MountInfo::parse("36 35"), None);
         assert!(MountInfo::all().unwrap().iter().any(|m| m.point == Path::new("/")));
     }

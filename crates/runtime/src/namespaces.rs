@@ -25,7 +25,7 @@ impl HostNamespaces {
 
 impl crate::TaskSpec {
     /// The host name of the task's container.
-    pub fn seen_hostname(&self) -> String {
+    pub fn container_hostname(&self) -> String {
         if self.host_namespaces.uts {
             return nix::unistd::gethostname().map_or_else(|_| "localhost".to_owned(), |name| name.to_string_lossy().into_owned());
         }

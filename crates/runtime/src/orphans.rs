@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{SIGTERM, kill};
 use nix::unistd::Pid;
 
-use crate::cgroup::{Cgroup, KILL_TIMEOUT, Seen};
-use crate::error::{Doing, SystemError, chain};
+use crate::cgroup::{Cgroup, KILL_TIMEOUT, TrackedProcesses};
+use crate::error::{Context, SystemError, chain};
 use crate::process::{self, ProcessId};
 use crate::records::{SHIM_LOG, TaskHandle};
 use crate::signal::Signal;
@@ -52,7 +52,7 @@ pub fn stop_orphans(
     known_ids: &BTreeSet<String>,
     is_in_use: impl Fn(&Path) -> bool,
 ) -> Result<Leftovers, SystemError> {
-    let pids = fs::read_dir("/proc").doing(|| "list processes")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let pids = fs::read_dir("/proc").context(|| "list processes")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let mut orphans = Vec::new();
     for (id, shim) in pids.filter_map(|pid| orphan(pid, root, &is_in_use)).filter(|(id, _)| !known_ids.contains(id)) {
         let cgroup = Cgroup::new(cgroup_parent.join(&id))?;
@@ -72,10 +72,10 @@ pub fn stop_orphans(
 }
 
 fn kill_at(deadline: Instant, shim: &OwnedFd, cgroup: &Cgroup) -> Result<(), SystemError> {
-    process::wait_ended(shim.as_fd(), deadline.saturating_duration_since(Instant::now()))?;
-    cgroup.kill_all(Seen::default(), || ())?;
+    process::wait_for_exit(shim.as_fd(), deadline.saturating_duration_since(Instant::now()))?;
+    cgroup.kill_all(TrackedProcesses::default(), || ())?;
     process::send_signal(shim.as_fd(), Signal::KILL)?;
-    process::wait_ended(shim.as_fd(), KILL_TIMEOUT)?;
+    process::wait_for_exit(shim.as_fd(), KILL_TIMEOUT)?;
     cgroup.remove()
 }
 

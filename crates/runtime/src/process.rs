@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::signal::Signal;
 
 /// Identifies a process, distinguishing it from later ones with the same PID.
@@ -29,7 +29,7 @@ impl ProcessId {
     /// # Errors
     /// If there is no such process.
     pub fn of(pid: i32) -> Result<Self, SystemError> {
-        let stat = read_stat(pid).doing(|| format!("read the start time of process {pid}"))?;
+        let stat = read_stat(pid).context(|| format!("read the start time of process {pid}"))?;
         Ok(Self { pid, start_time: stat.start_time, boot_id: boot_id()? })
     }
 
@@ -41,7 +41,7 @@ impl ProcessId {
         if self.boot_id != boot_id()? {
             return Ok(None);
         }
-        let Some(fd) = pidfd_open(self.pid).doing(|| format!("open a pidfd for process {}", self.pid))? else {
+        let Some(fd) = pidfd_open(self.pid).context(|| format!("open a pidfd for process {}", self.pid))? else {
             return Ok(None);
         };
         // The pidfd pins the PID's current process; reading the start time afterwards verifies that it is the right one.
@@ -63,7 +63,7 @@ impl ProcessId {
 /// If `/proc` is not mounted.
 pub fn boot_id() -> Result<String, SystemError> {
     const PATH: &str = "/proc/sys/kernel/random/boot_id";
-    Ok(fs::read_to_string(PATH).doing(|| format!("read {PATH}"))?.trim().to_owned())
+    Ok(fs::read_to_string(PATH).context(|| format!("read {PATH}"))?.trim().to_owned())
 }
 
 struct Stat {
@@ -125,12 +125,12 @@ pub(crate) fn send_signal(pidfd: BorrowedFd<'_>, signal: Signal) -> Result<bool,
 }
 
 /// Waits for the process behind a pidfd to exit. Returns `false` on timeout.
-pub(crate) fn wait_ended(pidfd: BorrowedFd<'_>, timeout: Duration) -> Result<bool, SystemError> {
+pub(crate) fn wait_for_exit(pidfd: BorrowedFd<'_>, timeout: Duration) -> Result<bool, SystemError> {
     let deadline = std::time::Instant::now() + timeout;
     loop {
-        let left = deadline.saturating_duration_since(std::time::Instant::now());
+        let remaining = deadline.saturating_duration_since(std::time::Instant::now());
         let mut fds = [PollFd::new(pidfd, PollFlags::POLLIN)];
-        match nix::poll::poll(&mut fds, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)) {
+        match nix::poll::poll(&mut fds, PollTimeout::try_from(remaining).unwrap_or(PollTimeout::MAX)) {
             Err(nix::Error::EINTR) => {}
             Err(error) => return Err(SystemError::new("wait for a process to end", error)),
             Ok(ready) => return Ok(ready > 0),
@@ -140,7 +140,7 @@ pub(crate) fn wait_ended(pidfd: BorrowedFd<'_>, timeout: Duration) -> Result<boo
 
 /// Creates a pipe for a task's standard stream. Mode 0666 lets the task reopen it by name (`/dev/stdout`) as any user. It can only be
 /// reached by inspecting a process that holds it.
-pub(crate) fn standard_pipe() -> nix::Result<(OwnedFd, OwnedFd)> {
+pub(crate) fn stdio_pipe() -> nix::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
     nix::sys::stat::fchmod(&read, nix::sys::stat::Mode::from_bits_truncate(0o666))?;
     Ok((read, write))
@@ -151,21 +151,21 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn me() -> ProcessId {
+    fn current() -> ProcessId {
         ProcessId::of(i32::try_from(std::process::id()).unwrap()).unwrap()
     }
 
     #[test]
     fn own_process_is_running_and_impostors_are_not() {
-        assert!(me().is_running());
-        assert!(!ProcessId { start_time: me().start_time + 1, ..me() }.is_running());
-        assert!(!ProcessId { boot_id: "another".to_owned(), ..me() }.is_running());
-        assert!(!ProcessId { pid: i32::MAX, ..me() }.is_running());
+        assert!(current().is_running());
+        assert!(!ProcessId { start_time: current().start_time + 1, ..current() }.is_running());
+        assert!(!ProcessId { boot_id: "another".to_owned(), ..current() }.is_running());
+        assert!(!ProcessId { pid: i32::MAX, ..current() }.is_running());
     }
 
     #[test]
     fn a_pid_that_a_thread_has_reused_counts_as_ended() {
-        let open = || ProcessId { pid: nix::unistd::gettid().as_raw(), ..me() }.open();
+        let open = || ProcessId { pid: nix::unistd::gettid().as_raw(), ..current() }.open();
         assert!(std::thread::spawn(open).join().unwrap().unwrap().is_none());
     }
 
@@ -174,7 +174,7 @@ mod tests {
         let mut child = std::process::Command::new("/bin/true").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
         let fd = pidfd_open(pid).unwrap().unwrap();
-        assert!(wait_ended(std::os::fd::AsFd::as_fd(&fd), Duration::from_secs(10)).unwrap());
+        assert!(wait_for_exit(std::os::fd::AsFd::as_fd(&fd), Duration::from_secs(10)).unwrap());
         assert!(!ProcessId::of(pid).unwrap().is_running());
         child.wait().unwrap();
     }

@@ -5,7 +5,7 @@
 //! cannot be renamed into a directory of another project. Projects and their limits are stored on disk, so floe does not need to persist
 //! them.
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use nix::errno::Errno;
 use std::{
     ops::Range,
@@ -15,7 +15,7 @@ use std::{
 /// Project IDs used by floe, far above those that operators and other container engines assign.
 const IDS: Range<u32> = 1 << 30..1 << 31;
 /// Number of IDs to probe when searching for an unused one.
-const TRIES: usize = 64;
+const MAX_ATTEMPTS: usize = 64;
 
 // linux/quota.h, linux/dqblk_xfs.h, linux/fs.h
 const PRJQUOTA: libc::c_int = 2;
@@ -68,11 +68,11 @@ impl Project {
 
     /// Whether subdirectories of `dir` can have quotas: the file system must enforce them, and `dir` must not be in a project itself, whose
     /// limit they would escape.
-    pub fn can_be_below(folder: impl AsFd) -> bool {
+    pub fn is_supported_below(dir: impl AsFd) -> bool {
         let mut state = QuotaStat::default();
         // SAFETY: this command takes a `fs_quota_stat`.
-        let asked = unsafe { Project::NONE.control(&folder, Q_XGETQSTAT, &mut state) };
-        asked.is_ok() && state.flags & FS_QUOTA_PDQ_ENFD != 0 && attributes(folder).is_ok_and(|a| a.project == Project::NONE.0)
+        let result = unsafe { Project::NONE.quotactl(&dir, Q_XGETQSTAT, &mut state) };
+        result.is_ok() && state.flags & FS_QUOTA_PDQ_ENFD != 0 && attributes(dir).is_ok_and(|a| a.project == Project::NONE.0)
     }
 
     /// The project that floe assigned to a file or directory, if any.
@@ -85,19 +85,19 @@ impl Project {
     ///
     /// # Errors
     /// If the file system has no project accounting.
-    pub fn unused(folder: impl AsFd, random: u32) -> Result<Project, SystemError> {
+    pub fn unused(dir: impl AsFd, random: u32) -> Result<Project, SystemError> {
         let first = IDS.start + random % (IDS.end - IDS.start);
-        let tried = (first..IDS.end).chain(IDS).take(TRIES).map(Project).find_map(|project| {
+        let found = (first..IDS.end).chain(IDS).take(MAX_ATTEMPTS).map(Project).find_map(|project| {
             let mut quota = Quota::default();
             // SAFETY: this command takes an `if_dqblk`.
-            match unsafe { project.control(&folder, libc::Q_GETQUOTA, &mut quota) } {
+            match unsafe { project.quotactl(&dir, libc::Q_GETQUOTA, &mut quota) } {
                 Ok(()) if quota.inodes > 0 => None,
                 // XFS returns ENOENT for a project that was never used.
                 Ok(()) | Err(Errno::ENOENT) => Some(Ok(project)),
                 Err(errno) => Some(Err(errno)),
             }
         });
-        tried.unwrap_or(Err(Errno::EUSERS)).doing(|| "find an unused project for a quota")
+        found.unwrap_or(Err(Errno::EUSERS)).context(|| "find an unused project for a quota")
     }
 
     /// Assigns a file or directory to this project, along with everything created in the directory later.
@@ -105,34 +105,34 @@ impl Project {
     /// # Errors
     /// If the file system does not support projects, or the file would exceed this project's quota.
     pub fn assign(self, file: impl AsFd) -> Result<(), SystemError> {
-        let assigned = attributes(&file).and_then(|mut wanted| {
-            wanted.project = self.0;
+        let assigned = attributes(&file).and_then(|mut attrs| {
+            attrs.project = self.0;
             if nix::sys::stat::fstat(&file)?.st_mode & libc::S_IFMT == libc::S_IFDIR {
-                wanted.flags |= FS_XFLAG_PROJINHERIT;
+                attrs.flags |= FS_XFLAG_PROJINHERIT;
             }
             // SAFETY: the descriptor is open, and the kernel reads one `fsxattr`.
-            Errno::result(unsafe { libc::ioctl(file.as_fd().as_raw_fd(), FS_IOC_FSSETXATTR, &raw const wanted) })
+            Errno::result(unsafe { libc::ioctl(file.as_fd().as_raw_fd(), FS_IOC_FSSETXATTR, &raw const attrs) })
         });
-        assigned.map(drop).doing(|| format!("count a file for the quota of project {}", self.0))
+        assigned.map(drop).context(|| format!("count a file for the quota of project {}", self.0))
     }
 
     /// Limits the project to `bytes`, rounded up to KiB, and one inode per KiB on the file system of `dir`. `None` removes the limits.
     ///
     /// # Errors
     /// If the file system has no project accounting, or no space to record the limit.
-    pub fn limit(self, folder: impl AsFd, bytes: Option<u64>) -> Result<(), SystemError> {
+    pub fn set_limit(self, dir: impl AsFd, bytes: Option<u64>) -> Result<(), SystemError> {
         let hard_blocks = bytes.map_or(0, |bytes| bytes.div_ceil(QIF_DQBLKSIZE).max(1));
         let mut quota = Quota { hard_blocks, inode_limits: [hard_blocks, 0], valid: libc::QIF_LIMITS, ..Quota::default() };
         // SAFETY: this command takes an `if_dqblk`.
-        unsafe { self.control(folder, libc::Q_SETQUOTA, &mut quota) }.doing(|| format!("set the quota of project {}", self.0))
+        unsafe { self.quotactl(dir, libc::Q_SETQUOTA, &mut quota) }.context(|| format!("set the quota of project {}", self.0))
     }
 
     /// # Safety
     /// `T` must be the structure that `command` reads or writes.
-    unsafe fn control<T>(self, folder: impl AsFd, command: libc::c_int, data: &mut T) -> nix::Result<()> {
-        let (folder, command) = (folder.as_fd().as_raw_fd(), libc::QCMD(command, PRJQUOTA));
+    unsafe fn quotactl<T>(self, dir: impl AsFd, command: libc::c_int, data: &mut T) -> nix::Result<()> {
+        let (dir, command) = (dir.as_fd().as_raw_fd(), libc::QCMD(command, PRJQUOTA));
         // SAFETY: the descriptor is open, and the caller guarantees the size of `data`.
-        Errno::result(unsafe { libc::syscall(libc::SYS_quotactl_fd, folder, command, self.0, std::ptr::from_mut(data)) }).map(drop)
+        Errno::result(unsafe { libc::syscall(libc::SYS_quotactl_fd, dir, command, self.0, std::ptr::from_mut(data)) }).map(drop)
     }
 }
 

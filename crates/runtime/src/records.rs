@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::process::ProcessId;
 
 /// The task spec, written by the agent.
@@ -27,7 +27,7 @@ pub(crate) const EXIT: &str = "exit.json";
 /// The space that [`reserve`] allocates.
 const RESERVED_BYTES: i64 = 4096;
 /// How often [`write_exit`] retries on a full disk.
-const RETRY_FULL_DISK: Duration = Duration::from_secs(1);
+const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Identifies a task's shim, so that the agent can reattach, even after a restart. The agent stores it, and the shim keeps a copy in its
 /// directory.
@@ -104,7 +104,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, System
     match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(SystemError::new(format!("read {}", path.display()), error)),
-        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(io::Error::from).doing(|| format!("parse {}", path.display())),
+        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(io::Error::from).context(|| format!("parse {}", path.display())),
     }
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn write<T: Serialize>(path: &Path, record: &T) -> Result<(), SystemE
         file.set_len(bytes.len() as u64)?;
         fs::rename(&temporary, path)
     };
-    attempt().doing(|| format!("write {}", path.display()))
+    attempt().context(|| format!("write {}", path.display()))
 }
 
 /// Allocates an inode and a block for the next [`write`] of a small record, so that it succeeds on a full disk.
@@ -131,7 +131,7 @@ pub(crate) fn reserve(path: &Path) -> Result<(), SystemError> {
             allocated => Ok(allocated?),
         }
     };
-    attempt().doing(|| format!("reserve disk space for {}", path.display()))
+    attempt().context(|| format!("reserve disk space for {}", path.display()))
 }
 
 /// Writes an exit status. A success waits for free space, which a copy-on-write file system cannot reserve: without the record, the task
@@ -140,7 +140,7 @@ pub(crate) fn write_exit(path: &Path, status: &ExitStatus) -> Result<(), SystemE
     let is_full = |error: &SystemError| matches!(error.io().raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
     loop {
         match write(path, status) {
-            Err(error) if status.is_success() && is_full(&error) => std::thread::sleep(RETRY_FULL_DISK),
+            Err(error) if status.is_success() && is_full(&error) => std::thread::sleep(FULL_DISK_RETRY_INTERVAL),
             written => return written,
         }
     }

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_names_say_what_to_write() {
+    fn unknown_names_suggest_valid_ones() {
         for text in ["", "SIG", "SIGWHAT", "0", "99", "-9", "SIGSIGTERM", "33", "65", "SIGRTMIN+31", "SIGRTMAX-31", "SIGRTMIN-1", "RTMIN+"]
         {
             let message = text.parse::<Signal>().unwrap_err().to_string();

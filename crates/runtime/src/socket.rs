@@ -13,11 +13,11 @@ use nix::sys::time::{TimeVal, TimeValLike};
 ///
 /// # Errors
 /// If nothing is listening, or the connection is not accepted in time.
-pub fn connect(path: &Path, within: Duration) -> io::Result<UnixStream> {
+pub fn connect(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     let socket = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
     // At least one millisecond, because zero disables the timeout.
-    let timeout = TimeVal::milliseconds(i64::try_from(within.as_millis()).unwrap_or(i64::MAX).max(1));
-    setsockopt(&socket, sockopt::SendTimeout, &timeout)?;
+    let timeval = TimeVal::milliseconds(i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX).max(1));
+    setsockopt(&socket, sockopt::SendTimeout, &timeval)?;
     match connect_to(socket.as_raw_fd(), &UnixAddr::new(path)?) {
         Ok(()) => Ok(UnixStream::from(socket)),
         Err(nix::Error::EAGAIN) => Err(io::Error::new(io::ErrorKind::TimedOut, "the connection was not accepted in time")),
@@ -33,23 +33,23 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     #[test]
-    fn who_listens_and_takes_nothing_is_not_waited_for() {
+    fn connect_times_out_on_a_full_backlog() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("s");
-        let within = Duration::from_millis(20);
-        assert_eq!(connect(&path, within).unwrap_err().kind(), io::ErrorKind::NotFound);
+        let timeout = Duration::from_millis(20);
+        assert_eq!(connect(&path, timeout).unwrap_err().kind(), io::ErrorKind::NotFound);
         let listener = UnixListener::bind(&path).unwrap();
         // The default backlog exceeds the process's open file limit.
         listen(&listener, Backlog::new(1).unwrap()).unwrap();
         let mut waiting = Vec::new();
         let full = loop {
-            match connect(&path, within) {
+            match connect(&path, timeout) {
                 Ok(stream) => waiting.push(stream),
                 Err(error) => break error,
             }
         };
         assert_eq!(full.kind(), io::ErrorKind::TimedOut);
         listener.accept().unwrap();
-        connect(&path, within).unwrap();
+        connect(&path, timeout).unwrap();
     }
 }

@@ -321,7 +321,7 @@ impl LogSpec {
 
 /// The task's directories as it sees them: the values of `NOMAD_ALLOC_DIR`, `NOMAD_TASK_DIR` and `NOMAD_SECRETS_DIR`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SeenDirs {
+pub struct VisibleDirs {
     /// `NOMAD_ALLOC_DIR`.
     pub alloc: PathBuf,
     /// `NOMAD_TASK_DIR`.
@@ -397,21 +397,21 @@ impl TaskSpec {
     }
 
     /// Whether the container has its own user namespace.
-    pub(crate) fn has_own_users(&self) -> bool {
+    pub(crate) fn has_user_namespace(&self) -> bool {
         !self.is_privileged() && !self.host_namespaces.user
     }
 
     /// The host ID of the container's root user.
-    pub(crate) fn first_id(&self) -> u32 {
-        if self.has_own_users() { self.id_range_start } else { 0 }
+    pub(crate) fn host_root_id(&self) -> u32 {
+        if self.has_user_namespace() { self.id_range_start } else { 0 }
     }
 
     /// The directories as the task sees them: inside the container for `exec`, on the host for `raw_exec` and `external`.
-    pub fn seen_dirs(&self) -> SeenDirs {
+    pub fn visible_dirs(&self) -> VisibleDirs {
         match self.driver {
-            Driver::Exec | Driver::Image => SeenDirs { alloc: "/alloc".into(), local: "/local".into(), secrets: "/secrets".into() },
+            Driver::Exec | Driver::Image => VisibleDirs { alloc: "/alloc".into(), local: "/local".into(), secrets: "/secrets".into() },
             Driver::RawExec | Driver::External => {
-                SeenDirs { alloc: self.dirs.alloc.clone(), local: self.dirs.local.clone(), secrets: self.dirs.secrets.clone() }
+                VisibleDirs { alloc: self.dirs.alloc.clone(), local: self.dirs.local.clone(), secrets: self.dirs.secrets.clone() }
             }
         }
     }
@@ -481,7 +481,7 @@ mod tests {
         TaskSpec::new("a1-web", driver, "/bin/true", dirs, LogSpec::new("/a/alloc/logs", "web"))
     }
 
-    fn refused(change: impl FnOnce(&mut TaskSpec)) -> String {
+    fn error_for(change: impl FnOnce(&mut TaskSpec)) -> String {
         let mut spec = spec(Driver::Exec);
         change(&mut spec);
         spec.validate().unwrap_err().to_string()
@@ -505,51 +505,53 @@ mod tests {
     }
 
     #[test]
-    fn ids_at_the_bound_and_past_it() {
-        let mut at = spec(Driver::Exec);
-        at.id = "a".repeat(MAX_ID_BYTES);
-        at.validate().unwrap();
+    fn id_limits_are_enforced() {
+        let mut at_limit = spec(Driver::Exec);
+        at_limit.id = "a".repeat(MAX_ID_BYTES);
+        at_limit.validate().unwrap();
         for id in ["", ".", "..", "a/b", "a b", SHIMS_CGROUP, &"a".repeat(MAX_ID_BYTES + 1)] {
-            assert!(refused(|spec| spec.id = id.to_owned()).contains(": id "));
+            assert!(error_for(|spec| spec.id = id.to_owned()).contains(": id "));
         }
     }
 
     #[test]
-    fn numbers_at_their_bounds_and_past_them() {
-        let mut at = spec(Driver::Exec);
-        at.logs.max_files = MAX_LOG_FILES;
-        at.resources.memory_max_bytes = Some(at.resources.memory_bytes);
-        at.resources.cpu_quota = Some(CpuQuota { quota_us: 1_000, period_us: 1_000_000 });
-        at.id_range_start = ID_RANGE_SIZE;
-        at.hostname = Some("h".repeat(MAX_HOSTNAME_BYTES));
-        at.validate().unwrap();
-        assert!(refused(|spec| spec.logs.max_files = MAX_LOG_FILES + 1).contains("logs"));
-        assert!(refused(|spec| spec.logs.max_files = 0).contains("logs"));
-        assert!(refused(|spec| spec.resources.memory_max_bytes = Some(spec.resources.memory_bytes - 1)).contains("memory_max_bytes"));
-        assert!(refused(|spec| spec.resources.cpu_quota = Some(CpuQuota { quota_us: 999, period_us: 1_000 })).contains("cpu_quota"));
-        assert!(refused(|spec| spec.resources.cpu_quota = Some(CpuQuota { quota_us: 1_000, period_us: 1_000_001 })).contains("cpu_quota"));
-        assert!(refused(|spec| spec.id_range_start = ID_RANGE_SIZE - 1).contains("id_range_start"));
-        assert!(refused(|spec| spec.id_range_start = u32::MAX - ID_RANGE_SIZE + 1).contains("id_range_start"));
-        assert!(refused(|spec| spec.hostname = Some("h".repeat(MAX_HOSTNAME_BYTES + 1))).contains("hostname"));
-        assert!(refused(|spec| spec.resources.memory_bytes = u64::MAX).contains("memory_bytes"));
+    fn numeric_limits_are_enforced() {
+        let mut at_limit = spec(Driver::Exec);
+        at_limit.logs.max_files = MAX_LOG_FILES;
+        at_limit.resources.memory_max_bytes = Some(at_limit.resources.memory_bytes);
+        at_limit.resources.cpu_quota = Some(CpuQuota { quota_us: 1_000, period_us: 1_000_000 });
+        at_limit.id_range_start = ID_RANGE_SIZE;
+        at_limit.hostname = Some("h".repeat(MAX_HOSTNAME_BYTES));
+        at_limit.validate().unwrap();
+        assert!(error_for(|spec| spec.logs.max_files = MAX_LOG_FILES + 1).contains("logs"));
+        assert!(error_for(|spec| spec.logs.max_files = 0).contains("logs"));
+        assert!(error_for(|spec| spec.resources.memory_max_bytes = Some(spec.resources.memory_bytes - 1)).contains("memory_max_bytes"));
+        assert!(error_for(|spec| spec.resources.cpu_quota = Some(CpuQuota { quota_us: 999, period_us: 1_000 })).contains("cpu_quota"));
+        assert!(
+            error_for(|spec| spec.resources.cpu_quota = Some(CpuQuota { quota_us: 1_000, period_us: 1_000_001 })).contains("cpu_quota")
+        );
+        assert!(error_for(|spec| spec.id_range_start = ID_RANGE_SIZE - 1).contains("id_range_start"));
+        assert!(error_for(|spec| spec.id_range_start = u32::MAX - ID_RANGE_SIZE + 1).contains("id_range_start"));
+        assert!(error_for(|spec| spec.hostname = Some("h".repeat(MAX_HOSTNAME_BYTES + 1))).contains("hostname"));
+        assert!(error_for(|spec| spec.resources.memory_bytes = u64::MAX).contains("memory_bytes"));
     }
 
     #[test]
-    fn destinations_cannot_reach_kernel_interfaces_or_climb() {
+    fn reserved_and_escaping_destinations_are_rejected() {
         for destination in ["/", "/proc", "/proc/sys", "/sys/fs", "/dev/sda", "relative", "/a/../etc"] {
             let bind = Bind { source: "/srv".into(), destination: destination.into(), ..Bind::default() };
-            assert!(refused(|spec| spec.binds.push(bind)).contains("binds"), "{destination}");
+            assert!(error_for(|spec| spec.binds.push(bind)).contains("binds"), "{destination}");
         }
     }
 
     #[test]
-    fn paths_of_a_nix_store_have_a_bound_and_are_for_exec_alone() {
+    fn store_paths_are_limited_and_exec_only() {
         let paths = |n: usize| (0..n).map(|i| PathBuf::from(format!("/nix/store/{i}"))).collect::<Vec<_>>();
-        let mut at = spec(Driver::Exec);
-        at.store_paths = paths(MAX_STORE_PATHS);
-        at.validate().unwrap();
-        assert!(refused(|spec| spec.store_paths = paths(MAX_STORE_PATHS + 1)).contains("at most 3000 are allowed"));
-        assert!(refused(|spec| spec.store_paths = vec!["/nix/../etc".into()]).contains("store_paths"));
+        let mut at_limit = spec(Driver::Exec);
+        at_limit.store_paths = paths(MAX_STORE_PATHS);
+        at_limit.validate().unwrap();
+        assert!(error_for(|spec| spec.store_paths = paths(MAX_STORE_PATHS + 1)).contains("at most 3000 are allowed"));
+        assert!(error_for(|spec| spec.store_paths = vec!["/nix/../etc".into()]).contains("store_paths"));
         let mut raw = spec(Driver::RawExec);
         raw.store_paths = paths(1);
         assert!(raw.validate().unwrap_err().to_string().contains("store_paths is not supported by the raw_exec driver"));
@@ -557,24 +559,24 @@ mod tests {
 
     #[test]
     fn environment_and_arguments_are_checked() {
-        assert!(refused(|spec| drop(spec.env.insert("A=B".into(), "x".into()))).contains("env"));
-        assert!(refused(|spec| drop(spec.env.insert(String::new(), "x".into()))).contains("env"));
-        assert!(refused(|spec| spec.args.push("a\0b".into())).contains("command"));
-        assert!(refused(|spec| spec.command.clear()).contains("command"));
-        assert!(refused(|spec| spec.no_new_privs = false).contains("no_new_privs"));
+        assert!(error_for(|spec| drop(spec.env.insert("A=B".into(), "x".into()))).contains("env"));
+        assert!(error_for(|spec| drop(spec.env.insert(String::new(), "x".into()))).contains("env"));
+        assert!(error_for(|spec| spec.args.push("a\0b".into())).contains("command"));
+        assert!(error_for(|spec| spec.command.clear()).contains("command"));
+        assert!(error_for(|spec| spec.no_new_privs = false).contains("no_new_privs"));
     }
 
     #[test]
-    fn raw_exec_refuses_what_it_cannot_honour() {
+    fn raw_exec_rejects_unsupported_fields() {
         let mut raw = spec(Driver::RawExec);
         raw.capabilities.push("CAP_KILL".into());
         assert!(raw.validate().unwrap_err().to_string().contains("capabilities is not supported by the raw_exec driver"));
     }
 
     #[test]
-    fn seen_directories_depend_on_the_driver() {
-        assert_eq!(spec(Driver::Exec).seen_dirs().local, Path::new("/local"));
-        assert_eq!(spec(Driver::RawExec).seen_dirs().local, Path::new("/a/web/local"));
+    fn visible_dirs_depend_on_the_driver() {
+        assert_eq!(spec(Driver::Exec).visible_dirs().local, Path::new("/local"));
+        assert_eq!(spec(Driver::RawExec).visible_dirs().local, Path::new("/a/web/local"));
         assert_eq!(spec(Driver::RawExec).task_root(), Path::new("/a/web"));
     }
 }

@@ -3,7 +3,7 @@
 //! The classification is based on the file system type. Only the shim can attempt a mapping, and its result is authoritative.
 
 use crate::{
-    error::{Doing, SystemError},
+    error::{Context, SystemError},
     mountinfo::MountInfo,
     spec::TaskSpec,
 };
@@ -22,20 +22,20 @@ const NETWORK: &str = "afs beegfs ceph cifs gfs2 gpfs lustre nfs nfs4 ocfs2 smb3
 /// Local file systems with ID-mapped mounts.
 const MAPPABLE: &str = "bcachefs btrfs erofs exfat ext2 ext3 ext4 f2fs hugetlbfs ntfs3 squashfs tmpfs vfat xfs zfs";
 
-fn is_among(list: &str, mount: &MountInfo) -> bool {
+fn has_type_in(list: &str, mount: &MountInfo) -> bool {
     list.split(' ').any(|name| name == mount.fs_type)
 }
 
 impl MountInfo {
     /// Whether a server or a daemon provides it.
     pub(crate) fn is_share(&self) -> bool {
-        is_among(NETWORK, self) || is_among("9p fuse fuseblk virtiofs", self) || self.fs_type.starts_with("fuse.")
+        has_type_in(NETWORK, self) || has_type_in("9p fuse fuseblk virtiofs", self) || self.fs_type.starts_with("fuse.")
     }
 
     /// Whether it has kernel interfaces or runtime state instead of stored files.
     pub(crate) fn is_volatile(&self) -> bool {
         ["/proc", "/sys", "/dev"].iter().any(|dir| self.point.starts_with(dir))
-            || (self.point.starts_with("/run") && is_among("nsfs ramfs tmpfs", self))
+            || (self.point.starts_with("/run") && has_type_in("nsfs ramfs tmpfs", self))
     }
 }
 
@@ -66,8 +66,8 @@ impl MountTable {
     /// The mount that an open file is on.
     pub(crate) fn of(&self, file: &impl AsRawFd) -> Result<Option<&MountInfo>, SystemError> {
         let path = format!("/proc/self/fdinfo/{}", file.as_raw_fd());
-        let about = fs::read_to_string(&path).doing(|| format!("read {path}"))?;
-        let id = about.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
+        let fdinfo = fs::read_to_string(&path).context(|| format!("read {path}"))?;
+        let id = fdinfo.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
         Ok(self.0.iter().find(|mount| Some(mount.id.as_str()) == id))
     }
 
@@ -84,7 +84,7 @@ impl MountTable {
     pub fn holds_local_data(&self, volume: OwnedFd) -> bool {
         let file = File::from(volume);
         let is_channel = file.metadata().is_ok_and(|found| found.file_type().is_socket() || found.file_type().is_fifo());
-        let is_elsewhere = |mount: &MountInfo| is_among(NETWORK, mount) || (mount.point == Path::new("/run") && mount.is_volatile());
+        let is_elsewhere = |mount: &MountInfo| has_type_in(NETWORK, mount) || (mount.point == Path::new("/run") && mount.is_volatile());
         !is_channel && !self.of(&file).ok().flatten().is_some_and(is_elsewhere)
     }
 
@@ -95,7 +95,8 @@ impl MountTable {
             return Ok(Vec::new());
         };
         let creates_files = !read_only && file.metadata().is_ok_and(|found| found.is_dir());
-        let is_affected = |mount: &&MountInfo| !mount.is_volatile() && (mount.is_share() || (creates_files && !is_among(MAPPABLE, mount)));
+        let is_affected =
+            |mount: &&MountInfo| !mount.is_volatile() && (mount.is_share() || (creates_files && !has_type_in(MAPPABLE, mount)));
         let entry =
             |path: &Path, mount: &MountInfo, is_submount| UnmappedPath { path: path.into(), fs_type: mount.fs_type.clone(), is_submount };
         let mut found: Vec<_> = self.of(&file)?.filter(is_affected).map(|mount| entry(source, mount, false)).into_iter().collect();
@@ -113,7 +114,7 @@ impl MountTable {
 pub fn unmapped_paths(spec: &TaskSpec) -> Result<Vec<UnmappedPath>, SystemError> {
     let binds = spec.binds.iter().filter(|bind| bind.below.is_none()).map(|bind| (&bind.source, bind.read_only));
     let sources: Vec<_> = binds.chain(spec.volumes.iter().map(|volume| (&volume.source, volume.read_only))).collect();
-    if sources.is_empty() || !spec.has_own_users() {
+    if sources.is_empty() || !spec.has_user_namespace() {
         return Ok(Vec::new());
     }
     let mounts = MountTable::read()?;

@@ -12,8 +12,8 @@ use std::path::Path;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::cgroup::{Cgroup, Seen, TaskStats};
-use crate::error::{Doing, SystemError, chain};
+use crate::cgroup::{Cgroup, TaskStats, TrackedProcesses};
+use crate::error::{Context, SystemError, chain};
 use crate::external;
 use crate::process::{self, boot_id};
 use crate::records::{self, EXIT, ExitStatus, SHIM_LOG, STARTED, Started, TASK, TaskHandle};
@@ -35,7 +35,7 @@ pub enum SpawnError {
     Spec(#[from] SpecError),
     /// A task is already running in the directory.
     #[error("task {id:?} already runs in {dir}: stop it first, or attach to it")]
-    AlreadyRuns {
+    AlreadyRunning {
         /// Task ID.
         id: String,
         /// The shim's directory.
@@ -78,10 +78,10 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
     if let Ok(Some(old)) = TaskHandle::load(dir)
         && old.shim.is_running()
     {
-        return Err(SpawnError::AlreadyRuns { id: old.id, dir: dir.display().to_string() });
+        return Err(SpawnError::AlreadyRunning { id: old.id, dir: dir.display().to_string() });
     }
     destroy(dir)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).doing(|| format!("create {}", dir.display()))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir).context(|| format!("create {}", dir.display()))?;
     records::write(&dir.join(TASK), spec)?;
     // These two are written after the program has started. If either were lost to a full disk, it would run again.
     [STARTED, EXIT].into_iter().try_for_each(|record| records::reserve(&dir.join(record)))?;
@@ -95,7 +95,7 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
         (_, handle) => {
             // The shim has cleaned up and is exiting. Wait for it, so that the caller can retry immediately.
             if let Some(shim) = handle.map(|handle| handle.shim.open()).transpose()?.flatten() {
-                process::wait_ended(shim.as_fd(), SHIM_KILL_TIMEOUT)?;
+                process::wait_for_exit(shim.as_fd(), SHIM_KILL_TIMEOUT)?;
             }
             Err(start_failure(spec, dir))
         }
@@ -108,7 +108,7 @@ fn wait_ready(ready: &OwnedFd) -> Result<bool, SystemError> {
     loop {
         match poll(&mut [PollFd::new(ready.as_fd(), PollFlags::POLLIN)], timeout) {
             Err(nix::Error::EINTR) => {}
-            ends => return Ok(ends.doing(|| "wait for the shim")? > 0),
+            result => return Ok(result.context(|| "wait for the shim")? > 0),
         }
     }
 }
@@ -153,8 +153,8 @@ pub fn reattach(handle: &TaskHandle) -> Result<Attached, SystemError> {
     // If the directory was reused, the cgroup belongs to the task that runs there now.
     let is_current = TaskHandle::load(&handle.dir).ok().flatten().is_none_or(|current| current.shim == handle.shim);
     if is_current {
-        cgroup.kill_all(Seen::default(), || ())?;
-        external::clear(&handle.dir)?;
+        cgroup.kill_all(TrackedProcesses::default(), || ())?;
+        external::clean_up(&handle.dir)?;
         cgroup.remove()?;
     }
     Ok(match exit {
@@ -194,7 +194,7 @@ pub enum SignalError {
     },
     /// The signal would stop an external task's proxy process instead of the task.
     #[error("{0} cannot be forwarded to the task's driver: use a signal that a process can catch")]
-    NotForDrivers(Signal),
+    NotForwardable(Signal),
     /// A system call failed.
     #[error(transparent)]
     System(#[from] SystemError),
@@ -226,7 +226,7 @@ impl TaskProcess {
     /// # Errors
     /// If polling fails.
     pub fn wait(&self, timeout: std::time::Duration) -> Result<bool, SystemError> {
-        process::wait_ended(self.shim.as_fd(), timeout)
+        process::wait_for_exit(self.shim.as_fd(), timeout)
     }
 
     /// Sends a signal to the task's main process, never to another process that has reused its PID.
@@ -236,7 +236,7 @@ impl TaskProcess {
     pub fn signal(&self, signal: Signal) -> Result<(), SignalError> {
         let ended = || SignalError::Ended { id: self.handle.id.clone(), signal };
         if signal == Signal::STOP && self.handle.dir.join(external::RECORD).exists() {
-            return Err(SignalError::NotForDrivers(signal));
+            return Err(SignalError::NotForwardable(signal));
         }
         let task = self.started().ok_or_else(ended)?.task;
         let pidfd = task.open()?.ok_or_else(ended)?;
@@ -257,8 +257,8 @@ impl TaskProcess {
     ///
     /// # Errors
     /// If the cgroup cannot be updated, for instance without the `cpuset` controller.
-    pub fn confine(&self, cpus: &[u16]) -> Result<(), SystemError> {
-        self.cgroup.confine(cpus)
+    pub fn set_cpus(&self, cpus: &[u16]) -> Result<(), SystemError> {
+        self.cgroup.set_cpus(cpus)
     }
 
     /// The task's current resource usage.
@@ -278,18 +278,18 @@ pub fn destroy(dir: &Path) -> Result<(), SystemError> {
         || records::read::<TaskSpec>(&dir.join(TASK)).ok().flatten().filter(|spec| spec.validate().is_ok()).map(|spec| spec.cgroup());
     let cgroup = handle.as_ref().map(|handle| handle.cgroup.clone()).or_else(from_task).map(Cgroup::new).transpose()?;
     // The task's processes may start to exit as soon as the shim dies, so track them first.
-    let mut seen = Seen::default();
-    cgroup.iter().for_each(|cgroup| cgroup.see(&mut seen));
+    let mut tracked = TrackedProcesses::default();
+    cgroup.iter().for_each(|cgroup| cgroup.track(&mut tracked));
     if let Some(shim) = handle.as_ref().map(|handle| handle.shim.open()).transpose()?.flatten() {
         // Kill the shim first, because it could be about to start a process.
         process::send_signal(shim.as_fd(), Signal::KILL)?;
-        process::wait_ended(shim.as_fd(), SHIM_KILL_TIMEOUT)?;
+        process::wait_for_exit(shim.as_fd(), SHIM_KILL_TIMEOUT)?;
     }
     if let Some(cgroup) = cgroup {
-        cgroup.kill_all(seen, || ())?;
+        cgroup.kill_all(tracked, || ())?;
         cgroup.remove()?;
     }
-    external::clear(dir)?;
+    external::clean_up(dir)?;
     match remove_records(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(SystemError::new(format!("remove {}", dir.display()), error)),
         _ => Ok(()),
@@ -316,7 +316,7 @@ pub fn reap_leftovers(root: &Path, known_ids: &BTreeSet<String>) -> Result<Lefto
     let mut leftovers = Leftovers::default();
     let entries = match fs::read_dir(root) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(leftovers),
-        entries => entries.doing(|| format!("read {}", root.display()))?,
+        entries => entries.context(|| format!("read {}", root.display()))?,
     };
     for entry in entries.flatten() {
         let dir = entry.path();

@@ -46,7 +46,7 @@ pub(crate) enum UserError {
 ///
 /// # Errors
 /// A message, if there is no such user.
-pub fn ids_of(user: Option<&str>) -> Result<(u32, u32), String> {
+pub fn resolve_ids(user: Option<&str>) -> Result<(u32, u32), String> {
     resolve(user.unwrap_or(DEFAULT_EXEC_USER)).map(|identity| (identity.uid, identity.gid)).map_err(|e| e.to_string())
 }
 
@@ -90,25 +90,25 @@ fn resolve_group(text: &str) -> Result<u32, UserError> {
 }
 
 /// Like `resolve`, but uses an image's passwd and group files. Numeric IDs need no entry there.
-pub(crate) fn resolve_in(root: &Root, text: &str) -> Result<Identity, UserError> {
-    let read = |path: &str| read_small(root, Path::new(path)).map_err(UserError::Image);
-    resolve_by(text, &read("/etc/passwd")?, &read("/etc/group")?)
+pub(crate) fn resolve_in_image(root: &Root, text: &str) -> Result<Identity, UserError> {
+    let read = |path: &str| read_database(root, Path::new(path)).map_err(UserError::Image);
+    resolve_from(text, &read("/etc/passwd")?, &read("/etc/group")?)
 }
 
 /// Resolves group names or numbers using an image's group file.
-pub(crate) fn groups_in(root: &Root, names: &[String]) -> Result<Vec<u32>, UserError> {
-    let file = read_small(root, Path::new("/etc/group")).map_err(UserError::Image)?;
-    names.iter().map(|name| group_by(name, &groups_of(&file))).collect()
+pub(crate) fn groups_in_image(root: &Root, names: &[String]) -> Result<Vec<u32>, UserError> {
+    let file = read_database(root, Path::new("/etc/group")).map_err(UserError::Image)?;
+    names.iter().map(|name| find_group(name, &parse_groups(&file))).collect()
 }
 
 /// Reads a passwd or group file. One that is missing, too large or not a regular file counts as empty.
-fn read_small(root: &Root, path: &Path) -> io::Result<String> {
+fn read_database(root: &Root, path: &Path) -> io::Result<String> {
     let file = match root.find(path) {
         Ok(fd) => File::from(fd),
         Err(_) => return Ok(String::new()),
     };
-    let about = file.metadata()?;
-    if !about.is_file() || about.len() > MAX_DATABASE_BYTES {
+    let metadata = file.metadata()?;
+    if !metadata.is_file() || metadata.len() > MAX_DATABASE_BYTES {
         return Ok(String::new());
     }
     // The descriptor is `O_PATH`, so reopen the same file for reading.
@@ -116,7 +116,7 @@ fn read_small(root: &Root, path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn resolve_by(text: &str, passwd: &str, group: &str) -> Result<Identity, UserError> {
+fn resolve_from(text: &str, passwd: &str, group: &str) -> Result<Identity, UserError> {
     let (user_part, group_part) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     let number = user_part.parse::<u32>().ok();
     let line = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|fields| match number {
@@ -130,24 +130,25 @@ fn resolve_by(text: &str, passwd: &str, group: &str) -> Result<Identity, UserErr
         None if user_part == "root" || user_part.is_empty() => 0,
         None => return Err(UserError::NoUserInImage(user_part.to_owned())),
     };
-    let groups = groups_of(group);
+    let groups = parse_groups(group);
     let home = field(5).filter(|home| home.starts_with('/')).unwrap_or("/").to_owned();
     if let Some(name) = group_part.filter(|name| !name.is_empty()) {
-        return Ok(Identity { uid, gid: group_by(name, &groups)?, groups: Vec::new(), home });
+        return Ok(Identity { uid, gid: find_group(name, &groups)?, groups: Vec::new(), home });
     }
     let gid = field(3).and_then(|f| f.parse().ok()).unwrap_or(0);
-    let own = field(0).unwrap_or(user_part);
-    let further = groups.iter().filter(|(_, id, members)| *id != gid && members.split(',').any(|m| m == own)).map(|(_, id, _)| *id);
-    Ok(Identity { uid, gid, groups: further.collect(), home })
+    let user_name = field(0).unwrap_or(user_part);
+    let supplementary =
+        groups.iter().filter(|(_, id, members)| *id != gid && members.split(',').any(|m| m == user_name)).map(|(_, id, _)| *id);
+    Ok(Identity { uid, gid, groups: supplementary.collect(), home })
 }
 
 /// Parses a group file into names, GIDs and member lists.
-fn groups_of(file: &str) -> Vec<(&str, u32, &str)> {
+fn parse_groups(file: &str) -> Vec<(&str, u32, &str)> {
     let lines = file.lines().map(|line| line.split(':').collect::<Vec<_>>());
     lines.filter_map(|fields| Some((*fields.first()?, fields.get(2)?.parse().ok()?, fields.get(3).copied().unwrap_or_default()))).collect()
 }
 
-fn group_by(name: &str, groups: &[(&str, u32, &str)]) -> Result<u32, UserError> {
+fn find_group(name: &str, groups: &[(&str, u32, &str)]) -> Result<u32, UserError> {
     let gid = name.parse().ok().or_else(|| groups.iter().find(|(known, ..)| *known == name).map(|(_, gid, _)| *gid));
     gid.ok_or_else(|| UserError::NoGroupInImage(name.to_owned()))
 }
@@ -167,24 +168,24 @@ mod tests {
     }
 
     #[test]
-    fn an_image_has_users_of_its_own() {
+    fn users_are_resolved_from_image_files() {
         let passwd = "root:x:0:0:root:/root:/bin/sh\nweb:x:101:102::/var/www:/bin/false\nodd:x\n";
         let group = "root:x:0:\nweb:x:102:\nextra:x:103:other,web\n";
-        let of = |text: &str| resolve_by(text, passwd, group).map_err(|e| e.to_string());
+        let lookup = |text: &str| resolve_from(text, passwd, group).map_err(|e| e.to_string());
         let identity = |uid, gid, groups: &[u32], home: &str| Ok(Identity { uid, gid, groups: groups.to_vec(), home: home.to_owned() });
-        assert_eq!(of("web"), identity(101, 102, &[103], "/var/www"));
-        assert_eq!(of("101"), identity(101, 102, &[103], "/var/www"));
-        assert_eq!(of("web:extra"), identity(101, 103, &[], "/var/www"));
-        assert_eq!(of("7:8"), identity(7, 8, &[], "/"));
-        assert_eq!(of("7"), identity(7, 0, &[], "/"));
-        assert_eq!(of("0"), identity(0, 0, &[], "/root"));
-        assert!(of("odd").unwrap_err().contains("in the image"));
-        assert!(of("web:none").unwrap_err().contains("group \"none\""));
-        assert_eq!(resolve_by("root", "", "").map_err(|e| e.to_string()), identity(0, 0, &[], "/"));
+        assert_eq!(lookup("web"), identity(101, 102, &[103], "/var/www"));
+        assert_eq!(lookup("101"), identity(101, 102, &[103], "/var/www"));
+        assert_eq!(lookup("web:extra"), identity(101, 103, &[], "/var/www"));
+        assert_eq!(lookup("7:8"), identity(7, 8, &[], "/"));
+        assert_eq!(lookup("7"), identity(7, 0, &[], "/"));
+        assert_eq!(lookup("0"), identity(0, 0, &[], "/root"));
+        assert!(lookup("odd").unwrap_err().contains("in the image"));
+        assert!(lookup("web:none").unwrap_err().contains("group \"none\""));
+        assert_eq!(resolve_from("root", "", "").map_err(|e| e.to_string()), identity(0, 0, &[], "/"));
     }
 
     #[test]
-    fn unknown_names_say_what_to_do() {
+    fn unknown_names_suggest_a_fix() {
         assert!(resolve("no-such-user-here").unwrap_err().to_string().contains("create it there"));
         assert!(resolve("root:no-such-group").unwrap_err().to_string().contains("group"));
     }

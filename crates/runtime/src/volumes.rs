@@ -3,7 +3,7 @@
 //! A path that contains a symlink is rejected: a task with write access to a parent directory could redirect the link, and the next task
 //! would get its target.
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use nix::{
     errno::Errno,
     fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2},
@@ -36,7 +36,7 @@ pub enum VolumeError {
     Missing(PathBuf),
     /// The path is not a directory.
     #[error("{0} is not a directory")]
-    NoFolder(PathBuf),
+    NotDirectory(PathBuf),
     /// The path is a device node, which volumes never allow.
     #[error("{0} is a device: use a device block, or devices in the task's config")]
     Device(PathBuf),
@@ -71,12 +71,12 @@ pub fn open_volume(path: &Path) -> Result<OwnedFd, VolumeError> {
 /// If the path is unsuitable. The error says how to fix it.
 pub fn open_volume_source(path: &Path) -> Result<OwnedFd, VolumeError> {
     // Only opening it as a directory triggers an automount.
-    let held = match open_volume(path) {
-        Err(VolumeError::NoFolder(_)) => open(path, OFlag::empty())?,
+    let fd = match open_volume(path) {
+        Err(VolumeError::NotDirectory(_)) => open(path, OFlag::empty())?,
         opened => return opened,
     };
-    let mode = nix::sys::stat::fstat(&held).doing(|| format!("stat volume {}", path.display()))?.st_mode;
-    if matches!(mode & libc::S_IFMT, libc::S_IFCHR | libc::S_IFBLK) { Err(VolumeError::Device(path.to_owned())) } else { Ok(held) }
+    let mode = nix::sys::stat::fstat(&fd).context(|| format!("stat volume {}", path.display()))?.st_mode;
+    if matches!(mode & libc::S_IFMT, libc::S_IFCHR | libc::S_IFBLK) { Err(VolumeError::Device(path.to_owned())) } else { Ok(fd) }
 }
 
 fn open(path: &Path, flags: OFlag) -> Result<OwnedFd, VolumeError> {
@@ -85,7 +85,7 @@ fn open(path: &Path, flags: OFlag) -> Result<OwnedFd, VolumeError> {
         .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     openat2(AT_FDCWD, path, how).map_err(|errno| match errno {
         Errno::ENOENT => VolumeError::Missing(path.to_owned()),
-        Errno::ENOTDIR => VolumeError::NoFolder(path.to_owned()),
+        Errno::ENOTDIR => VolumeError::NotDirectory(path.to_owned()),
         Errno::ELOOP => VolumeError::Link { path: path.to_owned(), target: std::fs::canonicalize(path).ok() },
         other => VolumeError::System(SystemError::new(format!("open volume {}", path.display()), other)),
     })
@@ -98,7 +98,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn a_volume_is_a_folder_that_is_reached_without_links() {
+    fn volume_must_be_a_directory_without_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().canonicalize().unwrap();
         let at = |name: &str| root.join(name);
@@ -107,18 +107,18 @@ mod tests {
         symlink(at("real"), at("link")).unwrap();
         symlink(at("nowhere"), at("dangling")).unwrap();
         open_volume(&at("real/data")).unwrap();
-        let why = |name: &str| open_volume(&at(name)).unwrap_err().to_string();
-        let leads = format!(
+        let error = |name: &str| open_volume(&at(name)).unwrap_err().to_string();
+        let expected = format!(
             "{} goes through a symbolic link: use the resolved directory, {}",
             at("link/data").display(),
             at("real/data").display()
         );
-        assert_eq!(why("link/data"), leads);
-        assert!(why("link").ends_with(&format!("resolved directory, {}", at("real").display())), "a link at the end is one, too");
-        assert!(why("dangling").ends_with("use the resolved directory"), "{}", why("dangling"));
-        assert!(why("missing").contains("does not exist: create the directory"));
-        assert!(why("file").ends_with("file is not a directory"));
-        assert!(why("file/x").ends_with("file/x is not a directory"));
+        assert_eq!(error("link/data"), expected);
+        assert!(error("link").ends_with(&format!("resolved directory, {}", at("real").display())), "a trailing symlink is rejected too");
+        assert!(error("dangling").ends_with("use the resolved directory"), "{}", error("dangling"));
+        assert!(error("missing").contains("does not exist: create the directory"));
+        assert!(error("file").ends_with("file is not a directory"));
+        assert!(error("file/x").ends_with("file/x is not a directory"));
         open_volume_source(&at("file")).unwrap();
         symlink(at("file"), at("file-link")).unwrap();
         assert!(matches!(open_volume_source(&at("file-link")), Err(VolumeError::Link { .. })));

@@ -16,14 +16,14 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use nix::unistd::pipe2;
 
 use crate::enter::send_descriptor;
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 
 /// Handle to the zygote. The process starts with the first shim and is restarted if it was killed. It exits when this is dropped; the shims
 /// keep running.
 #[derive(Debug)]
 pub struct Zygote {
     exe: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     running: Mutex<Option<Running>>,
 }
 
@@ -37,38 +37,38 @@ struct Running {
 impl Zygote {
     /// `exe` must call [`crate::shim::main`] when run as `<exe> shim <dir>`. `dir` only marks the command line with the agent that owns the
     /// shims.
-    pub fn new(exe: impl Into<PathBuf>, folder: impl Into<PathBuf>) -> Self {
-        Self { exe: exe.into(), folder: folder.into(), running: Mutex::default() }
+    pub fn new(exe: impl Into<PathBuf>, dir: impl Into<PathBuf>) -> Self {
+        Self { exe: exe.into(), dir: dir.into(), running: Mutex::default() }
     }
 
     /// Stops the zygote until another shim is needed. Existing shims keep running.
-    pub fn end(&self) {
+    pub fn stop(&self) {
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Forks a shim for the task in `dir`. The returned pipe is closed when the task's program is running or the shim has exited.
     pub(crate) fn fork_shim(&self, dir: &Path) -> Result<OwnedFd, SystemError> {
-        let (ready, theirs) = pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe")?;
+        let (ready, theirs) = pipe2(OFlag::O_CLOEXEC).context(|| "create a pipe")?;
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        let ask = |running: &Running| send_descriptor(&running.socket, dir.as_os_str().as_bytes(), theirs.as_fd());
-        if running.as_ref().is_none_or(|running| ask(running).is_err()) {
+        let request = |running: &Running| send_descriptor(&running.socket, dir.as_os_str().as_bytes(), theirs.as_fd());
+        if running.as_ref().is_none_or(|running| request(running).is_err()) {
             *running = None;
-            match ask(running.insert(self.start()?)) {
+            match request(running.insert(self.start()?)) {
                 // It has already exited. The caller sees the closed pipe, as it would if the exit had come after the request.
                 Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {}
-                sent => sent.doing(|| "ask for a shim")?,
+                sent => sent.context(|| "ask for a shim")?,
             }
         }
         Ok(ready)
     }
 
     fn start(&self) -> Result<Running, SystemError> {
-        let what = || format!("run {} shim {}", self.exe.display(), self.folder.display());
+        let operation = || format!("run {} shim {}", self.exe.display(), self.dir.display());
         let pair = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC);
-        let (ours, theirs) = pair.map_err(io::Error::from).doing(what)?;
+        let (ours, theirs) = pair.map_err(io::Error::from).context(operation)?;
         let mut command = Command::new(&self.exe);
-        command.arg("shim").arg(&self.folder).env_clear().current_dir("/").stdin(theirs).stdout(Stdio::null());
-        Ok(Running { socket: ours.into(), process: command.spawn().doing(what)? })
+        command.arg("shim").arg(&self.dir).env_clear().current_dir("/").stdin(theirs).stdout(Stdio::null());
+        Ok(Running { socket: ours.into(), process: command.spawn().context(operation)? })
     }
 }
 

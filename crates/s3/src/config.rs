@@ -30,39 +30,39 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tuning {
     /// Objects larger than this many bytes use a multipart upload.
-    pub in_parts_above: usize,
+    pub multipart_threshold: usize,
     /// Part size. Stores require at least 5 MiB per part, and allow at most 10,000 parts.
     pub part_bytes: usize,
     /// Maximum number of attempts per call.
-    pub tries: u32,
+    pub max_attempts: u32,
     /// Delay before the first retry. It doubles with each retry, up to ten seconds.
     pub backoff: Duration,
     /// Timeout per attempt, not counting the allowance for the request body.
-    pub deadline: Duration,
+    pub timeout: Duration,
     /// Number of keys requested per list page.
-    pub page: u16,
+    pub page_size: u16,
 }
 
 impl Default for Tuning {
     fn default() -> Self {
         Self {
-            in_parts_above: 32 << 20,
+            multipart_threshold: 32 << 20,
             part_bytes: 16 << 20,
-            tries: 5,
+            max_attempts: 5,
             backoff: Duration::from_millis(500),
-            deadline: Duration::from_secs(30),
-            page: 500,
+            timeout: Duration::from_secs(30),
+            page_size: 500,
         }
     }
 }
 
 /// The slowest supported upload rate: the timeout grows by one second per this many bytes.
-const SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
+const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
 
 impl Tuning {
     /// The timeout for an attempt that sends `bytes` bytes.
-    pub(crate) fn deadline_for(&self, bytes: usize) -> Duration {
-        self.deadline + Duration::from_secs(bytes as u64 / SLOWEST_BYTES_PER_SECOND)
+    pub(crate) fn timeout_for(&self, bytes: usize) -> Duration {
+        self.timeout + Duration::from_secs(bytes as u64 / MIN_BYTES_PER_SECOND)
     }
 }
 
@@ -74,7 +74,7 @@ pub enum ConfigError {
     Endpoint(String),
     /// The endpoint is remote and does not use TLS.
     #[error("{0:?} is without TLS, so data would be sent in plaintext: use https:// (set ca_cert for a private CA)")]
-    Plain(String),
+    Plaintext(String),
     /// The bucket name is invalid.
     #[error("{0:?} is not a valid bucket name: use 3 to 63 lower-case letters, digits, - and .")]
     Bucket(String),
@@ -99,17 +99,17 @@ impl Endpoint {
     /// # Errors
     /// If it is invalid, or would send data in plaintext to another machine.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let wrong = || ConfigError::Endpoint(text.to_owned());
-        let uri: hyper::Uri = text.parse().map_err(|_| wrong())?;
-        let authority = uri.authority().ok_or_else(wrong)?;
+        let invalid = || ConfigError::Endpoint(text.to_owned());
+        let uri: hyper::Uri = text.parse().map_err(|_| invalid())?;
+        let authority = uri.authority().ok_or_else(invalid)?;
         if !matches!(uri.path(), "" | "/") || uri.query().is_some() || authority.as_str().contains('@') || authority.host().is_empty() {
-            return Err(wrong());
+            return Err(invalid());
         }
         let scheme = match uri.scheme_str() {
             Some("https") => "https",
-            Some("http") if is_this_machine(authority.host()) => "http",
-            Some("http") => return Err(ConfigError::Plain(text.to_owned())),
-            _ => return Err(wrong()),
+            Some("http") if is_loopback(authority.host()) => "http",
+            Some("http") => return Err(ConfigError::Plaintext(text.to_owned())),
+            _ => return Err(invalid()),
         };
         Ok(Self { scheme, authority: authority.as_str().to_owned() })
     }
@@ -120,7 +120,7 @@ impl Endpoint {
     }
 }
 
-fn is_this_machine(host: &str) -> bool {
+fn is_loopback(host: &str) -> bool {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || bare.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
@@ -137,17 +137,21 @@ impl Config {
     /// # Errors
     /// Names the invalid value and its rules.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let is_bucket = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
+        let is_bucket_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
         let (bucket, region, prefix) = (&self.bucket, &self.region, &self.key_prefix);
-        if !(3..=63).contains(&bucket.len()) || !bucket.chars().all(is_bucket) || bucket.starts_with(['.', '-']) || bucket.contains("..") {
+        if !(3..=63).contains(&bucket.len())
+            || !bucket.chars().all(is_bucket_char)
+            || bucket.starts_with(['.', '-'])
+            || bucket.contains("..")
+        {
             return Err(ConfigError::Bucket(bucket.clone()));
         }
         if region.is_empty() || region.len() > 64 || !region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
             return Err(ConfigError::Region(region.clone()));
         }
-        let is_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/');
+        let is_key_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/');
         let has_dots = prefix.split('/').any(|part| part == "." || part == "..");
-        if prefix.len() > 512 || !prefix.chars().all(is_key) || prefix.starts_with('/') || prefix.contains("//") || has_dots {
+        if prefix.len() > 512 || !prefix.chars().all(is_key_char) || prefix.starts_with('/') || prefix.contains("//") || has_dots {
             return Err(ConfigError::KeyPrefix(prefix.clone()));
         }
         Ok(())
@@ -179,13 +183,13 @@ mod tests {
             key_prefix: key_prefix.to_owned(),
             ca_cert: None,
             sse_customer_key_file: None,
-            credentials: CredentialFiles::One("x".into()),
+            credentials: CredentialFiles::Combined("x".into()),
             tuning: Tuning::default(),
         }
     }
 
     #[test]
-    fn an_endpoint_is_a_host_with_tls() {
+    fn endpoint_must_be_a_host_with_tls() {
         for good in
             ["https://fsn1.your-objectstorage.com", "https://10.0.0.1:9000/", "http://127.0.0.1:9000", "http://[::1]:1", "http://localhost"]
         {
@@ -194,12 +198,12 @@ mod tests {
         for bad in ["", "fsn1.example.com", "https://a/b", "https://a?b", "https://key@a", "ftp://a", "https://", "/a"] {
             assert_eq!(Endpoint::parse(bad), Err(ConfigError::Endpoint(bad.to_owned())), "{bad}");
         }
-        assert!(matches!(Endpoint::parse("http://10.0.0.1:9000"), Err(ConfigError::Plain(_))));
-        assert!(matches!(Endpoint::parse("http://127.0.0.1.example.com"), Err(ConfigError::Plain(_))));
+        assert!(matches!(Endpoint::parse("http://10.0.0.1:9000"), Err(ConfigError::Plaintext(_))));
+        assert!(matches!(Endpoint::parse("http://127.0.0.1.example.com"), Err(ConfigError::Plaintext(_))));
     }
 
     #[test]
-    fn names_that_no_store_takes_are_refused() {
+    fn invalid_names_are_rejected() {
         config("my-bucket.1", "eu-central-1", "floe/prod/").check().unwrap();
         config("abc", "garage", "").check().unwrap();
         for bucket in ["", "ab", &"a".repeat(64), "A-bucket", "a/b", "a..b", ".ab", "a_b"] {
@@ -214,10 +218,10 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_below_the_bucket_or_below_its_host() {
-        let mut one = config("abc", "eu-central-1", "");
-        assert_eq!((one.authority().as_str(), one.path("k").as_str()), ("abc.s3.eu-central-1.amazonaws.com", "/k"));
-        one.path_style = true;
-        assert_eq!((one.authority().as_str(), one.path("k").as_str()), ("s3.eu-central-1.amazonaws.com", "/abc/k"));
+    fn supports_path_and_virtual_host_style() {
+        let mut bucket = config("abc", "eu-central-1", "");
+        assert_eq!((bucket.authority().as_str(), bucket.path("k").as_str()), ("abc.s3.eu-central-1.amazonaws.com", "/k"));
+        bucket.path_style = true;
+        assert_eq!((bucket.authority().as_str(), bucket.path("k").as_str()), ("s3.eu-central-1.amazonaws.com", "/abc/k"));
     }
 }

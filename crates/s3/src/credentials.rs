@@ -21,9 +21,9 @@ const PROVIDER: &str = "files";
 pub enum CredentialFiles {
     /// An AWS shared credentials file: lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`, and optionally `aws_session_token
     /// = ...`, under `[default]` or before any section.
-    One(PathBuf),
+    Combined(PathBuf),
     /// Two files that each hold only one value.
-    Two {
+    Separate {
         /// The file with the access key ID.
         access_key_id: PathBuf,
         /// The file with the secret access key.
@@ -35,8 +35,10 @@ impl CredentialFiles {
     /// Reads the credentials.
     pub(crate) fn read(&self) -> Result<Credentials, S3Error> {
         let (id, secret, token) = match self {
-            CredentialFiles::One(path) => parse(path, &read_file(path)?)?,
-            CredentialFiles::Two { access_key_id, secret_access_key } => (word(access_key_id)?, word(secret_access_key)?, None),
+            CredentialFiles::Combined(path) => parse(path, &read_file(path)?)?,
+            CredentialFiles::Separate { access_key_id, secret_access_key } => {
+                (read_value(access_key_id)?, read_value(secret_access_key)?, None)
+            }
         };
         let token = token.map(|token| token.as_str().to_owned());
         // The library zeroes its own copies on drop.
@@ -44,26 +46,26 @@ impl CredentialFiles {
     }
 }
 
-type Text = Zeroizing<String>;
+type SecretText = Zeroizing<String>;
 
 /// Reads a file that holds a single value.
-fn word(path: &Path) -> Result<Text, S3Error> {
+fn read_value(path: &Path) -> Result<SecretText, S3Error> {
     let text = read_file(path)?;
-    let word = text.trim();
-    if word.is_empty() || word.contains(|c: char| !c.is_ascii_graphic()) {
-        return Err(wrong(path, "it must hold the key and nothing else"));
+    let value = text.trim();
+    if value.is_empty() || value.contains(|c: char| !c.is_ascii_graphic()) {
+        return Err(invalid(path, "it must hold the key and nothing else"));
     }
-    Ok(Zeroizing::new(word.to_owned()))
+    Ok(Zeroizing::new(value.to_owned()))
 }
 
-fn parse(path: &Path, text: &str) -> Result<(Text, Text, Option<Text>), S3Error> {
+fn parse(path: &Path, text: &str) -> Result<(SecretText, SecretText, Option<SecretText>), S3Error> {
     let (mut id, mut secret, mut token) = (None, None, None);
-    let mut is_ours = true;
+    let mut in_default_section = true;
     for line in text.lines().map(str::trim) {
         if let Some(section) = line.strip_prefix('[') {
-            is_ours = section.trim_end_matches(']').trim() == "default";
+            in_default_section = section.trim_end_matches(']').trim() == "default";
         }
-        let Some((key, value)) = line.split_once('=').filter(|_| is_ours) else { continue };
+        let Some((key, value)) = line.split_once('=').filter(|_| in_default_section) else { continue };
         let value = Some(Zeroizing::new(value.trim().to_owned())).filter(|v| !v.is_empty() && v.chars().all(|c| c.is_ascii_graphic()));
         match key.trim() {
             "aws_access_key_id" => id = value,
@@ -72,27 +74,27 @@ fn parse(path: &Path, text: &str) -> Result<(Text, Text, Option<Text>), S3Error>
             _ => {}
         }
     }
-    let missing = |name: &str| wrong(path, &format!("it has no {name} below [default]"));
+    let missing = |name: &str| invalid(path, &format!("it has no {name} below [default]"));
     Ok((id.ok_or_else(|| missing("aws_access_key_id"))?, secret.ok_or_else(|| missing("aws_secret_access_key"))?, token))
 }
 
-fn wrong(path: &Path, why: &str) -> S3Error {
-    S3Error::Keys { path: path.to_owned(), why: why.to_owned() }
+fn invalid(path: &Path, reason: &str) -> S3Error {
+    S3Error::KeyFile { path: path.to_owned(), reason: reason.to_owned() }
 }
 
-fn read_file(path: &Path) -> Result<Text, S3Error> {
-    let failed = |source: io::Error| S3Error::File { what: "keys", path: path.to_owned(), source };
-    let file = fs::File::open(path).map_err(failed)?;
-    if file.metadata().map_err(failed)?.mode() & 0o007 != 0 {
-        return Err(wrong(path, "it is world-readable: chmod 0600 it, and rotate the keys if they may have been exposed"));
+fn read_file(path: &Path) -> Result<SecretText, S3Error> {
+    let io_error = |source: io::Error| S3Error::File { what: "keys", path: path.to_owned(), source };
+    let file = fs::File::open(path).map_err(io_error)?;
+    if file.metadata().map_err(io_error)?.mode() & 0o007 != 0 {
+        return Err(invalid(path, "it is world-readable: chmod 0600 it, and rotate the keys if they may have been exposed"));
     }
     // Allocate the maximum up front: a growing buffer leaves unzeroed copies behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_FILE_BYTES + 1));
-    file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(failed)?;
+    file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(io_error)?;
     if bytes.len() > MAX_FILE_BYTES {
-        return Err(wrong(path, "it is larger than 64 KiB, too large for a credentials file"));
+        return Err(invalid(path, "it is larger than 64 KiB, too large for a credentials file"));
     }
-    let text = std::str::from_utf8(floe_https::secret_file::without_bom(&bytes)).map_err(|_| wrong(path, "it is not text"))?;
+    let text = std::str::from_utf8(floe_https::secret_file::without_bom(&bytes)).map_err(|_| invalid(path, "it is not text"))?;
     Ok(Zeroizing::new(text.to_owned()))
 }
 
@@ -102,47 +104,47 @@ mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
 
-    fn file(folder: &Path, name: &str, text: &str) -> PathBuf {
-        let path = folder.join(name);
+    fn file(dir: &Path, name: &str, text: &str) -> PathBuf {
+        let path = dir.join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         path
     }
 
-    fn shown(files: &CredentialFiles) -> (String, String, Option<String>) {
+    fn read_parts(files: &CredentialFiles) -> (String, String, Option<String>) {
         let keys = files.read().unwrap();
         (keys.access_key_id().to_owned(), keys.secret_access_key().to_owned(), keys.session_token().map(str::to_owned))
     }
 
     #[test]
-    fn keys_are_read_from_one_file_or_two() {
+    fn reads_combined_and_separate_files() {
         let dir = tempfile::tempdir().unwrap();
-        let two = CredentialFiles::Two {
+        let two = CredentialFiles::Separate {
             access_key_id: file(dir.path(), "id", "AKID\n"),
             secret_access_key: file(dir.path(), "secret", " s/e+c=ret \n"),
         };
-        assert_eq!(shown(&two), ("AKID".to_owned(), "s/e+c=ret".to_owned(), None));
+        assert_eq!(read_parts(&two), ("AKID".to_owned(), "s/e+c=ret".to_owned(), None));
         let text = "# mine\n[other]\naws_access_key_id=no\n[default]\naws_access_key_id = AKID\naws_secret_access_key=s/e+c=ret\n\
                     aws_session_token = t\n[more]\naws_secret_access_key=no\n";
-        let one = CredentialFiles::One(file(dir.path(), "one", text));
-        assert_eq!(shown(&one), ("AKID".to_owned(), "s/e+c=ret".to_owned(), Some("t".to_owned())));
-        let bare = CredentialFiles::One(file(dir.path(), "bare", "aws_access_key_id=a\naws_secret_access_key=b"));
-        assert_eq!(shown(&bare), ("a".to_owned(), "b".to_owned(), None));
+        let one = CredentialFiles::Combined(file(dir.path(), "one", text));
+        assert_eq!(read_parts(&one), ("AKID".to_owned(), "s/e+c=ret".to_owned(), Some("t".to_owned())));
+        let bare = CredentialFiles::Combined(file(dir.path(), "bare", "aws_access_key_id=a\naws_secret_access_key=b"));
+        assert_eq!(read_parts(&bare), ("a".to_owned(), "b".to_owned(), None));
     }
 
     #[test]
-    fn what_is_no_file_of_keys_is_refused_without_showing_it() {
+    fn invalid_file_is_rejected_without_being_quoted() {
         let dir = tempfile::tempdir().unwrap();
-        let why = |path: PathBuf| CredentialFiles::One(path).read().unwrap_err().to_string();
+        let read_error = |path: PathBuf| CredentialFiles::Combined(path).read().unwrap_err().to_string();
         let secret = file(dir.path(), "half", "[default]\naws_secret_access_key=hunter2\n");
-        let said = why(secret.clone());
-        assert!(said.contains("no aws_access_key_id") && said.contains("half") && !said.contains("hunter2"), "{said}");
+        let message = read_error(secret.clone());
+        assert!(message.contains("no aws_access_key_id") && message.contains("half") && !message.contains("hunter2"), "{message}");
         fs::set_permissions(&secret, fs::Permissions::from_mode(0o604)).unwrap();
-        assert!(why(secret).contains("chmod 0600"));
-        assert!(why(dir.path().join("gone")).contains("gone"));
-        assert!(why(file(dir.path(), "large", &"x".repeat(MAX_FILE_BYTES + 1))).contains("larger than"));
+        assert!(read_error(secret).contains("chmod 0600"));
+        assert!(read_error(dir.path().join("gone")).contains("gone"));
+        assert!(read_error(file(dir.path(), "large", &"x".repeat(MAX_FILE_BYTES + 1))).contains("larger than"));
         let empty = file(dir.path(), "empty", "\n");
-        let two = CredentialFiles::Two { access_key_id: empty.clone(), secret_access_key: empty };
+        let two = CredentialFiles::Separate { access_key_id: empty.clone(), secret_access_key: empty };
         assert!(two.read().unwrap_err().to_string().contains("nothing else"));
     }
 }

@@ -19,8 +19,8 @@ pub(crate) struct CustomerKey {
 impl CustomerKey {
     /// Reads a file that holds the key as raw bytes or in base64.
     pub(crate) fn read(path: &Path) -> Result<Self, S3Error> {
-        let invalid = |why: String| S3Error::Keys { path: path.to_owned(), why };
-        let content = secret_file::read(path, Readers::Group, MAX_FILE_BYTES).map_err(|why| invalid(why.to_string()))?;
+        let invalid = |reason: String| S3Error::KeyFile { path: path.to_owned(), reason };
+        let content = secret_file::read(path, Readers::Group, MAX_FILE_BYTES).map_err(|reason| invalid(reason.to_string()))?;
         let key =
             if content.len() == KEY_BYTES { content } else { Zeroizing::new(BASE64.decode(content.trim_ascii()).unwrap_or_default()) };
         if key.len() != KEY_BYTES {

@@ -17,23 +17,23 @@ pub enum S3Error {
         source: io::Error,
     },
     /// A credentials or key file is invalid or has insecure permissions.
-    #[error("read keys {}: {why}", .path.display())]
-    Keys {
+    #[error("read keys {}: {reason}", .path.display())]
+    KeyFile {
         /// The file's path.
         path: PathBuf,
         /// What is wrong with it.
-        why: String,
+        reason: String,
     },
     /// The CA certificates could not be loaded.
     #[error("trust the store's certificate: {0}")]
     Trust(#[from] floe_https::TrustError),
     /// A call to the store failed.
-    #[error("{action} {place}: {reason}")]
+    #[error("{action} {location}: {reason}")]
     Call {
         /// The operation.
         action: &'static str,
         /// The object, bucket and endpoint.
-        place: String,
+        location: String,
         /// The cause.
         reason: Reason,
     },
@@ -41,8 +41,8 @@ pub enum S3Error {
 
 impl S3Error {
     /// Whether the store returned 404.
-    pub(crate) fn is_missing(&self) -> bool {
-        matches!(self, S3Error::Call { reason: Reason::Refused { status: 404, .. }, .. })
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, S3Error::Call { reason: Reason::Rejected { status: 404, .. }, .. })
     }
 }
 
@@ -50,8 +50,8 @@ impl S3Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
     /// The store returned an error response.
-    #[error("the store returned {status} {code}{}{advice}", if message.is_empty() { String::new() } else { format!(": {message}") })]
-    Refused {
+    #[error("the store returned {status} {code}{}{hint}", if message.is_empty() { String::new() } else { format!(": {message}") })]
+    Rejected {
         /// The HTTP status code.
         status: u16,
         /// The S3 error code.
@@ -59,39 +59,41 @@ pub enum Reason {
         /// The store's message, truncated.
         message: String,
         /// A suggested remedy, starting with a separator.
-        advice: String,
+        hint: String,
     },
     /// The response was missing or incomplete.
     #[error("no complete response: {0}")]
     Connection(String),
     /// The call timed out.
     #[error("no response within {} s", .0.as_secs())]
-    Deadline(Duration),
+    Timeout(Duration),
     /// The response is too large or malformed.
     #[error("the store's response cannot be read: {0}")]
-    Answer(String),
+    InvalidResponse(String),
     /// The stored object differs from the upload.
     #[error("the stored object differs from the upload: {0}")]
-    Different(String),
+    Mismatch(String),
     /// The request cannot be built or signed.
     #[error("the request cannot be made: {0}")]
     Request(String),
     /// The listing exceeds the key limit.
     #[error("more than {0} keys have this prefix: use a dedicated bucket or s3_key_prefix for snapshots")]
-    TooMany(usize),
+    TooManyKeys(usize),
 }
 
 /// S3 error codes for transient failures.
-const PASSING: &[&str] =
+const TRANSIENT_CODES: &[&str] =
     &["InternalError", "OperationAborted", "RequestTimeout", "ServiceUnavailable", "SlowDown", "Throttling", "ThrottlingException"];
 
 impl Reason {
     /// Whether a retry may succeed. Every call that this crate makes is safe to repeat.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Reason::Refused { status, code, .. } => matches!(status, 408 | 429 | 500 | 502 | 503 | 504) || PASSING.contains(&code.as_str()),
-            Reason::Connection(_) | Reason::Deadline(_) => true,
-            Reason::Answer(_) | Reason::Different(_) | Reason::Request(_) | Reason::TooMany(_) => false,
+            Reason::Rejected { status, code, .. } => {
+                matches!(status, 408 | 429 | 500 | 502 | 503 | 504) || TRANSIENT_CODES.contains(&code.as_str())
+            }
+            Reason::Connection(_) | Reason::Timeout(_) => true,
+            Reason::InvalidResponse(_) | Reason::Mismatch(_) | Reason::Request(_) | Reason::TooManyKeys(_) => false,
         }
     }
 }

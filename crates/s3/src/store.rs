@@ -5,7 +5,7 @@ use crate::{
     encryption::CustomerKey,
     error::{Reason, S3Error},
     sign::Call,
-    transport::{Answer, Transport},
+    transport::{Response, Transport},
     upload::sha256,
     xml,
 };
@@ -26,7 +26,7 @@ pub(crate) const META_BYTES: &str = "x-amz-meta-floe-bytes";
 #[derive(Debug)]
 pub struct Store {
     pub(crate) config: Config,
-    pub(crate) keys: Credentials,
+    pub(crate) credentials: Credentials,
     pub(crate) customer_key: Option<CustomerKey>,
     pub(crate) transport: Transport,
 }
@@ -50,15 +50,15 @@ pub struct Upload {
 
 /// An object's size and metadata, from a HEAD request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct ObjectHead {
     pub(crate) bytes: String,
     pub(crate) meta_bytes: String,
     pub(crate) meta_sha256: String,
 }
 
-impl Facts {
+impl ObjectHead {
     /// Whether the size matches the metadata. An object without that metadata was written by another tool and is assumed complete.
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.meta_bytes.is_empty() || self.meta_bytes == self.bytes
     }
 }
@@ -69,10 +69,10 @@ impl Store {
     /// # Errors
     /// If the credentials or certificates are unreadable or invalid.
     pub fn open(config: Config) -> Result<Self, S3Error> {
-        let keys = config.credentials.read()?;
+        let credentials = config.credentials.read()?;
         let transport = Transport::open(config.ca_cert.as_deref())?;
         let customer_key = config.sse_customer_key_file.as_deref().map(CustomerKey::read).transpose()?;
-        Ok(Self { config, keys, customer_key, transport })
+        Ok(Self { config, credentials, customer_key, transport })
     }
 
     pub(crate) fn key(&self, name: &str) -> String {
@@ -85,14 +85,14 @@ impl Store {
     /// If a request fails, or there are more than 100,000 objects.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, S3Error> {
         let (prefix, mut found, mut token) = (self.key(prefix), Vec::new(), None);
-        let failed = |reason| self.failed("list", "", reason);
+        let list_error = |reason| self.call_error("list", "", reason);
         for _ in 0..MAX_PAGES {
-            let mut call = Call::new("list", Method::GET, "").with("encoding-type", "url").with("list-type", "2");
-            call = call.with("max-keys", self.config.tuning.page.to_string()).with("prefix", &prefix);
+            let mut call = Call::new("list", Method::GET, "").with_query("encoding-type", "url").with_query("list-type", "2");
+            call = call.with_query("max-keys", self.config.tuning.page_size.to_string()).with_query("prefix", &prefix);
             if let Some((token, _)) = &token {
-                call = call.with("continuation-token", token);
+                call = call.with_query("continuation-token", token);
             }
-            let page = xml::objects(&self.call(&call).await?.body).map_err(failed)?;
+            let page = xml::objects(&self.call(&call).await?.body).map_err(list_error)?;
             let names =
                 page.entries.into_iter().filter_map(|(key, bytes)| Some((key.strip_prefix(&self.config.key_prefix)?.to_owned(), bytes)));
             found.extend(names.map(|(name, bytes)| Object { name, bytes }));
@@ -104,7 +104,7 @@ impl Store {
                 break;
             }
         }
-        Err(failed(Reason::TooMany(found.len())))
+        Err(list_error(Reason::TooManyKeys(found.len())))
     }
 
     /// Uploads an object, in parts if it is large, and verifies that the store has it. `bytes` are not copied.
@@ -116,18 +116,18 @@ impl Store {
         let key = self.key(name);
         let digest = sha256(bytes.clone()).await;
         let meta = vec![(META_BYTES, bytes.len().to_string()), (META_SHA256, digest.clone())];
-        let sent = match bytes.len() > self.config.tuning.in_parts_above {
-            true => self.put_in_parts(&key, &bytes, meta).await,
+        let result = match bytes.len() > self.config.tuning.multipart_threshold {
+            true => self.put_multipart(&key, &bytes, meta).await,
             false => {
                 let put = Call::new("put", Method::PUT, &key);
                 self.call(&Call { headers: meta, body: bytes.clone(), sha256: digest.clone(), ..put }).await.map(drop)
             }
         };
-        match sent {
+        match result {
             Ok(()) => self.verify(&key, bytes.len(), &digest).await,
             Err(error) => {
                 // A failed request may still have taken effect, and no partial object may remain.
-                let _ = self.remove_if_torn(name).await;
+                let _ = self.remove_if_partial(name).await;
                 Err(error)
             }
         }
@@ -135,36 +135,36 @@ impl Store {
 
     /// Checks that the stored size and SHA-256 metadata match the upload.
     async fn verify(&self, key: &str, bytes: usize, sha256: &str) -> Result<(), S3Error> {
-        let facts = self.facts(key).await?;
-        if facts.bytes == bytes.to_string() && facts.meta_sha256 == sha256 {
+        let head = self.head(key).await?;
+        if head.bytes == bytes.to_string() && head.meta_sha256 == sha256 {
             return Ok(());
         }
-        if !facts.is_whole() {
+        if !head.is_complete() {
             self.call(&Call::new("remove", Method::DELETE, key)).await?;
         }
-        let what = format!("{} bytes with SHA-256 {:?} in place of {bytes} with {sha256:?}", facts.bytes, facts.meta_sha256);
-        Err(self.failed("check", key, Reason::Different(what)))
+        let detail = format!("{} bytes with SHA-256 {:?} in place of {bytes} with {sha256:?}", head.bytes, head.meta_sha256);
+        Err(self.call_error("check", key, Reason::Mismatch(detail)))
     }
 
-    pub(crate) async fn facts(&self, key: &str) -> Result<Facts, S3Error> {
-        let answer: Answer = self.call(&Call::new("inspect", Method::HEAD, key)).await?;
-        let text = |name: &str| answer.header(name).to_owned();
-        Ok(Facts { bytes: text("content-length"), meta_bytes: text(META_BYTES), meta_sha256: text(META_SHA256) })
+    pub(crate) async fn head(&self, key: &str) -> Result<ObjectHead, S3Error> {
+        let response: Response = self.call(&Call::new("inspect", Method::HEAD, key)).await?;
+        let header = |name: &str| response.header(name).to_owned();
+        Ok(ObjectHead { bytes: header("content-length"), meta_bytes: header(META_BYTES), meta_sha256: header(META_SHA256) })
     }
 
     /// Removes an object whose size differs from its metadata. Returns whether it was removed or did not exist.
     ///
     /// # Errors
     /// If the object cannot be inspected or removed.
-    pub async fn remove_if_torn(&self, name: &str) -> Result<bool, S3Error> {
+    pub async fn remove_if_partial(&self, name: &str) -> Result<bool, S3Error> {
         let key = self.key(name);
-        match self.facts(&key).await {
-            Ok(facts) if facts.is_whole() => Ok(false),
+        match self.head(&key).await {
+            Ok(head) if head.is_complete() => Ok(false),
             Ok(_) => self.remove(name).await.map(|()| true),
-            Err(error) if error.is_missing() => Ok(true),
+            Err(error) if error.is_not_found() => Ok(true),
             // Written with another SSE-C key, or without one. It cannot be inspected, so it stays.
-            Err(S3Error::Call { reason: Reason::Refused { status: 400, .. }, .. }) => Ok(false),
-            Err(S3Error::Call { reason: Reason::Refused { status: 403, .. }, .. }) if self.customer_key.is_some() => Ok(false),
+            Err(S3Error::Call { reason: Reason::Rejected { status: 400, .. }, .. }) => Ok(false),
+            Err(S3Error::Call { reason: Reason::Rejected { status: 403, .. }, .. }) if self.customer_key.is_some() => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -175,7 +175,7 @@ impl Store {
     /// If the store does not remove it.
     pub async fn remove(&self, name: &str) -> Result<(), S3Error> {
         match self.call(&Call::new("remove", Method::DELETE, &self.key(name))).await {
-            Err(error) if !error.is_missing() => Err(error),
+            Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),
         }
     }

@@ -22,50 +22,50 @@ pub(crate) async fn sha256(bytes: Bytes) -> String {
 
 impl Store {
     /// Stores an object with a multipart upload.
-    pub(crate) async fn put_in_parts(&self, key: &str, bytes: &Bytes, meta: Vec<(&'static str, String)>) -> Result<(), S3Error> {
-        let whole = meta.iter().find(|(name, _)| *name == META_SHA256).map(|(_, digest)| digest.clone()).unwrap_or_default();
-        let begin = Call { headers: meta, ..Call::new("start the upload of", Method::POST, key).with("uploads", "") };
-        let id = xml::upload_id(&self.call(&begin).await?.body).map_err(|reason| self.failed("start the upload of", key, reason))?;
-        let done = match self.send_parts(key, &id, bytes).await {
-            Ok(tags) => self.complete(key, &id, &tags, &whole).await,
+    pub(crate) async fn put_multipart(&self, key: &str, bytes: &Bytes, meta: Vec<(&'static str, String)>) -> Result<(), S3Error> {
+        let object_sha256 = meta.iter().find(|(name, _)| *name == META_SHA256).map(|(_, digest)| digest.clone()).unwrap_or_default();
+        let initiate = Call { headers: meta, ..Call::new("start the upload of", Method::POST, key).with_query("uploads", "") };
+        let id = xml::upload_id(&self.call(&initiate).await?.body).map_err(|reason| self.call_error("start the upload of", key, reason))?;
+        let result = match self.send_parts(key, &id, bytes).await {
+            Ok(etags) => self.complete(key, &id, &etags, &object_sha256).await,
             Err(error) => Err(error),
         };
-        if done.is_err() {
+        if result.is_err() {
             self.abort(key, &id).await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "failed to abort an upload; its parts may incur \
                 storage costs")
             });
         }
-        done
+        result
     }
 
     /// Uploads all parts in sequence and returns their ETags.
     async fn send_parts(&self, key: &str, id: &str, bytes: &Bytes) -> Result<Vec<String>, S3Error> {
         let size = self.config.tuning.part_bytes.max(1);
-        let mut tags = Vec::new();
+        let mut etags = Vec::new();
         for (start, number) in (0..bytes.len()).step_by(size).zip(1u32..) {
             let part = bytes.slice(start..bytes.len().min(start + size));
-            let call = Call::new("put a part of", Method::PUT, key).with("partNumber", number.to_string()).with("uploadId", id);
+            let call = Call::new("put a part of", Method::PUT, key).with_query("partNumber", number.to_string()).with_query("uploadId", id);
             let call = Call { sha256: sha256(part.clone()).await, body: part, ..call };
-            let tag = self.call(&call).await?.header("etag").to_owned();
-            if tag.is_empty() {
-                return Err(self.failed(call.action, key, Reason::Answer("the part has no ETag".to_owned())));
+            let etag = self.call(&call).await?.header("etag").to_owned();
+            if etag.is_empty() {
+                return Err(self.call_error(call.action, key, Reason::InvalidResponse("the part has no ETag".to_owned())));
             }
-            tags.push(tag);
+            etags.push(etag);
         }
-        Ok(tags)
+        Ok(etags)
     }
 
     /// Completes the upload. If the response is lost, the retry finds that the upload no longer exists; that counts as success if the
     /// object is there with the expected digest.
-    async fn complete(&self, key: &str, id: &str, tags: &[String], whole: &str) -> Result<(), S3Error> {
-        let body = Bytes::from(xml::complete(tags));
-        let call = Call::new("complete the upload of", Method::POST, key).with("uploadId", id);
+    async fn complete(&self, key: &str, id: &str, etags: &[String], object_sha256: &str) -> Result<(), S3Error> {
+        let body = Bytes::from(xml::complete_body(etags));
+        let call = Call::new("complete the upload of", Method::POST, key).with_query("uploadId", id);
         let call = Call { sha256: sha256(body.clone()).await, body, ..call };
         match self.call(&call).await {
             Ok(_) => Ok(()),
-            Err(error) if error.is_missing() => match self.facts(key).await {
-                Ok(facts) if facts.meta_sha256 == whole => Ok(()),
+            Err(error) if error.is_not_found() => match self.head(key).await {
+                Ok(head) if head.meta_sha256 == object_sha256 => Ok(()),
                 _ => Err(error),
             },
             Err(error) => Err(error),
@@ -73,8 +73,8 @@ impl Store {
     }
 
     async fn abort(&self, key: &str, id: &str) -> Result<(), S3Error> {
-        match self.call(&Call::new("abort the upload of", Method::DELETE, key).with("uploadId", id)).await {
-            Err(error) if !error.is_missing() => Err(error),
+        match self.call(&Call::new("abort the upload of", Method::DELETE, key).with_query("uploadId", id)).await {
+            Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),
         }
     }
@@ -83,7 +83,7 @@ impl Store {
     ///
     /// # Errors
     /// If the request fails. Some stores do not support it.
-    pub async fn open_uploads(&self, prefix: &str) -> Result<Vec<Upload>, S3Error> {
+    pub async fn incomplete_uploads(&self, prefix: &str) -> Result<Vec<Upload>, S3Error> {
         let found = self.list_uploads(&self.key(prefix)).await?;
         if !found.is_empty() {
             return Ok(found);
@@ -96,11 +96,11 @@ impl Store {
     async fn list_uploads(&self, prefix: &str) -> Result<Vec<Upload>, S3Error> {
         let (mut seen, mut found, mut marker) = (0, Vec::new(), None::<(String, String)>);
         loop {
-            let mut call = Call::new("list open uploads", Method::GET, "").with("uploads", "").with("prefix", prefix);
+            let mut call = Call::new("list open uploads", Method::GET, "").with_query("uploads", "").with_query("prefix", prefix);
             if let Some((key, id)) = &marker {
-                call = call.with("key-marker", key).with("upload-id-marker", id);
+                call = call.with_query("key-marker", key).with_query("upload-id-marker", id);
             }
-            let page = xml::uploads(&self.call(&call).await?.body).map_err(|reason| self.failed(call.action, "", reason))?;
+            let page = xml::uploads(&self.call(&call).await?.body).map_err(|reason| self.call_error(call.action, "", reason))?;
             seen += page.entries.len();
             let is_last = page.entries.is_empty() || page.next.is_none();
             let names = page.entries.into_iter().filter_map(|(key, id)| Some((key.strip_prefix(&self.config.key_prefix)?.to_owned(), id)));
@@ -117,7 +117,7 @@ impl Store {
     ///
     /// # Errors
     /// If the store does not abort it.
-    pub async fn take_back(&self, upload: &Upload) -> Result<(), S3Error> {
+    pub async fn abort_upload(&self, upload: &Upload) -> Result<(), S3Error> {
         self.abort(&self.key(&upload.name), &upload.id).await
     }
 }

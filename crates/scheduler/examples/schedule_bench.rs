@@ -15,7 +15,7 @@ use floe_state::{Command, Entry, Outcome, Stamp, State, command::RegisterJob};
 use std::time::Duration;
 
 /// Minimum CPU time per measurement.
-const MEASURE: Duration = Duration::from_millis(700);
+const MIN_DURATION: Duration = Duration::from_millis(700);
 
 struct Cluster {
     state: State,
@@ -74,7 +74,7 @@ impl Cluster {
         assert_eq!(self.schedule(eval).plan.placements.len(), count);
         let start = cpu_time();
         let mut runs = 0;
-        while cpu_time() - start < MEASURE {
+        while cpu_time() - start < MIN_DURATION {
             std::hint::black_box(self.schedule(eval));
             runs += 1;
         }
@@ -138,26 +138,26 @@ fn exponent(points: &[(usize, f64)]) -> f64 {
     }
 }
 
-fn line(label: &str, seconds: f64) {
+fn print_row(label: &str, seconds: f64) {
     println!("{label:<58} {:>9.2} us/placement {:>10.0} placements/s", seconds * 1e6, 1.0 / seconds);
 }
 
 fn main() {
-    for (what, count, spreads) in [("service of 100", 100, false), ("service of 1", 1, false), ("service of 100, spread", 100, true)] {
-        println!("# {what}, empty cluster, by nodes");
+    for (label, count, spreads) in [("service of 100", 100, false), ("service of 1", 1, false), ("service of 100, spread", 100, true)] {
+        println!("# {label}, empty cluster, by nodes");
         let mut points = Vec::new();
         for nodes in [100, 1000, 10_000] {
             let mut cluster = Cluster::new(nodes);
             let j = job("bench", count, 100, 128);
             let eval = cluster.register(if spreads { spread(j) } else { j });
             let cost = cluster.measure(&eval, count);
-            line(&format!("{nodes} nodes"), cost);
+            print_row(&format!("{nodes} nodes"), cost);
             points.push((nodes, cost));
         }
         println!("cost ~ nodes^{:.3}\n", exponent(&points));
     }
-    for (what, count) in [("service of 100", 100), ("service of 1", 1)] {
-        println!("# {what}, 1000 nodes, by allocations that run already");
+    for (label, count) in [("service of 100", 100), ("service of 1", 1)] {
+        println!("# {label}, 1000 nodes, by allocations that run already");
         let mut points = Vec::new();
         let mut cluster = Cluster::new(1000);
         let mut filled = 0;
@@ -166,7 +166,7 @@ fn main() {
             filled = allocs;
             let eval = cluster.register(job(&format!("bench-{allocs}"), count, 100, 128));
             let cost = cluster.measure(&eval, count);
-            line(&format!("{allocs} allocations"), cost);
+            print_row(&format!("{allocs} allocations"), cost);
             points.push((allocs, cost));
         }
         println!("cost ~ allocations^{:.3}\n", exponent(&points));

@@ -18,22 +18,22 @@ pub fn blocked_jobs(view: &State, pool: &str) -> Vec<JobKey> {
 
 /// How many more nodes like `template` the pool's blocked placements would use, at most `limit`. Without a template, one if any is blocked.
 pub fn extra_nodes(view: &State, pool: &str, template: Option<&Node>, limit: usize, now: Timestamp) -> usize {
-    let mut trial = Trial::new(view, now);
+    let mut sim = Simulation::new(view, now);
     let mut waiting = blocked_jobs(view, pool);
     // A node may have joined since they were blocked.
-    waiting.retain(|job| !trial.places_job(job));
+    waiting.retain(|job| !sim.schedule_job(job));
     let Some(template) = template else { return usize::from(!waiting.is_empty()) };
     let mut extra = 0;
     while extra < limit && !waiting.is_empty() {
-        let node = fresh_copy(template, extra);
+        let node = simulated_node(template, extra);
         let id = node.id.clone();
         // System jobs take their share first.
-        for eval in trial.apply(Command::RegisterNode { node: Box::new(node) }) {
-            trial.places(&eval);
+        for eval in sim.apply(Command::RegisterNode { node: Box::new(node) }) {
+            sim.schedule_eval(&eval);
         }
-        let before = trial.state.allocs_of_node(&id).count();
-        waiting.retain(|job| !trial.places_job(job));
-        if trial.state.allocs_of_node(&id).count() == before {
+        let before = sim.state.allocs_of_node(&id).count();
+        waiting.retain(|job| !sim.schedule_job(job));
+        if sim.state.allocs_of_node(&id).count() == before {
             break;
         }
         extra += 1;
@@ -43,25 +43,25 @@ pub fn extra_nodes(view: &State, pool: &str, template: Option<&Node>, limit: usi
 
 /// Whether the other nodes have capacity for everything on `nodes`, except system jobs.
 pub fn fits_without(view: &State, nodes: &[NodeId], now: Timestamp) -> bool {
-    let mut trial = Trial::new(view, now);
+    let mut sim = Simulation::new(view, now);
     // Blocked work may be about to start on a node that has just joined.
     for job in nodes.first().and_then(|id| view.node(id)).map(|node| blocked_jobs(view, &node.node_pool)).unwrap_or_default() {
-        trial.places_job(&job);
+        sim.schedule_job(&job);
     }
-    trial.has_preempted = false;
+    sim.has_preempted = false;
     for node in nodes {
         let drain = DrainChange::Begin { node: node.clone(), deadline: Nanos(-1), ignore_system_jobs: true, meta: StringMap::new() };
-        trial.apply(Command::Drain(Box::new(drain)));
+        sim.apply(Command::Drain(Box::new(drain)));
     }
-    let allocs = nodes.iter().flat_map(|node| trial.state.allocs_of_node(node));
+    let allocs = nodes.iter().flat_map(|node| sim.state.allocs_of_node(node));
     let allocs = allocs.filter(|alloc| !alloc.job.as_ref().is_some_and(|job| job.job_type.is_system())).map(|alloc| alloc.id.clone());
     let allocs = allocs.collect();
-    let evals = trial.apply(Command::Drain(Box::new(DrainChange::Move { allocs })));
-    evals.iter().all(|eval| trial.places(eval)) && !trial.has_preempted
+    let evals = sim.apply(Command::Drain(Box::new(DrainChange::Move { allocs })));
+    evals.iter().all(|eval| sim.schedule_eval(eval)) && !sim.has_preempted
 }
 
 /// A copy of `template` without its machine-specific attributes.
-fn fresh_copy(template: &Node, number: usize) -> Node {
+fn simulated_node(template: &Node, number: usize) -> Node {
     let name = format!("simulated-{number}");
     let mut node = Node { id: name.as_str().into(), name, drain: false, drain_strategy: None, ..template.clone() };
     node.scheduling_eligibility = SchedulingEligibility::Eligible;
@@ -71,22 +71,22 @@ fn fresh_copy(template: &Node, number: usize) -> Node {
     node
 }
 
-struct Trial {
+struct Simulation {
     state: State,
     scheduler: Scheduler,
     now: Timestamp,
-    draws: u64,
+    seed_count: u64,
     has_preempted: bool,
 }
 
-impl Trial {
+impl Simulation {
     fn new(view: &State, now: Timestamp) -> Self {
-        Self { state: view.clone(), scheduler: Scheduler::default(), now, draws: 0, has_preempted: false }
+        Self { state: view.clone(), scheduler: Scheduler::default(), now, seed_count: 0, has_preempted: false }
     }
 
     fn seed(&mut self) -> (u64, u64) {
-        self.draws += 1;
-        (self.draws.wrapping_mul(0x9e37_79b9_7f4a_7c15), !self.state.log_index())
+        self.seed_count += 1;
+        (self.seed_count.wrapping_mul(0x9e37_79b9_7f4a_7c15), !self.state.log_index())
     }
 
     /// Returns the evaluations that the command created.
@@ -100,7 +100,7 @@ impl Trial {
     }
 
     /// Schedules an evaluation, and returns whether every placement found a node.
-    fn places(&mut self, id: &EvalId) -> bool {
+    fn schedule_eval(&mut self, id: &EvalId) -> bool {
         let Some(eval) = self.state.eval(id).cloned() else { return true };
         let seed = self.seed();
         let plan = self.scheduler.schedule(Request { view: &self.state, eval: &eval, now: self.now, seed }).plan;
@@ -110,7 +110,7 @@ impl Trial {
         is_complete
     }
 
-    fn places_job(&mut self, key: &JobKey) -> bool {
-        self.apply(Command::EvaluateJob { key: key.clone() }).iter().all(|eval| self.places(eval))
+    fn schedule_job(&mut self, key: &JobKey) -> bool {
+        self.apply(Command::EvaluateJob { key: key.clone() }).iter().all(|eval| self.schedule_eval(eval))
     }
 }

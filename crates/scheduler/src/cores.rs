@@ -5,25 +5,25 @@ use floe_state::fit::Usage;
 
 /// The cores that a group's tasks request.
 #[derive(Debug, Default)]
-pub(crate) struct Cores<'a> {
+pub(crate) struct CoreRequests<'a> {
     /// Core count by task.
-    asks: Vec<(&'a str, usize)>,
+    requests: Vec<(&'a str, usize)>,
     total: usize,
     /// Some servers are too old to track reserved cores.
-    is_too_early: bool,
+    needs_upgrade: bool,
 }
 
-impl<'a> Cores<'a> {
+impl<'a> CoreRequests<'a> {
     pub(crate) fn new(group: &'a TaskGroup) -> Self {
         let cores = |task: &floe_model::Task| usize::try_from(task.resources.as_ref().map_or(0, |r| r.cores())).unwrap_or(usize::MAX);
-        let asks: Vec<_> = group.tasks.iter().map(|task| (task.name.as_str(), cores(task))).filter(|(_, n)| *n > 0).collect();
-        let total = asks.iter().fold(0, |sum: usize, (_, n)| sum.saturating_add(*n));
-        Self { asks, total, is_too_early: false }
+        let requests: Vec<_> = group.tasks.iter().map(|task| (task.name.as_str(), cores(task))).filter(|(_, n)| *n > 0).collect();
+        let total = requests.iter().fold(0, |sum: usize, (_, n)| sum.saturating_add(*n));
+        Self { requests, total, needs_upgrade: false }
     }
 
     /// Refuses core requests, because some servers would not check reservations for conflicts.
-    pub(crate) fn postpone(&mut self) {
-        self.is_too_early = self.total > 0;
+    pub(crate) fn require_upgrade(&mut self) {
+        self.needs_upgrade = self.total > 0;
     }
 
     /// The CPU MHz that the requested cores amount to on `node`.
@@ -33,8 +33,8 @@ impl<'a> Cores<'a> {
     }
 
     /// Why the node could not provide the cores even if all were free; `None` if it could.
-    pub(crate) fn obstacle(&self, node: &Node) -> Option<String> {
-        if self.is_too_early {
+    pub(crate) fn filter_reason(&self, node: &Node) -> Option<String> {
+        if self.needs_upgrade {
             return Some("not supported yet: cores, until all servers are upgraded".to_owned());
         }
         match self.total {
@@ -47,11 +47,11 @@ impl<'a> Cores<'a> {
     /// Picks free cores of `node` for each task; `None` if there are too few.
     pub(crate) fn assign(&self, node: &Node, usage: &Usage) -> Option<Vec<(&'a str, Vec<u16>)>> {
         let mut free = node.node_resources.cpu.reservable_cpu_cores.iter().copied().filter(|core| !usage.reserves_core(*core));
-        let mut give = |(task, count): &(&'a str, usize)| {
-            let given: Vec<u16> = free.by_ref().take(*count).collect();
-            (given.len() == *count).then_some((*task, given))
+        let mut pick = |(task, count): &(&'a str, usize)| {
+            let picked: Vec<u16> = free.by_ref().take(*count).collect();
+            (picked.len() == *count).then_some((*task, picked))
         };
-        self.asks.iter().map(&mut give).collect()
+        self.requests.iter().map(&mut pick).collect()
     }
 }
 
@@ -69,16 +69,16 @@ mod tests {
         node
     }
 
-    fn group(asks: &[i64]) -> TaskGroup {
+    fn group(requests: &[i64]) -> TaskGroup {
         let resources = |cores: &i64| Some(Resources { cores: Some(*cores), cpu: Some(0), ..Resources::default() });
         let task = |(i, cores): (usize, &i64)| Task { name: format!("t{i}"), resources: resources(cores), ..Task::default() };
-        TaskGroup { tasks: asks.iter().enumerate().map(task).collect(), ..TaskGroup::default() }
+        TaskGroup { tasks: requests.iter().enumerate().map(task).collect(), ..TaskGroup::default() }
     }
 
     #[test]
-    fn each_task_gets_its_own_of_those_that_are_free() {
+    fn each_task_gets_distinct_free_cores() {
         let group = group(&[1, 0, 2]);
-        let cores = Cores::new(&group);
+        let cores = CoreRequests::new(&group);
         let node = node(&[0, 1, 2, 3]);
         let mut usage = Usage::default();
         assert_eq!(cores.assign(&node, &usage).unwrap(), [("t0", vec![0]), ("t2", vec![1, 2])]);
@@ -97,13 +97,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_as_many_is_left_out() {
+    fn node_with_too_few_cores_is_filtered() {
         let (one, three, none) = (group(&[1]), group(&[3]), group(&[0]));
-        assert_eq!(Cores::new(&one).obstacle(&node(&[])).unwrap(), "missing core that can be reserved");
-        assert_eq!(Cores::new(&three).obstacle(&node(&[0, 1])).unwrap(), "missing 3 cores that can be reserved");
-        assert_eq!(Cores::new(&three).obstacle(&node(&[0, 1, 3])), None);
-        let mut early = Cores::new(&none);
-        early.postpone();
-        assert_eq!(early.obstacle(&node(&[])), None, "it asks for none");
+        assert_eq!(CoreRequests::new(&one).filter_reason(&node(&[])).unwrap(), "missing core that can be reserved");
+        assert_eq!(CoreRequests::new(&three).filter_reason(&node(&[0, 1])).unwrap(), "missing 3 cores that can be reserved");
+        assert_eq!(CoreRequests::new(&three).filter_reason(&node(&[0, 1, 3])), None);
+        let mut unsupported = CoreRequests::new(&none);
+        unsupported.require_upgrade();
+        assert_eq!(unsupported.filter_reason(&node(&[])), None, "no cores are requested");
     }
 }

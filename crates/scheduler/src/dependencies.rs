@@ -12,7 +12,7 @@ pub(crate) fn queue(request: &Request<'_>, job: &Job, draft: &mut Draft) {
     }
     for (group, dependency) in waiting {
         *draft.queued.entry(group.name.clone()).or_default() += u64::from(group.count());
-        draft.explanation.because(&group.name, &format!("wait for {dependency}"), u64::from(group.count()));
+        draft.explanation.add_reason(&group.name, &format!("wait for {dependency}"), u64::from(group.count()));
     }
     draft.waits_for_dependencies = true;
 }

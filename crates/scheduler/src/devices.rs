@@ -10,23 +10,23 @@ use floe_model::{
     node::{Attribute, NodeDeviceResource},
     resources::{AllocatedDeviceResource, RequestedDevice},
 };
-use floe_state::fit::{Usage, held_of};
+use floe_state::fit::{Usage, empty_assignment};
 
 /// The constraint target for a device group's instance IDs.
-const IDS: &str = "${device.ids}";
+const IDS_TARGET: &str = "${device.ids}";
 
 /// The device requests of a group's tasks, in the order in which they are served.
 #[derive(Debug, Default)]
-pub(crate) struct Asks<'a> {
-    asks: Vec<Ask<'a>>,
+pub(crate) struct DeviceRequests<'a> {
+    requests: Vec<DeviceRequest<'a>>,
     /// Some servers are too old to track device reservations.
-    is_too_early: bool,
+    needs_upgrade: bool,
 }
 
 #[derive(Debug)]
-struct Ask<'a> {
+struct DeviceRequest<'a> {
     task: &'a str,
-    text: &'a str,
+    raw_name: &'a str,
     name: Option<DeviceName<'a>>,
     count: usize,
     constraints: Vec<Condition<'a>>,
@@ -35,117 +35,125 @@ struct Ask<'a> {
 
 /// The assigned devices and their affinity score.
 #[derive(Debug, Default)]
-pub(crate) struct Given<'a> {
+pub(crate) struct DeviceAssignment<'a> {
     /// Task name and device.
     pub(crate) devices: Vec<(&'a str, AllocatedDeviceResource)>,
     /// From -1 to 1; `None` if the matching affinities sum to zero.
     pub(crate) affinity: Option<f64>,
 }
 
-impl<'a> Asks<'a> {
+impl<'a> DeviceRequests<'a> {
     pub(crate) fn new(group: &'a TaskGroup) -> Self {
-        let of_task = |task: &'a floe_model::Task| {
+        let task_requests = |task: &'a floe_model::Task| {
             let devices = task.resources.iter().flat_map(|r| &r.devices);
-            devices.map(|d| Ask::new(&task.name, d))
+            devices.map(|d| DeviceRequest::new(&task.name, d))
         };
-        let mut asks: Vec<Ask<'a>> = group.tasks.iter().flat_map(of_task).collect();
-        asks.sort_by_key(|ask| std::cmp::Reverse((ask.name.map_or(0, |n| n.parts()), ask.constraints.len(), ask.count)));
-        Self { asks, is_too_early: false }
+        let mut requests: Vec<DeviceRequest<'a>> = group.tasks.iter().flat_map(task_requests).collect();
+        requests.sort_by_key(|request| {
+            std::cmp::Reverse((request.name.map_or(0, |n| n.specificity()), request.constraints.len(), request.count))
+        });
+        Self { requests, needs_upgrade: false }
     }
 
     /// Refuses device requests, because some servers would not check reservations for conflicts.
-    pub(crate) fn postpone(&mut self) {
-        self.is_too_early = !self.asks.is_empty();
+    pub(crate) fn require_upgrade(&mut self) {
+        self.needs_upgrade = !self.requests.is_empty();
     }
 
     /// Whether any request has affinities.
-    pub(crate) fn have_affinities(&self) -> bool {
-        self.asks.iter().any(|a| !a.affinities.is_empty())
+    pub(crate) fn has_affinities(&self) -> bool {
+        self.requests.iter().any(|a| !a.affinities.is_empty())
     }
 
     /// Why the node could not provide the devices even if all were free; `None` if it could.
-    pub(crate) fn obstacle(&self, node: &Node) -> Option<String> {
-        if self.is_too_early {
+    pub(crate) fn filter_reason(&self, node: &Node) -> Option<String> {
+        if self.needs_upgrade {
             return Some("not supported yet: devices, until all servers are upgraded".to_owned());
         }
-        self.asks.iter().find_map(|ask| ask.obstacle(node))
+        self.requests.iter().find_map(|request| request.filter_reason(node))
     }
 
     /// Picks free device instances on `node`.
     ///
     /// # Errors
     /// Names the request that cannot be satisfied.
-    pub(crate) fn assign(&self, node: &Node, usage: &Usage) -> Result<Given<'a>, String> {
-        let mut given = Given::default();
-        let (mut liked, mut weights) = (0.0, 0.0);
-        for ask in &self.asks {
-            let best = ask
-                .groups(node)
-                .filter_map(|group| Some((group, ask.free(group, usage, &given.devices)?, ask.liking(group))))
+    pub(crate) fn assign(&self, node: &Node, usage: &Usage) -> Result<DeviceAssignment<'a>, String> {
+        let mut assigned = DeviceAssignment::default();
+        let (mut total_score, mut total_weight) = (0.0, 0.0);
+        for request in &self.requests {
+            let best = request
+                .matching_groups(node)
+                .filter_map(|group| Some((group, request.free_instances(group, usage, &assigned.devices)?, request.affinity_score(group))))
                 // The first group wins ties.
                 .reduce(|best, next| if next.2 > best.2 { next } else { best });
-            let Some((group, ids, liking)) = best else { return Err(format!("device {}", ask.text)) };
-            liked += liking;
-            weights += ask.affinities.iter().map(|(_, w)| w.abs()).sum::<f64>();
+            let Some((group, ids, score)) = best else { return Err(format!("device {}", request.raw_name)) };
+            total_score += score;
+            total_weight += request.affinities.iter().map(|(_, w)| w.abs()).sum::<f64>();
             let device_ids = ids.into_iter().map(str::to_owned).collect();
-            given.devices.push((ask.task, AllocatedDeviceResource { device_ids, ..held_of(group) }));
+            assigned.devices.push((request.task, AllocatedDeviceResource { device_ids, ..empty_assignment(group) }));
         }
-        given.affinity = (liked != 0.0).then(|| liked / weights);
-        Ok(given)
+        assigned.affinity = (total_score != 0.0).then(|| total_score / total_weight);
+        Ok(assigned)
     }
 }
 
-impl<'a> Ask<'a> {
+impl<'a> DeviceRequest<'a> {
     fn new(task: &'a str, device: &'a RequestedDevice) -> Self {
         let RequestedDevice { name, count, constraints, affinities } = device;
         Self {
             task,
-            text: name,
+            raw_name: name,
             name: DeviceName::parse(name),
             count: usize::try_from(count.unwrap_or(1)).unwrap_or(usize::MAX),
-            constraints: constraints.iter().filter_map(Condition::of_constraint).collect(),
-            affinities: affinities.iter().map(|a| (Condition::of_affinity(a), f64::from(a.weight.unwrap_or_default()))).collect(),
+            constraints: constraints.iter().filter_map(Condition::from_constraint).collect(),
+            affinities: affinities.iter().map(|a| (Condition::from_affinity(a), f64::from(a.weight.unwrap_or_default()))).collect(),
         }
     }
 
     /// The device groups that match the request, whether or not they are in use.
-    fn groups<'n>(&self, node: &'n Node) -> impl Iterator<Item = &'n NodeDeviceResource> {
+    fn matching_groups<'n>(&self, node: &'n Node) -> impl Iterator<Item = &'n NodeDeviceResource> {
         let named = node.node_resources.devices.iter().filter(|g| self.name.is_some_and(|name| name.matches(g)));
-        named.filter(|g| self.constraints.iter().all(|c| c.holds_of(|target| resolve(target, g, None))))
+        named.filter(|g| self.constraints.iter().all(|c| c.holds_with(|target| resolve(target, g, None))))
     }
 
-    fn obstacle(&self, node: &Node) -> Option<String> {
-        let well = |group: &NodeDeviceResource| group.instances.iter().filter(|i| i.healthy && self.may_be(group, &i.id)).count();
-        if self.groups(node).any(|group| well(group) >= self.count) {
+    fn filter_reason(&self, node: &Node) -> Option<String> {
+        let healthy_count =
+            |group: &NodeDeviceResource| group.instances.iter().filter(|i| i.healthy && self.allows_instance(group, &i.id)).count();
+        if self.matching_groups(node).any(|group| healthy_count(group) >= self.count) {
             return None;
         }
         Some(match self.count {
-            1 => format!("missing device {:?}", self.text),
-            n => format!("missing {n} of device {:?}", self.text),
+            1 => format!("missing device {:?}", self.raw_name),
+            n => format!("missing {n} of device {:?}", self.raw_name),
         })
     }
 
     /// The requested number of healthy, free instances; `None` if there are too few.
-    fn free<'n>(&self, group: &'n NodeDeviceResource, usage: &Usage, given: &[(&str, AllocatedDeviceResource)]) -> Option<Vec<&'n str>> {
+    fn free_instances<'n>(
+        &self,
+        group: &'n NodeDeviceResource,
+        usage: &Usage,
+        assigned: &[(&str, AllocatedDeviceResource)],
+    ) -> Option<Vec<&'n str>> {
         let same = |d: &AllocatedDeviceResource| (&d.vendor, &d.device_type) == (&group.vendor, &group.device_type);
-        let is_given = |id: &String| given.iter().any(|(_, d)| same(d) && d.device_ids.contains(id));
-        let free = group
+        let is_assigned = |id: &String| assigned.iter().any(|(_, d)| same(d) && d.device_ids.contains(id));
+        let free_instances = group
             .instances
             .iter()
-            .filter(|i| i.healthy && self.may_be(group, &i.id) && !usage.holds_device(group, &i.id) && !is_given(&i.id));
-        let ids: Vec<&str> = free.map(|i| i.id.as_str()).take(self.count).collect();
+            .filter(|i| i.healthy && self.allows_instance(group, &i.id) && !usage.holds_device(group, &i.id) && !is_assigned(&i.id));
+        let ids: Vec<&str> = free_instances.map(|i| i.id.as_str()).take(self.count).collect();
         (ids.len() == self.count).then_some(ids)
     }
 
     /// Whether the constraints on IDs allow this instance.
-    fn may_be(&self, group: &NodeDeviceResource, id: &str) -> bool {
-        let on_ids = self.constraints.iter().filter(|c| c.speaks_of(IDS));
-        on_ids.into_iter().all(|c| c.allows_one(IDS, |target| resolve(target, group, Some(id))))
+    fn allows_instance(&self, group: &NodeDeviceResource, id: &str) -> bool {
+        let id_constraints = self.constraints.iter().filter(|c| c.references(IDS_TARGET));
+        id_constraints.into_iter().all(|c| c.allows_instance(IDS_TARGET, |target| resolve(target, group, Some(id))))
     }
 
-    fn liking(&self, group: &NodeDeviceResource) -> f64 {
-        let liked = self.affinities.iter().filter(|(c, _)| c.holds_of(|target| resolve(target, group, None)));
-        liked.map(|(_, weight)| weight).sum()
+    fn affinity_score(&self, group: &NodeDeviceResource) -> f64 {
+        let matching = self.affinities.iter().filter(|(c, _)| c.holds_with(|target| resolve(target, group, None)));
+        matching.map(|(_, weight)| weight).sum()
     }
 }
 
@@ -160,12 +168,12 @@ fn resolve(target: &str, group: &NodeDeviceResource, id: Option<&str>) -> Option
         "vendor" => Some(group.vendor.clone()),
         "type" => Some(group.device_type.clone()),
         "ids" => Some(id.map_or_else(|| group.instances.iter().map(|i| i.id.as_str()).collect::<Vec<_>>().join(","), str::to_owned)),
-        _ => name.strip_prefix("attr.").and_then(|key| group.attributes.get(key)).and_then(words),
+        _ => name.strip_prefix("attr.").and_then(|key| group.attributes.get(key)).and_then(format_attribute),
     }
 }
 
 /// Formats an attribute with its unit.
-fn words(attribute: &Attribute) -> Option<String> {
+fn format_attribute(attribute: &Attribute) -> Option<String> {
     let Attribute { float_val, int_val, string_val, bool_val, unit } = attribute;
     let with_unit = |n: String| if unit.is_empty() { n } else { format!("{n} {unit}") };
     let number = int_val.map(|n| n.to_string()).or_else(|| float_val.map(|n| n.to_string())).map(with_unit);

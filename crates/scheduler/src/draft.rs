@@ -1,6 +1,6 @@
 //! Collects the scheduler's decisions and turns them into a plan.
 
-use crate::{Decision, Request, explanation::Explanation, words};
+use crate::{Decision, Request, descriptions, explanation::Explanation};
 use floe_model::{
     Deployment, DeploymentId, EvalId, EvalStatus, EvalTrigger, Evaluation, Job, Timestamp,
     alloc::{Allocation, AllocationMetric},
@@ -34,7 +34,7 @@ pub(crate) struct Draft {
 
 impl Draft {
     /// Records a failed placement of `group`. Only the first failure's metrics are kept; later ones are counted.
-    pub(crate) fn fail(&mut self, group: &str, metric: AllocationMetric) {
+    pub(crate) fn record_failure(&mut self, group: &str, metric: AllocationMetric) {
         *self.queued.entry(group.to_owned()).or_default() += 1;
         match self.failed.get_mut(group) {
             Some(first) => first.coalesced_failures += 1,
@@ -43,7 +43,7 @@ impl Draft {
     }
 
     /// Records that a feasible node lacks capacity for `group`. The exhaustion metrics are summed over all such nodes.
-    pub(crate) fn fail_on_node(&mut self, group: &str, metric: AllocationMetric) {
+    pub(crate) fn record_exhausted_node(&mut self, group: &str, metric: AllocationMetric) {
         *self.queued.entry(group.to_owned()).or_default() += 1;
         let Some(sum) = self.failed.get_mut(group) else {
             self.failed.insert(group.to_owned(), metric);
@@ -85,7 +85,7 @@ pub(crate) fn delayed(eval: &Evaluation, id: EvalId, trigger: EvalTrigger, descr
 
 /// Builds the plan, including the evaluation's outcome.
 pub(crate) fn finish(request: &Request<'_>, job: Option<&Job>, draft: Draft, ids: &mut IdSource) -> Decision {
-    let on_commit = answers(request, &draft, ids);
+    let on_commit = eval_updates(request, &draft, ids);
     let plan = Plan {
         eval_id: request.eval.id.clone(),
         based_on: request.view.index(),
@@ -103,9 +103,9 @@ pub(crate) fn finish(request: &Request<'_>, job: Option<&Job>, draft: Draft, ids
 
 /// The completed evaluation, plus a blocked one if anything is unplaced. An unblocked evaluation that still cannot place everything blocks
 /// again.
-fn answers(request: &Request<'_>, draft: &Draft, ids: &mut IdSource) -> Vec<Evaluation> {
+fn eval_updates(request: &Request<'_>, draft: &Draft, ids: &mut IdSource) -> Vec<Evaluation> {
     let eval = request.eval;
-    let mut answered = Evaluation {
+    let mut processed = Evaluation {
         status: EvalStatus::Complete,
         status_description: String::new(),
         failed_tg_allocs: draft.failed.clone(),
@@ -115,19 +115,19 @@ fn answers(request: &Request<'_>, draft: &Draft, ids: &mut IdSource) -> Vec<Eval
         ..eval.clone()
     };
     if !draft.deployment_id.is_empty() {
-        answered.deployment_id = draft.deployment_id.clone();
+        processed.deployment_id = draft.deployment_id.clone();
     }
     if draft.failed.is_empty() && !draft.waits_for_dependencies {
-        return vec![answered];
+        return vec![processed];
     }
     if was_blocked(eval) {
-        block(&mut answered, draft, request.view.index());
-        return vec![answered];
+        block(&mut processed, draft, request.view.index());
+        return vec![processed];
     }
-    let mut blocked = follow_up(eval, ids.next_uuid().into(), EvalTrigger::QueuedAllocs, words::BLOCKED);
+    let mut blocked = follow_up(eval, ids.next_uuid().into(), EvalTrigger::QueuedAllocs, descriptions::BLOCKED);
     block(&mut blocked, draft, request.view.index());
-    answered.blocked_eval = blocked.id.clone();
-    vec![answered, blocked]
+    processed.blocked_eval = blocked.id.clone();
+    vec![processed, blocked]
 }
 
 /// Whether the evaluation was blocked, even if it was marked pending when it was unblocked.
@@ -136,10 +136,10 @@ fn was_blocked(eval: &Evaluation) -> bool {
 }
 
 /// Node classes are not tracked: any cluster change after `snapshot_index` unblocks the evaluation.
-fn block(eval: &mut Evaluation, draft: &Draft, seen: u64) {
+fn block(eval: &mut Evaluation, draft: &Draft, snapshot_index: u64) {
     eval.status = EvalStatus::Blocked;
-    eval.snapshot_index = seen;
-    let description = if draft.failed.is_empty() { words::BLOCKED_BY_DEPENDENCIES } else { words::BLOCKED };
+    eval.snapshot_index = snapshot_index;
+    let description = if draft.failed.is_empty() { descriptions::BLOCKED_BY_DEPENDENCIES } else { descriptions::BLOCKED };
     description.clone_into(&mut eval.status_description);
     eval.escaped_computed_class = true;
     eval.failed_tg_allocs.clone_from(&draft.failed);
@@ -147,19 +147,19 @@ fn block(eval: &mut Evaluation, draft: &Draft, seen: u64) {
 }
 
 /// See [`crate::give_up`].
-pub(crate) fn give_up(eval: &Evaluation, wanted: &Plan, seed: (u64, u64), attempts: u32) -> Vec<Evaluation> {
+pub(crate) fn give_up(eval: &Evaluation, pending: &Plan, seed: (u64, u64), attempts: u32) -> Vec<Evaluation> {
     let id: EvalId = IdSource::new(seed).next_uuid().into();
-    let answered = wanted.on_commit.iter().find(|e| e.id == eval.id);
-    let mut queued = answered.map(|e| e.queued_allocations.clone()).unwrap_or_default();
+    let processed = pending.on_commit.iter().find(|e| e.id == eval.id);
+    let mut queued = processed.map(|e| e.queued_allocations.clone()).unwrap_or_default();
     // An existing allocation is only updated in place.
-    for placement in wanted.placements.iter().filter(|p| p.create_index == 0) {
+    for placement in pending.placements.iter().filter(|p| p.create_index == 0) {
         *queued.entry(placement.task_group.clone()).or_default() += 1;
     }
-    let mut blocked = follow_up(eval, id, EvalTrigger::MaxPlans, words::BLOCKED_BY_CONFLICTS);
+    let mut blocked = follow_up(eval, id, EvalTrigger::MaxPlans, descriptions::BLOCKED_BY_CONFLICTS);
     blocked.status = EvalStatus::Blocked;
     blocked.escaped_computed_class = true;
-    blocked.snapshot_index = wanted.based_on;
-    blocked.failed_tg_allocs = answered.map(|e| e.failed_tg_allocs.clone()).unwrap_or_default();
+    blocked.snapshot_index = pending.based_on;
+    blocked.failed_tg_allocs = processed.map(|e| e.failed_tg_allocs.clone()).unwrap_or_default();
     blocked.queued_allocations.clone_from(&queued);
     let failed = Evaluation {
         status: EvalStatus::Failed,

@@ -15,13 +15,14 @@ pub fn explain(metric: &AllocationMetric, group: &str) -> Vec<String> {
     for (datacenter, _) in metric.nodes_available.iter().filter(|(_, n)| **n == 0) {
         lines.push(format!("* No nodes are available in datacenter {datacenter:?}"));
     }
-    lines.extend(per_key(&metric.class_filtered, |class, n| format!("* Class {class:?}: {} excluded by filter", nodes(n))));
-    lines.extend(per_key(&metric.constraint_filtered, |what, n| format!("* {}: {} excluded by filter", filter(what), nodes(n))));
+    lines.extend(per_key(&metric.class_filtered, |class, n| format!("* Class {class:?}: {} excluded by filter", node_count(n))));
+    lines
+        .extend(per_key(&metric.constraint_filtered, |key, n| format!("* {}: {} excluded by filter", describe_filter(key), node_count(n))));
     if metric.nodes_exhausted > 0 {
-        lines.push(format!("* Resources exhausted on {}", nodes(metric.nodes_exhausted)));
+        lines.push(format!("* Resources exhausted on {}", node_count(metric.nodes_exhausted)));
     }
-    lines.extend(per_key(&metric.class_exhausted, |class, n| format!("* Class {class:?} exhausted on {}", nodes(n))));
-    lines.extend(per_key(&metric.dimension_exhausted, |what, n| format!("* {}", dimension(what, n))));
+    lines.extend(per_key(&metric.class_exhausted, |class, n| format!("* Class {class:?} exhausted on {}", node_count(n))));
+    lines.extend(per_key(&metric.dimension_exhausted, |key, n| format!("* {}", describe_dimension(key, n))));
     lines.extend(metric.quota_exhausted.iter().map(|quota| format!("* Quota limit hit: {quota:?}")));
     if metric.coalesced_failures > 0 {
         lines.push(format!("* {} more in the group could not be placed either", metric.coalesced_failures));
@@ -34,22 +35,22 @@ fn per_key(counts: &BTreeMap<String, u64>, line: impl Fn(&str, u64) -> String) -
 }
 
 /// Labels user-written filters as constraints; built-in reasons are self-explanatory.
-fn filter(what: &str) -> String {
-    if what.starts_with("missing ") || what.starts_with("not supported yet") {
-        format!("Nodes with {what}")
+fn describe_filter(key: &str) -> String {
+    if key.starts_with("missing ") || key.starts_with("not supported yet") {
+        format!("Nodes with {key}")
     } else {
-        format!("Constraint \"{what}\"")
+        format!("Constraint \"{key}\"")
     }
 }
 
-fn dimension(what: &str, n: u64) -> String {
-    match what.strip_prefix("ports: ") {
-        Some(which) => format!("Ports: {which} on {}", nodes(n)),
-        None => format!("Dimension {what:?} exhausted on {}", nodes(n)),
+fn describe_dimension(key: &str, n: u64) -> String {
+    match key.strip_prefix("ports: ") {
+        Some(detail) => format!("Ports: {detail} on {}", node_count(n)),
+        None => format!("Dimension {key:?} exhausted on {}", node_count(n)),
     }
 }
 
-fn nodes(n: u64) -> String {
+fn node_count(n: u64) -> String {
     if n == 1 { "1 node".to_owned() } else { format!("{n} nodes") }
 }
 
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_has_its_line() {
+    fn every_metric_field_has_a_line() {
         let metric = AllocationMetric {
             nodes_evaluated: 7,
             nodes_exhausted: 4,
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_cluster_says_so() {
+    fn empty_cluster_is_explained() {
         let metric = AllocationMetric { node_pool: "gpu".to_owned(), ..AllocationMetric::default() };
         let expected = ["* No nodes were eligible for evaluation of group \"web\"", "* No nodes are in node pool \"gpu\""];
         assert_eq!(explain(&metric, "web"), expected);

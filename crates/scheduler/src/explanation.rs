@@ -43,7 +43,7 @@ pub struct GroupChanges {
 
 /// The kind of change made to an allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ChangeKind {
     Ignore,
     Place,
     Migrate,
@@ -56,36 +56,41 @@ pub(crate) enum Step {
 
 impl Explanation {
     /// Counts `n` changes of one kind.
-    pub(crate) fn count(&mut self, group: &str, step: Step, n: u64) {
+    pub(crate) fn count(&mut self, group: &str, kind: ChangeKind, n: u64) {
         let changes = self.groups.entry(group.to_owned()).or_default();
-        let counter = match step {
-            Step::Ignore => &mut changes.ignore,
-            Step::Place => &mut changes.place,
-            Step::Migrate => &mut changes.migrate,
-            Step::Stop => &mut changes.stop,
-            Step::InPlace => &mut changes.in_place_update,
-            Step::Destructive => &mut changes.destructive_update,
-            Step::Reschedule => &mut changes.reschedule,
-            Step::Canary => &mut changes.canary,
+        let counter = match kind {
+            ChangeKind::Ignore => &mut changes.ignore,
+            ChangeKind::Place => &mut changes.place,
+            ChangeKind::Migrate => &mut changes.migrate,
+            ChangeKind::Stop => &mut changes.stop,
+            ChangeKind::InPlace => &mut changes.in_place_update,
+            ChangeKind::Destructive => &mut changes.destructive_update,
+            ChangeKind::Reschedule => &mut changes.reschedule,
+            ChangeKind::Canary => &mut changes.canary,
         };
         *counter += n;
     }
 
     /// Counts a failed placement, and the kind of change that it would have been.
-    pub(crate) fn count_unplaced(&mut self, group: &str, step: Step) {
+    pub(crate) fn count_unplaced(&mut self, group: &str, kind: ChangeKind) {
         let changes = self.groups.entry(group.to_owned()).or_default();
         changes.unplaced += 1;
-        match step {
-            Step::Migrate => changes.unplaced_migrate += 1,
-            Step::Destructive => changes.unplaced_destructive += 1,
-            Step::Ignore | Step::Place | Step::Stop | Step::InPlace | Step::Reschedule | Step::Canary => {}
+        match kind {
+            ChangeKind::Migrate => changes.unplaced_migrate += 1,
+            ChangeKind::Destructive => changes.unplaced_destructive += 1,
+            ChangeKind::Ignore
+            | ChangeKind::Place
+            | ChangeKind::Stop
+            | ChangeKind::InPlace
+            | ChangeKind::Reschedule
+            | ChangeKind::Canary => {}
         }
     }
 
     /// Adds `n` to a reason's count.
-    pub(crate) fn because(&mut self, group: &str, why: &str, n: u64) {
+    pub(crate) fn add_reason(&mut self, group: &str, reason: &str, n: u64) {
         if n > 0 {
-            *self.groups.entry(group.to_owned()).or_default().why.entry(why.to_owned()).or_default() += n;
+            *self.groups.entry(group.to_owned()).or_default().why.entry(reason.to_owned()).or_default() += n;
         }
     }
 }
@@ -131,10 +136,10 @@ impl fmt::Display for GroupChanges {
             (self.unplaced, "without a node"),
             (self.ignore, "unchanged"),
         ];
-        let said: Vec<String> = counts.iter().filter(|(n, _)| *n > 0).map(|(n, word)| format!("{n} {word}")).collect();
-        f.write_str(if said.is_empty() { "nothing to do" } else { "" })?;
-        f.write_str(&said.join(", "))?;
-        let why: Vec<String> = self.why.iter().map(|(why, n)| format!("{why}: {n}")).collect();
-        if why.is_empty() { Ok(()) } else { write!(f, " ({})", why.join("; ")) }
+        let parts: Vec<String> = counts.iter().filter(|(n, _)| *n > 0).map(|(n, label)| format!("{n} {label}")).collect();
+        f.write_str(if parts.is_empty() { "nothing to do" } else { "" })?;
+        f.write_str(&parts.join(", "))?;
+        let reasons: Vec<String> = self.why.iter().map(|(reasons, n)| format!("{reasons}: {n}")).collect();
+        if reasons.is_empty() { Ok(()) } else { write!(f, " ({})", reasons.join("; ")) }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) fn reserved_ports(node: &Node, ip: &str) -> Vec<u16> {
 }
 
 /// Why `node` cannot provide the host networks or the per-task bridge that the group needs.
-pub(crate) fn obstacle(group: &TaskGroup, node: &Node) -> Option<String> {
+pub(crate) fn filter_reason(group: &TaskGroup, node: &Node) -> Option<String> {
     if container_network::has_bridged_tasks(group) && !node.attributes.contains_key(container_network::TASK_BRIDGE) {
         return Some("missing network mode \"bridge\" for single tasks".to_owned());
     }

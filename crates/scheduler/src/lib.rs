@@ -24,12 +24,10 @@
 //! | [`explain`], [`explanation`] | human-readable descriptions of decisions |
 #![forbid(unsafe_code)]
 
-mod ask;
-mod board;
 pub mod capacity;
-mod chance;
 mod cores;
 mod dependencies;
+mod descriptions;
 mod devices;
 mod draft;
 pub mod explain;
@@ -37,17 +35,19 @@ pub mod explanation;
 mod feasible;
 mod generic;
 mod host_networks;
+mod node_cache;
 mod place;
 mod ports;
 pub mod preview;
+mod proposed;
 mod rank;
 mod reconcile;
-mod roster;
+mod resources;
+mod rng;
 mod rules;
 mod system;
 mod unblock;
 pub mod volumes;
-mod words;
 
 pub use explain::explain;
 pub use explanation::Explanation;
@@ -56,12 +56,12 @@ pub use preview::{Preview, preview};
 pub use unblock::may_unblock;
 
 use draft::Draft;
-use explanation::Step;
+use explanation::ChangeKind;
 use floe_model::{AllocClientStatus, Evaluation, Job, JobType, Timestamp};
 use floe_state::{Plan, State, ids::IdSource, plan::Stop};
+use node_cache::NodeCache;
 use place::Placer;
 use reconcile::rollout;
-use roster::Roster;
 
 /// Maximum plan attempts for one evaluation of a service job.
 pub const SERVICE_PLAN_ATTEMPTS: u32 = 5;
@@ -111,17 +111,17 @@ pub struct Decision {
 /// Keep one per worker and cluster: it assumes that two states with the same node table index have the same nodes.
 #[derive(Debug, Default)]
 pub struct Scheduler {
-    roster: Option<Roster>,
+    node_cache: Option<NodeCache>,
 }
 
 impl Scheduler {
     /// Schedules an evaluation.
     pub fn schedule(&mut self, request: Request<'_>) -> Decision {
-        let roster = match self.roster.take() {
-            Some(roster) if roster.is_current(request.view) => roster,
-            _ => Roster::new(request.view),
+        let node_cache = match self.node_cache.take() {
+            Some(node_cache) if node_cache.is_current(request.view) => node_cache,
+            _ => NodeCache::new(request.view),
         };
-        decide(&request, self.roster.insert(roster))
+        decide(&request, self.node_cache.insert(node_cache))
     }
 }
 
@@ -134,11 +134,11 @@ pub fn schedule(request: Request<'_>) -> Decision {
 ///
 /// `pending` is the plan that would be submitted now; it is not applied. Its placements count as queued, and the blocked evaluation waits
 /// for a change after the state that the plan was based on. `seed` generates the new evaluation's ID.
-pub fn give_up(eval: &Evaluation, wanted: &Plan, seed: (u64, u64)) -> Vec<Evaluation> {
-    draft::give_up(eval, wanted, seed, plan_attempts(eval.job_type))
+pub fn give_up(eval: &Evaluation, pending: &Plan, seed: (u64, u64)) -> Vec<Evaluation> {
+    draft::give_up(eval, pending, seed, plan_attempts(eval.job_type))
 }
 
-fn decide(request: &Request<'_>, roster: &mut Roster) -> Decision {
+fn decide(request: &Request<'_>, node_cache: &mut NodeCache) -> Decision {
     let mut ids = IdSource::new(request.seed);
     let job = request.view.job(&request.eval.job_key()).map(|j| &**j);
     let draft = match job.filter(|j| !j.stop) {
@@ -146,7 +146,7 @@ fn decide(request: &Request<'_>, roster: &mut Roster) -> Decision {
         // Periodic and parameterized jobs run only through their children, which have their own evaluations.
         Some(job) if job.is_template() => stop_all(request, Some(job)),
         Some(job) => {
-            let placer = Placer::new(request.view, job, request.eval, roster.candidates(job), request.seed);
+            let placer = Placer::new(request.view, job, request.eval, node_cache.candidates(job), request.seed);
             let mut draft = if job.job_type.is_system() {
                 system::run(request, job, placer, &mut ids)
             } else {
@@ -162,22 +162,22 @@ fn decide(request: &Request<'_>, roster: &mut Roster) -> Decision {
 /// Stops all allocations of a stopped or purged job.
 fn stop_all(request: &Request<'_>, job: Option<&Job>) -> Draft {
     let key = request.eval.job_key();
-    let mut draft = Draft { deployment_updates: rollout::outdated(request.view, &key, job), ..Draft::default() };
+    let mut draft = Draft { deployment_updates: rollout::cancel_outdated(request.view, &key, job), ..Draft::default() };
     for alloc in request.view.allocs_of_job(&key) {
         // A failed allocation that could still be rescheduled is stopped too, so that it stays terminal when the job is restarted.
-        let waits = alloc.client_status == AllocClientStatus::Failed && !alloc.is_server_terminal();
-        if alloc.is_terminal() && (!waits || request.eval.job_type.is_batch()) {
+        let may_reschedule = alloc.client_status == AllocClientStatus::Failed && !alloc.is_server_terminal();
+        if alloc.is_terminal() && (!may_reschedule || request.eval.job_type.is_batch()) {
             continue;
         }
-        let lost = if waits { None } else { reconcile::lost(request.view, alloc) };
+        let lost = if may_reschedule { None } else { reconcile::lost_reason(request.view, alloc) };
         draft.stops.push(Stop {
             id: alloc.id.clone(),
-            description: lost.unwrap_or(words::JOB_STOPPED).to_owned(),
+            description: lost.unwrap_or(descriptions::JOB_STOPPED).to_owned(),
             client_status: lost.map(|_| AllocClientStatus::Lost),
             ..Stop::default()
         });
-        draft.explanation.count(&alloc.task_group, Step::Stop, 1);
-        draft.explanation.because(&alloc.task_group, lost.unwrap_or(words::JOB_STOPPED), 1);
+        draft.explanation.count(&alloc.task_group, ChangeKind::Stop, 1);
+        draft.explanation.add_reason(&alloc.task_group, lost.unwrap_or(descriptions::JOB_STOPPED), 1);
     }
     draft
 }

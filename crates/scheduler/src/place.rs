@@ -5,15 +5,15 @@ mod overlap;
 mod preempt;
 
 use crate::{
-    ask,
-    board::{Board, Load},
-    chance::{Chance, Walk},
-    devices::Given,
+    devices::DeviceAssignment,
     feasible::{self, volumes},
+    node_cache::Candidates,
     ports::{self, PortConflict},
+    proposed::{NodeLoad, ProposedState},
     rank::score::{self, Scores},
-    roster::Candidates,
-    rules::{Motion, Rules, Verdict},
+    resources,
+    rng::{Permutation, Rng},
+    rules::{Feasibility, GroupRules, TallyChange},
 };
 use floe_model::{
     AllocId, Allocation, DeploymentId, Evaluation, Job, Node, NodeId,
@@ -24,8 +24,8 @@ use floe_model::{
 };
 use floe_state::{
     State,
-    fit::{CORES_ARE_HELD, DEVICES_ARE_HELD},
-    host_volumes::Seeker,
+    fit::{EXCLUSIVE_CORES, EXCLUSIVE_DEVICES},
+    host_volumes::PendingAlloc,
     plan::Stop,
 };
 use std::{
@@ -37,7 +37,7 @@ use std::{
 /// How many nodes scoring zero or less are set aside in the hope of better ones.
 const MAX_SKIPPED: usize = 3;
 /// How many node scores an allocation's metrics keep.
-const KEPT_SCORES: usize = 5;
+const MAX_NODE_SCORES: usize = 5;
 
 /// Places allocations of one job.
 pub(crate) struct Placer<'a> {
@@ -45,11 +45,11 @@ pub(crate) struct Placer<'a> {
     job: &'a Job,
     eval: &'a Evaluation,
     candidates: Candidates<'a>,
-    walk: Walk,
-    chance: Chance,
-    pub(crate) board: Board<'a>,
+    order: Permutation,
+    rng: Rng,
+    pub(crate) proposed: ProposedState<'a>,
     /// Indexed by the group's position in the job.
-    rules: Vec<Rules<'a>>,
+    rules: Vec<GroupRules<'a>>,
     /// See [`Placer::discount`].
     discounted: BTreeSet<AllocId>,
     config: SchedulerConfig,
@@ -59,7 +59,7 @@ pub(crate) struct Placer<'a> {
 
 /// A request to place one allocation.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Want {
+pub(crate) struct PlacementRequest {
     /// An earlier job version to run instead of the current one.
     pub(crate) version: Option<Arc<Job>>,
     pub(crate) is_canary: bool,
@@ -79,31 +79,31 @@ pub(crate) struct Want {
 }
 
 /// A scored node that can take the allocation.
-struct Offer<'a> {
+struct RankedNode<'a> {
     node: &'a Arc<Node>,
     ports: Vec<u16>,
-    devices: Given<'a>,
+    devices: DeviceAssignment<'a>,
     /// Task name and reserved cores.
     cores: Vec<(&'a str, Vec<u16>)>,
     scores: Scores,
-    mean: f64,
+    score: f64,
 }
 
 /// Counters collected while searching for a node.
 #[derive(Default)]
-struct Seen {
+struct SearchStats {
     evaluated: u64,
     /// Keyed by reason index.
     infeasible: BTreeMap<u16, u64>,
     /// Nodes filtered by checks specific to this allocation: `distinct_*` constraints and volume claims.
-    own: BTreeMap<Cow<'static, str>, u64>,
+    alloc_filtered: BTreeMap<Cow<'static, str>, u64>,
     exhausted: BTreeMap<Cow<'static, str>, u64>,
     classes_filtered: BTreeMap<String, u64>,
     classes_exhausted: BTreeMap<String, u64>,
 }
 
-impl Seen {
-    fn exhaust(&mut self, dimension: Cow<'static, str>, node: &Node) {
+impl SearchStats {
+    fn record_exhausted(&mut self, dimension: Cow<'static, str>, node: &Node) {
         *self.exhausted.entry(dimension).or_default() += 1;
         count_class(&mut self.classes_exhausted, node);
     }
@@ -117,39 +117,39 @@ fn count_class(classes: &mut BTreeMap<String, u64>, node: &Node) {
 
 impl<'a> Placer<'a> {
     pub(crate) fn new(view: &'a State, job: &'a Job, eval: &'a Evaluation, mut candidates: Candidates<'a>, seed: (u64, u64)) -> Self {
-        let mut chance = Chance::new(seed);
-        let mut rules: Vec<_> = job.task_groups.iter().map(|g| Rules::new(job, g, &mut candidates)).collect();
-        if view.cluster_version() < DEVICES_ARE_HELD {
-            rules.iter_mut().for_each(|r| r.requirements.devices.postpone());
+        let mut rng = Rng::new(seed);
+        let mut rules: Vec<_> = job.task_groups.iter().map(|g| GroupRules::new(job, g, &mut candidates)).collect();
+        if view.cluster_version() < EXCLUSIVE_DEVICES {
+            rules.iter_mut().for_each(|r| r.requirements.devices.require_upgrade());
         }
-        if view.cluster_version() < CORES_ARE_HELD {
-            rules.iter_mut().for_each(|r| r.requirements.cores.postpone());
+        if view.cluster_version() < EXCLUSIVE_CORES {
+            rules.iter_mut().for_each(|r| r.requirements.cores.require_upgrade());
         }
-        let walk = Walk::new(candidates.len, &mut chance);
+        let order = Permutation::new(candidates.len, &mut rng);
         let mut placer = Self {
             view,
             job,
             eval,
             candidates,
-            walk,
-            chance,
-            board: Board::new(view, &job.key()),
+            order,
+            rng,
+            proposed: ProposedState::new(view, &job.key()),
             rules,
             config: view.scheduler_config_for(job),
             discounted: BTreeSet::new(),
             failed_preemption: None,
         };
-        if placer.rules.iter().any(Rules::has_tallies) {
+        if placer.rules.iter().any(GroupRules::has_tallies) {
             for alloc in view.allocs_of_job(&job.key()).filter(|a| !a.is_terminal()) {
-                placer.note(Motion::Come, alloc);
+                placer.update_tallies(TallyChange::Add, alloc);
             }
         }
         placer
     }
 
-    fn note(&mut self, motion: Motion, alloc: &Allocation) {
+    fn update_tallies(&mut self, change: TallyChange, alloc: &Allocation) {
         if let Some(node) = self.view.node(&alloc.node_id) {
-            self.rules.iter_mut().filter(|r| r.has_tallies()).for_each(|r| r.note(motion, alloc, node));
+            self.rules.iter_mut().filter(|r| r.has_tallies()).for_each(|r| r.update_tallies(change, alloc, node));
         }
     }
 
@@ -161,84 +161,86 @@ impl<'a> Placer<'a> {
     /// Stops an allocation.
     pub(crate) fn stop(&mut self, alloc: &Allocation, stop: Stop) {
         self.recount(alloc);
-        if self.board.is_stopped(&alloc.id) {
+        if self.proposed.is_stopped(&alloc.id) {
             return;
         }
         if !alloc.is_terminal() {
-            self.note(Motion::Leave, alloc);
+            self.update_tallies(TallyChange::Remove, alloc);
         }
-        self.board.stop(alloc, stop);
+        self.proposed.stop(alloc, stop);
     }
 
     /// Reverts the last stop.
     pub(crate) fn undo_stop(&mut self, alloc: &Allocation) {
-        self.board.undo_stop(alloc);
-        let freed = self.board.freed().len();
+        self.proposed.undo_stop(alloc);
+        let freed = self.proposed.freed().len();
         for rules in &mut self.rules {
             rules.exhausted_since = rules.exhausted_since.map(|mark| mark.min(freed));
         }
         if !alloc.is_terminal() {
-            self.note(Motion::Come, alloc);
+            self.update_tallies(TallyChange::Add, alloc);
         }
     }
 
     /// Whether `node` is infeasible for the group.
-    pub(crate) fn is_left_out(&mut self, group: usize, node: &Node) -> bool {
-        let facts = &mut self.candidates.facts;
-        self.rules.get(group).is_none_or(|r| r.requirements.obstacle(node, None, facts).is_some())
+    pub(crate) fn is_infeasible(&mut self, group: usize, node: &Node) -> bool {
+        let cache = &mut self.candidates.feasibility;
+        self.rules.get(group).is_none_or(|r| r.requirements.filter_reason(node, None, cache).is_some())
     }
 
     /// Why an allocation cannot stay on `node` under the current job version; `None` if it can.
-    pub(crate) fn obstacle_to_stay(&mut self, group: usize, alloc: &Allocation, node: &Node) -> Option<String> {
+    pub(crate) fn in_place_blocker(&mut self, group: usize, alloc: &Allocation, node: &Node) -> Option<String> {
         let rules = self.rules.get(group)?;
         if !feasible::covers_datacenter(self.job, &node.datacenter) || !feasible::covers_pool(self.job, feasible::pool_of(node)) {
             return Some("its node is outside the job's datacenters and pool".to_owned());
         }
-        let of_any = rules.requirements.obstacle(node, None, self.candidates.facts);
-        let others = || self.board.volumes_of(&node.id, self.job, &alloc.id);
-        let who = Seeker { job: self.job, group: rules.spec, name: &alloc.name };
-        let own = || volumes::own_obstacle(rules.spec, &alloc.name, node).or_else(|| self.view.volume_obstacle(who, node, others));
-        if let Some(reason) = of_any.or_else(own) {
+        let group_reason = rules.requirements.filter_reason(node, None, self.candidates.feasibility);
+        let others = || self.proposed.volumes_of(&node.id, self.job, &alloc.id);
+        let requester = PendingAlloc { job: self.job, group: rules.spec, name: &alloc.name };
+        let alloc_reason = || {
+            volumes::per_alloc_filter_reason(rules.spec, &alloc.name, node).or_else(|| self.view.volume_obstacle(requester, node, others))
+        };
+        if let Some(reason) = group_reason.or_else(alloc_reason) {
             return Some(format!("its node does not fit any more: {reason}"));
         }
         // The state machine rechecks the whole node, so an in-place update must leave it within its capacity.
-        let load = self.board.load(node);
-        load.usage.check(node).err().map(|misfit| format!("its node is too small: {misfit}"))
+        let load = self.proposed.load(node);
+        load.usage.check(node).err().map(|error| format!("its node is too small: {error}"))
     }
 
     /// Places an allocation on the best node found.
     ///
     /// # Errors
     /// The search metrics, if no node fits.
-    pub(crate) fn place(&mut self, want: &Want) -> Result<(), Box<AllocationMetric>> {
-        let data = self.data_locations(want);
+    pub(crate) fn place(&mut self, request: &PlacementRequest) -> Result<(), Box<AllocationMetric>> {
+        let data = self.data_locations(request);
         let binding: Vec<_> = data.iter().filter(|data| data.is_binding).collect();
         if let Some(first) = binding.first() {
-            return self.place_with_data(want, first, &binding);
+            return self.place_with_data(request, first, &binding);
         }
-        let mut seen = Seen::default();
-        let with_data = data.iter().map(|data| data.node).find(|node| !want.avoid.contains(node));
-        let mut offers = self.preferred(with_data.or(want.prefer.as_ref()), want, &mut seen);
-        if offers.is_empty() {
-            offers = match self.rules.get(want.group).and_then(|r| r.exhausted_since) {
-                Some(mark) => self.search_freed(mark, want, &mut seen),
-                None => self.search(want, &mut seen),
+        let mut stats = SearchStats::default();
+        let with_data = data.iter().map(|data| data.node).find(|node| !request.avoid.contains(node));
+        let mut options = self.rank_preferred(with_data.or(request.prefer.as_ref()), request, &mut stats);
+        if options.is_empty() {
+            options = match self.rules.get(request.group).and_then(|r| r.exhausted_since) {
+                Some(mark) => self.search_freed(mark, request, &mut stats),
+                None => self.search(request, &mut stats),
             };
         }
-        if offers.is_empty() && !want.is_optional && self.preempt_anywhere(want) {
+        if options.is_empty() && !request.is_optional && self.preempt_anywhere(request) {
             return Ok(());
         }
         // The first node in seeded order wins ties.
-        let best = (0..offers.len()).reduce(|best, i| if mean(&offers, i) > mean(&offers, best) { i } else { best });
-        let mut metric = self.metric(want.group, seen);
-        let Some(best) = best.map(|i| offers.swap_remove(i)) else {
+        let best = (0..options.len()).reduce(|best, i| if score_at(&options, i) > score_at(&options, best) { i } else { best });
+        let mut metric = self.metric(request.group, stats);
+        let Some(best) = best.map(|i| options.swap_remove(i)) else {
             if self.candidates.unhealthy > 0 {
                 metric.constraint_filtered.insert("missing disk space (see floe node status)".to_owned(), self.candidates.unhealthy);
             }
             return Err(Box::new(metric));
         };
-        metric.score_meta_data = score_meta(&best, &offers);
-        self.commit(want, &best, metric);
+        metric.score_meta_data = score_meta(&best, &options);
+        self.commit(request, &best, metric);
         Ok(())
     }
 
@@ -246,51 +248,52 @@ impl<'a> Placer<'a> {
     ///
     /// # Errors
     /// If the node is infeasible for the group, or lacks capacity.
-    pub(crate) fn place_on(&mut self, position: usize, want: &Want) -> Result<(), Rejection> {
-        let Some(node) = self.candidates.get(position) else { return Err(Rejection::NotMeant("node".to_owned())) };
-        let mut seen = Seen::default();
-        match self.offer(position, node, want, &mut seen) {
-            Some(offer) => {
-                let mut metric = self.metric(want.group, seen);
-                metric.score_meta_data = score_meta(&offer, &[]);
-                self.commit(want, &offer, metric);
+    pub(crate) fn place_on(&mut self, position: usize, request: &PlacementRequest) -> Result<(), Rejection> {
+        let Some(node) = self.candidates.get(position) else { return Err(Rejection::Infeasible("node".to_owned())) };
+        let mut stats = SearchStats::default();
+        match self.rank_node(position, node, request, &mut stats) {
+            Some(ranked) => {
+                let mut metric = self.metric(request.group, stats);
+                metric.score_meta_data = score_meta(&ranked, &[]);
+                self.commit(request, &ranked, metric);
                 Ok(())
             }
-            None if seen.exhausted.is_empty() => {
-                let reason = self.metric(want.group, seen).constraint_filtered.into_keys().next();
-                Err(Rejection::NotMeant(reason.unwrap_or_default()))
+            None if stats.exhausted.is_empty() => {
+                let reason = self.metric(request.group, stats).constraint_filtered.into_keys().next();
+                Err(Rejection::Infeasible(reason.unwrap_or_default()))
             }
-            None if self.preempt(position..position + 1, want) => Ok(()),
-            None => Err(Rejection::NoRoom(Box::new(self.metric(want.group, seen)))),
+            None if self.preempt(position..position + 1, request) => Ok(()),
+            None => Err(Rejection::Exhausted(Box::new(self.metric(request.group, stats)))),
         }
     }
 
     /// Ranks the node that holds the predecessor's data, if the allocation fits there.
-    fn preferred(&mut self, node: Option<&NodeId>, want: &Want, seen: &mut Seen) -> Vec<Offer<'a>> {
+    fn rank_preferred(&mut self, node: Option<&NodeId>, request: &PlacementRequest, stats: &mut SearchStats) -> Vec<RankedNode<'a>> {
         let Some(position) = node.and_then(|id| self.candidates.position(id)) else { return Vec::new() };
-        self.candidates.get(position).and_then(|node| self.offer(position, node, want, seen)).into_iter().collect()
+        self.candidates.get(position).and_then(|node| self.rank_node(position, node, request, stats)).into_iter().collect()
     }
 
-    fn search(&mut self, want: &Want, seen: &mut Seen) -> Vec<Offer<'a>> {
+    fn search(&mut self, request: &PlacementRequest, stats: &mut SearchStats) -> Vec<RankedNode<'a>> {
         let nodes = self.candidates.len;
-        let limit = self.rules.get(want.group).map_or(0, |r| r.candidate_limit(self.job.job_type, nodes, self.config.node_limit));
+        let limit = self.rules.get(request.group).map_or(0, |r| r.candidate_limit(self.job.job_type, nodes, self.config.node_limit));
         let (mut found, mut skipped) = (Vec::new(), Vec::new());
         for _ in 0..nodes {
             if found.len() >= limit {
                 break;
             }
-            let Some(position) = self.walk.next() else { break };
+            let Some(position) = self.order.next() else { break };
             let Some(node) = self.candidates.get(position) else { continue };
-            match self.offer(position, node, want, seen) {
-                Some(offer) if offer.mean <= 0.0 && skipped.len() < MAX_SKIPPED => skipped.push(offer),
-                Some(offer) => found.push(offer),
+            match self.rank_node(position, node, request, stats) {
+                Some(ranked) if ranked.score <= 0.0 && skipped.len() < MAX_SKIPPED => skipped.push(ranked),
+                Some(ranked) => found.push(ranked),
                 None => {}
             }
         }
         let missing = limit.saturating_sub(found.len());
         found.extend(skipped.into_iter().take(missing));
-        let mark = self.board.freed().len();
-        if let Some(rules) = self.rules.get_mut(want.group).filter(|r| found.is_empty() && !r.has_properties() && !volumes::are_own(r.spec))
+        let mark = self.proposed.freed().len();
+        if let Some(rules) =
+            self.rules.get_mut(request.group).filter(|r| found.is_empty() && !r.has_distinct_property() && !volumes::vary_per_alloc(r.spec))
         {
             rules.exhausted_since = Some(mark);
         }
@@ -298,42 +301,51 @@ impl<'a> Placer<'a> {
     }
 
     /// Searches only the nodes where capacity was freed since a full search failed.
-    fn search_freed(&mut self, mark: usize, want: &Want, seen: &mut Seen) -> Vec<Offer<'a>> {
-        let freed: BTreeSet<NodeId> = self.board.freed().iter().skip(mark).cloned().collect();
+    fn search_freed(&mut self, mark: usize, request: &PlacementRequest, stats: &mut SearchStats) -> Vec<RankedNode<'a>> {
+        let freed: BTreeSet<NodeId> = self.proposed.freed().iter().skip(mark).cloned().collect();
         let positions: Vec<usize> = freed.iter().filter_map(|id| self.candidates.position(id)).collect();
         let node = |p: usize| self.candidates.get(p).map(|n| (p, n));
         let nodes: Vec<_> = positions.into_iter().filter_map(node).collect();
-        nodes.into_iter().filter_map(|(p, node)| self.offer(p, node, want, seen)).collect()
+        nodes.into_iter().filter_map(|(p, node)| self.rank_node(p, node, request, stats)).collect()
     }
 
     /// Checks and scores the node at `position`; `None` if the allocation does not fit.
-    fn offer(&mut self, position: usize, node: &'a Arc<Node>, want: &Want, seen: &mut Seen) -> Option<Offer<'a>> {
-        seen.evaluated += 1;
-        let rules = self.rules.get_mut(want.group)?;
-        if let Verdict::Infeasible(reason) = rules.verdict(position, node, &mut self.candidates) {
-            *seen.infeasible.entry(reason).or_default() += 1;
-            count_class(&mut seen.classes_filtered, node);
+    fn rank_node(
+        &mut self,
+        position: usize,
+        node: &'a Arc<Node>,
+        request: &PlacementRequest,
+        stats: &mut SearchStats,
+    ) -> Option<RankedNode<'a>> {
+        stats.evaluated += 1;
+        let rules = self.rules.get_mut(request.group)?;
+        if let Feasibility::Infeasible(reason) = rules.feasibility(position, node, &mut self.candidates) {
+            *stats.infeasible.entry(reason).or_default() += 1;
+            count_class(&mut stats.classes_filtered, node);
             return None;
         }
-        let load = self.board.load(node);
-        let others = || self.board.volumes_of(&node.id, self.job, &want.id);
-        let who = Seeker { job: self.job, group: rules.spec, name: &want.name };
-        let volume =
-            || volumes::own_obstacle(rules.spec, &want.name, node).or_else(|| self.view.volume_obstacle(who, node, others)).map(Cow::Owned);
-        let csi = || self.board.csi_obstacle(who, node).map(Cow::Owned);
-        if let Some(reason) = rules.sibling_obstacle(node, load).or_else(volume).or_else(csi) {
-            *seen.own.entry(reason).or_default() += 1;
-            count_class(&mut seen.classes_filtered, node);
+        let load = self.proposed.load(node);
+        let others = || self.proposed.volumes_of(&node.id, self.job, &request.id);
+        let requester = PendingAlloc { job: self.job, group: rules.spec, name: &request.name };
+        let volume = || {
+            volumes::per_alloc_filter_reason(rules.spec, &request.name, node)
+                .or_else(|| self.view.volume_obstacle(requester, node, others))
+                .map(Cow::Owned)
+        };
+        let csi = || self.proposed.csi_filter_reason(requester, node).map(Cow::Owned);
+        if let Some(reason) = rules.distinct_filter_reason(node, load).or_else(volume).or_else(csi) {
+            *stats.alloc_filtered.entry(reason).or_default() += 1;
+            count_class(&mut stats.classes_filtered, node);
             return None;
         }
-        let used = load.usage.amounts().plus(rules.ask).plus(rules.requirements.cores.amounts(node));
+        let used = load.usage.amounts().plus(rules.requested).plus(rules.requirements.cores.amounts(node));
         let devices = || rules.requirements.devices.assign(node, load.usage).map_err(Cow::Owned);
         let cores = rules.requirements.cores.assign(node, load.usage).ok_or(Cow::Borrowed("cores"));
-        let room = cores.and_then(|cores| Ok((cores, room(node, load, used, rules.spec.network(), &mut self.chance)?, devices()?)));
-        let (cores, ports, devices) = match room {
-            Ok(room) => room,
+        let fit = cores.and_then(|cores| Ok((cores, check_fit(node, load, used, rules.spec.network(), &mut self.rng)?, devices()?)));
+        let (cores, ports, devices) = match fit {
+            Ok(fit) => fit,
             Err(dimension) => {
-                seen.exhaust(dimension, node);
+                stats.record_exhausted(dimension, node);
                 return None;
             }
         };
@@ -343,73 +355,73 @@ impl<'a> Placer<'a> {
                 SchedulerAlgorithm::Spread => 1.0 - score::binpack(used, node.capacity()),
             },
             anti_affinity: score::anti_affinity(load.siblings(&rules.spec.name), rules.spec.count()),
-            reschedule_penalty: want.avoid.contains(&node.id).then_some(-1.0),
+            reschedule_penalty: request.avoid.contains(&node.id).then_some(-1.0),
             affinity: rules.affinity(node),
             devices: devices.affinity,
             spread: rules.spreads.score(node),
         };
-        Some(Offer { node, ports, devices, cores, scores, mean: scores.mean() })
+        Some(RankedNode { node, ports, devices, cores, scores, score: scores.mean() })
     }
 
-    fn metric(&self, group: usize, seen: Seen) -> AllocationMetric {
+    fn metric(&self, group: usize, stats: SearchStats) -> AllocationMetric {
         let mut metric = self.candidates.metric.clone();
-        metric.nodes_evaluated = seen.evaluated;
-        metric.nodes_filtered = seen.infeasible.values().sum::<u64>() + seen.own.values().sum::<u64>();
-        metric.nodes_exhausted = seen.exhausted.values().sum();
-        for (reason, n) in seen.infeasible {
-            let words = self.rules.get(group).map_or("constraint", |r| r.reason(reason));
-            metric.constraint_filtered.insert(words.to_owned(), n);
+        metric.nodes_evaluated = stats.evaluated;
+        metric.nodes_filtered = stats.infeasible.values().sum::<u64>() + stats.alloc_filtered.values().sum::<u64>();
+        metric.nodes_exhausted = stats.exhausted.values().sum();
+        for (reason, n) in stats.infeasible {
+            let message = self.rules.get(group).map_or("constraint", |r| r.reason(reason));
+            metric.constraint_filtered.insert(message.to_owned(), n);
         }
-        metric.constraint_filtered.extend(seen.own.into_iter().map(|(k, n)| (k.into_owned(), n)));
-        metric.dimension_exhausted = seen.exhausted.into_iter().map(|(k, n)| (k.into_owned(), n)).collect();
-        metric.class_filtered = seen.classes_filtered;
-        metric.class_exhausted = seen.classes_exhausted;
+        metric.constraint_filtered.extend(stats.alloc_filtered.into_iter().map(|(k, n)| (k.into_owned(), n)));
+        metric.dimension_exhausted = stats.exhausted.into_iter().map(|(k, n)| (k.into_owned(), n)).collect();
+        metric.class_filtered = stats.classes_filtered;
+        metric.class_exhausted = stats.classes_exhausted;
         metric
     }
 
-    fn commit(&mut self, want: &Want, offer: &Offer<'_>, metrics: AllocationMetric) {
-        let Some(spec) = self.rules.get(want.group).map(|r| r.spec) else { return };
-        let node = offer.node;
-        let mut held = ask::resources(spec, node);
+    fn commit(&mut self, request: &PlacementRequest, ranked: &RankedNode<'_>, metrics: AllocationMetric) {
+        let Some(spec) = self.rules.get(request.group).map(|r| r.spec) else { return };
+        let node = ranked.node;
+        let mut allocated = resources::allocated(spec, node);
         if !self.config.memory_oversubscription {
-            held.tasks.values_mut().for_each(|task| task.memory.memory_max_mb = 0);
+            allocated.tasks.values_mut().for_each(|task| task.memory.memory_max_mb = 0);
         }
         if let Some(network) = spec.network() {
-            let (mappings, given) = ports::mappings(network, node, &offer.ports);
-            held.shared.ports = mappings;
-            held.shared.networks = vec![given];
+            let (mappings, assigned) = ports::mappings(network, node, &ranked.ports);
+            allocated.shared.ports = mappings;
+            allocated.shared.networks = vec![assigned];
         }
-        for (task, device) in &offer.devices.devices {
-            if let Some(task) = held.tasks.get_mut(*task) {
+        for (task, device) in &ranked.devices.devices {
+            if let Some(task) = allocated.tasks.get_mut(*task) {
                 task.devices.push(device.clone());
             }
         }
-        for (task, cores) in &offer.cores {
-            if let Some(task) = held.tasks.get_mut(*task) {
+        for (task, cores) in &ranked.cores {
+            if let Some(task) = allocated.tasks.get_mut(*task) {
                 task.cpu.reserved_cores.clone_from(cores);
             }
         }
         let alloc = Allocation {
-            id: want.id.clone(),
+            id: request.id.clone(),
             namespace: self.job.namespace.clone(),
             eval_id: self.eval.id.clone(),
-            name: want.name.clone(),
+            name: request.name.clone(),
             node_id: node.id.clone(),
             node_name: node.name.clone(),
             job_id: self.job.id.clone(),
             task_group: spec.name.clone(),
-            allocated_resources: held,
+            allocated_resources: allocated,
             metrics,
-            job: want.version.clone(),
-            deployment_id: want.deployment.clone(),
-            deployment_status: want.is_canary.then(|| AllocDeploymentStatus { canary: true, ..AllocDeploymentStatus::default() }),
-            previous_allocation: want.previous.clone(),
-            reschedule_tracker: want.tracker.clone(),
-            desired_description: self.describe_missing_data(want, node),
+            job: request.version.clone(),
+            deployment_id: request.deployment.clone(),
+            deployment_status: request.is_canary.then(|| AllocDeploymentStatus { canary: true, ..AllocDeploymentStatus::default() }),
+            previous_allocation: request.previous.clone(),
+            reschedule_tracker: request.tracker.clone(),
+            desired_description: self.describe_missing_data(request, node),
             ..Allocation::default()
         };
-        self.note(Motion::Come, &alloc);
-        self.board.place(alloc);
+        self.update_tallies(TallyChange::Add, &alloc);
+        self.proposed.place(alloc);
     }
 }
 
@@ -417,18 +429,18 @@ impl<'a> Placer<'a> {
 #[derive(Debug)]
 pub(crate) enum Rejection {
     /// The node is infeasible for this reason.
-    NotMeant(String),
+    Infeasible(String),
     /// The node is feasible but full.
-    NoRoom(Box<AllocationMetric>),
+    Exhausted(Box<AllocationMetric>),
 }
 
 /// Checks that one more allocation fits on the node, and assigns its ports. Mirrors [`floe_state::fit::Usage::check`].
-fn room(
+fn check_fit(
     node: &Node,
-    load: Load<'_>,
+    load: NodeLoad<'_>,
     used: Amounts,
     network: Option<&NetworkResource>,
-    chance: &mut Chance,
+    rng: &mut Rng,
 ) -> Result<Vec<u16>, Cow<'static, str>> {
     if let Some(dimension) = used.exceeds(node.capacity()) {
         return Err(Cow::Borrowed(dimension));
@@ -436,22 +448,22 @@ fn room(
     if usize::try_from(node.node_max_allocs).is_ok_and(|max| max > 0 && load.usage.count() >= max) {
         return Err(Cow::Borrowed("allocations"));
     }
-    if let Some(misfit) = load.usage.conflict() {
-        return Err(Cow::Owned(format!("ports: {misfit}")));
+    if let Some(error) = load.usage.conflict() {
+        return Err(Cow::Owned(format!("ports: {error}")));
     }
     match network {
         None => Ok(Vec::new()),
-        Some(network) => ports::assign(network, node, load.usage, chance).map_err(|PortConflict(words)| Cow::Owned(words)),
+        Some(network) => ports::assign(network, node, load.usage, rng).map_err(|PortConflict(message)| Cow::Owned(message)),
     }
 }
 
-fn mean(offers: &[Offer<'_>], i: usize) -> f64 {
-    offers.get(i).map_or(f64::NEG_INFINITY, |o| o.mean)
+fn score_at(options: &[RankedNode<'_>], i: usize) -> f64 {
+    options.get(i).map_or(f64::NEG_INFINITY, |o| o.score)
 }
 
 /// The scores of the chosen node and of the runners-up.
-fn score_meta(best: &Offer<'_>, others: &[Offer<'_>]) -> Vec<floe_model::alloc::NodeScoreMeta> {
-    let mut rest: Vec<&Offer<'_>> = others.iter().collect();
-    rest.sort_by(|a, b| b.mean.total_cmp(&a.mean).then_with(|| a.node.id.cmp(&b.node.id)));
-    std::iter::once(best).chain(rest).take(KEPT_SCORES).map(|o| o.scores.meta(&o.node.id)).collect()
+fn score_meta(best: &RankedNode<'_>, others: &[RankedNode<'_>]) -> Vec<floe_model::alloc::NodeScoreMeta> {
+    let mut rest: Vec<&RankedNode<'_>> = others.iter().collect();
+    rest.sort_by(|a, b| b.score.total_cmp(&a.score).then_with(|| a.node.id.cmp(&b.node.id)));
+    std::iter::once(best).chain(rest).take(MAX_NODE_SCORES).map(|o| o.scores.meta(&o.node.id)).collect()
 }

@@ -1,6 +1,6 @@
 //! Host port assignment: checks static ports and picks dynamic ones from the node's range.
 
-use crate::{chance::Chance, host_networks};
+use crate::{host_networks, rng::Rng};
 use floe_model::{
     Node, host_network,
     network::{DEFAULT_HOST_NETWORK, NetworkResource, Port, PortMapping},
@@ -27,7 +27,7 @@ fn ip_of<'a>(port: &Port, node: &'a Node) -> &'a str {
 ///
 /// # Errors
 /// Names the port that cannot be assigned.
-pub(crate) fn assign(network: &NetworkResource, node: &Node, usage: &Usage, chance: &mut Chance) -> Result<Vec<u16>, PortConflict> {
+pub(crate) fn assign(network: &NetworkResource, node: &Node, usage: &Usage, rng: &mut Rng) -> Result<Vec<u16>, PortConflict> {
     let mut chosen: Vec<(u16, &str)> = Vec::new();
     for port in &network.reserved_ports {
         let ip = ip_of(port, node);
@@ -42,12 +42,12 @@ pub(crate) fn assign(network: &NetworkResource, node: &Node, usage: &Usage, chan
         }
         chosen.push((number, ip));
     }
-    let fixed: Vec<u16> = network.reserved_ports.iter().filter_map(|p| u16::try_from(p.value).ok()).collect();
+    let static_ports: Vec<u16> = network.reserved_ports.iter().filter_map(|p| u16::try_from(p.value).ok()).collect();
     for port in &network.dynamic_ports {
         let ip = ip_of(port, node);
         let reserved = host_networks::reserved_ports(node, ip);
-        let free = |n: u16| !fixed.contains(&n) && reserved.binary_search(&n).is_err() && !is_taken(usage, &chosen, n, ip);
-        let number = draw(node.dynamic_port_range(), free, chance)
+        let is_free = |n: u16| !static_ports.contains(&n) && reserved.binary_search(&n).is_err() && !is_taken(usage, &chosen, n, ip);
+        let number = pick_dynamic_port(node.dynamic_port_range(), is_free, rng)
             .ok_or_else(|| PortConflict(format!("ports: no dynamic port left ({})", port.label)))?;
         chosen.push((number, ip));
     }
@@ -59,23 +59,23 @@ fn is_taken(usage: &Usage, chosen: &[(u16, &str)], port: u16, ip: &str) -> bool 
     usage.holder_of(port, ip).is_some() || chosen.iter().any(clash)
 }
 
-fn draw((first, last): (u16, u16), free: impl Fn(u16) -> bool, chance: &mut Chance) -> Option<u16> {
+fn pick_dynamic_port((first, last): (u16, u16), is_free: impl Fn(u16) -> bool, rng: &mut Rng) -> Option<u16> {
     let size = usize::from(last.checked_sub(first)?) + 1;
     let pick = |offset: usize| u16::try_from(usize::from(first) + offset).ok();
     for _ in 0..RANDOM_TRIES {
-        if let Some(port) = pick(chance.below(size)).filter(|p| free(*p)) {
+        if let Some(port) = pick(rng.below(size)).filter(|p| is_free(*p)) {
             return Some(port);
         }
     }
-    (first..=last).find(|p| free(*p))
+    (first..=last).find(|p| is_free(*p))
 }
 
 /// The port mappings for the `numbers` from [`assign`], and the group's network with those numbers filled in.
 pub(crate) fn mappings(network: &NetworkResource, node: &Node, numbers: &[u16]) -> (Vec<PortMapping>, NetworkResource) {
-    let mut given = network.clone();
-    default_ip(node).clone_into(&mut given.ip);
+    let mut assigned = network.clone();
+    default_ip(node).clone_into(&mut assigned.ip);
     let mut mappings = Vec::with_capacity(numbers.len());
-    for (port, number) in given.reserved_ports.iter_mut().chain(&mut given.dynamic_ports).zip(numbers) {
+    for (port, number) in assigned.reserved_ports.iter_mut().chain(&mut assigned.dynamic_ports).zip(numbers) {
         port.value = i64::from(*number);
         // Both 0 and -1 mean the host port.
         if port.to <= 0 {
@@ -85,7 +85,7 @@ pub(crate) fn mappings(network: &NetworkResource, node: &Node, numbers: &[u16]) 
         port.host_network = host_networks::name(port, node).to_owned();
         mappings.push(PortMapping { label: port.label.clone(), value: port.value, to: port.to, host_ip });
     }
-    (mappings, given)
+    (mappings, assigned)
 }
 
 #[cfg(test)]
@@ -106,11 +106,11 @@ mod tests {
         Port { label: label.to_owned(), value, to, ..Port::default() }
     }
 
-    fn network(fixed: &[Port], dynamic: &[Port]) -> NetworkResource {
-        NetworkResource { reserved_ports: fixed.to_vec(), dynamic_ports: dynamic.to_vec(), ..NetworkResource::default() }
+    fn network(static_ports: &[Port], dynamic: &[Port]) -> NetworkResource {
+        NetworkResource { reserved_ports: static_ports.to_vec(), dynamic_ports: dynamic.to_vec(), ..NetworkResource::default() }
     }
 
-    fn holding(ports: &[i64]) -> Usage {
+    fn usage_with_ports(ports: &[i64]) -> Usage {
         let mut alloc = Allocation { id: "other".into(), ..Allocation::default() };
         alloc.allocated_resources.shared.ports =
             ports.iter().map(|p| PortMapping { value: *p, host_ip: "10.0.0.1".to_owned(), ..PortMapping::default() }).collect();
@@ -119,37 +119,37 @@ mod tests {
         usage
     }
 
-    fn chance() -> Chance {
-        Chance::new((1, 2))
+    fn rng() -> Rng {
+        Rng::new((1, 2))
     }
 
     #[test]
-    fn fixed_ports_are_given_when_free() {
-        let wanted = network(&[port("http", 80, 0)], &[]);
-        assert_eq!(assign(&wanted, &node(1, 2), &Usage::default(), &mut chance()), Ok(vec![80]));
-        let conflict = assign(&wanted, &node(1, 2), &holding(&[80]), &mut chance()).unwrap_err();
+    fn static_ports_are_assigned_when_free() {
+        let requested = network(&[port("http", 80, 0)], &[]);
+        assert_eq!(assign(&requested, &node(1, 2), &Usage::default(), &mut rng()), Ok(vec![80]));
+        let conflict = assign(&requested, &node(1, 2), &usage_with_ports(&[80]), &mut rng()).unwrap_err();
         assert_eq!(conflict.0, "ports: 80 (http) in use");
-        let odd = network(&[port("x", 70_000, 0)], &[]);
-        assert_eq!(assign(&odd, &node(1, 2), &Usage::default(), &mut chance()).unwrap_err().0, "ports: 70000 (x) is not a valid port");
+        let invalid = network(&[port("x", 70_000, 0)], &[]);
+        assert_eq!(assign(&invalid, &node(1, 2), &Usage::default(), &mut rng()).unwrap_err().0, "ports: 70000 (x) is not a valid port");
         let twice = network(&[port("a", 80, 0), port("b", 80, 0)], &[]);
-        assert_eq!(assign(&twice, &node(1, 2), &Usage::default(), &mut chance()).unwrap_err().0, "ports: 80 (b) in use");
+        assert_eq!(assign(&twice, &node(1, 2), &Usage::default(), &mut rng()).unwrap_err().0, "ports: 80 (b) in use");
     }
 
     #[test]
-    fn dynamic_ports_fill_the_range_to_the_last_one_and_not_past_it() {
-        let wanted = network(&[], &[port("a", 0, 0), port("b", 0, 0)]);
-        let mut got = assign(&wanted, &node(100, 103), &holding(&[100, 102]), &mut chance()).unwrap();
+    fn dynamic_ports_use_exactly_the_range() {
+        let requested = network(&[], &[port("a", 0, 0), port("b", 0, 0)]);
+        let mut got = assign(&requested, &node(100, 103), &usage_with_ports(&[100, 102]), &mut rng()).unwrap();
         got.sort_unstable();
         assert_eq!(got, [101, 103]);
-        let conflict = assign(&wanted, &node(100, 103), &holding(&[100, 101, 102]), &mut chance()).unwrap_err();
+        let conflict = assign(&requested, &node(100, 103), &usage_with_ports(&[100, 101, 102]), &mut rng()).unwrap_err();
         assert_eq!(conflict.0, "ports: no dynamic port left (b)");
-        assert!(assign(&wanted, &node(103, 100), &Usage::default(), &mut chance()).is_err());
+        assert!(assign(&requested, &node(103, 100), &Usage::default(), &mut rng()).is_err());
     }
 
     #[test]
-    fn dynamic_ports_avoid_the_groups_own_fixed_ones() {
-        let wanted = network(&[port("a", 100, 0)], &[port("b", 0, 0)]);
-        assert_eq!(assign(&wanted, &node(100, 101), &Usage::default(), &mut chance()), Ok(vec![100, 101]));
+    fn dynamic_ports_avoid_the_groups_static_ports() {
+        let requested = network(&[port("a", 100, 0)], &[port("b", 0, 0)]);
+        assert_eq!(assign(&requested, &node(100, 101), &Usage::default(), &mut rng()), Ok(vec![100, 101]));
     }
 
     #[test]
@@ -160,26 +160,26 @@ mod tests {
         n.attributes.insert(host_network::address_attribute("public"), "203.0.113.1".to_owned());
         n.meta.insert("edge".to_owned(), "public".to_owned());
         let public = |label, value| Port { host_network: "${meta.edge}".to_owned(), ..port(label, value, 0) };
-        let wanted = network(&[public("a", 80), port("b", 22, 0)], &[public("c", 0)]);
-        assert_eq!(assign(&wanted, &n, &holding(&[80, 103]), &mut chance()), Ok(vec![80, 22, 103]));
-        let (mapped, given) = mappings(&wanted, &n, &[80, 22, 103]);
+        let requested = network(&[public("a", 80), port("b", 22, 0)], &[public("c", 0)]);
+        assert_eq!(assign(&requested, &n, &usage_with_ports(&[80, 103]), &mut rng()), Ok(vec![80, 22, 103]));
+        let (mapped, assigned) = mappings(&requested, &n, &[80, 22, 103]);
         assert_eq!(mapped.iter().map(|m| m.host_ip.as_str()).collect::<Vec<_>>(), ["203.0.113.1", "10.0.0.1", "203.0.113.1"]);
-        assert_eq!(given.reserved_ports[0].host_network, "public");
-        let conflict = assign(&network(&[public("ssh", 22)], &[]), &n, &Usage::default(), &mut chance()).unwrap_err();
+        assert_eq!(assigned.reserved_ports[0].host_network, "public");
+        let conflict = assign(&network(&[public("ssh", 22)], &[]), &n, &Usage::default(), &mut rng()).unwrap_err();
         assert_eq!(conflict.0, "ports: 22 (ssh) reserved in host network \"public\"");
     }
 
     #[test]
-    fn mappings_say_where_a_port_leads() {
-        let wanted = network(&[port("a", 8080, 80)], &[port("b", 0, 0), port("c", 0, -1)]);
-        let (mappings, given) = mappings(&wanted, &node(1, 2), &[8080, 21_000, 22_000]);
-        let seen: Vec<_> = mappings.iter().map(|m| (m.label.as_str(), m.value, m.to, m.host_ip.as_str())).collect();
-        assert_eq!(seen, [("a", 8080, 80, "10.0.0.1"), ("b", 21_000, 21_000, "10.0.0.1"), ("c", 22_000, 22_000, "10.0.0.1")]);
-        assert_eq!((given.ip.as_str(), given.dynamic_ports[1].value), ("10.0.0.1", 22_000));
+    fn mappings_resolve_target_ports() {
+        let requested = network(&[port("a", 8080, 80)], &[port("b", 0, 0), port("c", 0, -1)]);
+        let (mappings, assigned) = mappings(&requested, &node(1, 2), &[8080, 21_000, 22_000]);
+        let actual: Vec<_> = mappings.iter().map(|m| (m.label.as_str(), m.value, m.to, m.host_ip.as_str())).collect();
+        assert_eq!(actual, [("a", 8080, 80, "10.0.0.1"), ("b", 21_000, 21_000, "10.0.0.1"), ("c", 22_000, 22_000, "10.0.0.1")]);
+        assert_eq!((assigned.ip.as_str(), assigned.dynamic_ports[1].value), ("10.0.0.1", 22_000));
     }
 
     #[test]
-    fn the_address_is_the_host_networks_own_before_the_attribute() {
+    fn default_ip_prefers_the_host_network_over_the_attribute() {
         let mut n = node(1, 2);
         assert_eq!(default_ip(&n), "10.0.0.1");
         n.node_resources.networks.push(NetworkResource {

@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, sync::Arc};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Preview {
     /// The currently registered job.
-    pub present: Option<Arc<Job>>,
+    pub current: Option<Arc<Job>>,
     /// The job after registration, with scaled counts preserved.
     pub registered: Option<Arc<Job>>,
     /// What the scheduler would do, by group.
@@ -43,28 +43,28 @@ pub struct Preview {
 /// # Errors
 /// If the state would refuse the registration.
 pub fn preview(view: &State, job: &Job, now: Timestamp, seed: (u64, u64)) -> Result<Preview, Refusal> {
-    let present = view.job(&job.key()).cloned();
+    let current = view.job(&job.key()).cloned();
     let mut copy = view.clone();
     let request = RegisterJob { job: Box::new(job.clone()), submission: None, enforce_index: None, eval_priority: None };
     // The entry gets a different seed than the scheduler, so that their IDs differ.
     let entry = Entry { stamp: Stamp { now, seed: (!seed.0, seed.1) }, command: Command::RegisterJob(request) };
     let eval_id = match copy.apply(view.log_index().saturating_add(1), &entry).outcome {
-        Outcome::Refused(why) => return Err(why),
+        Outcome::Refused(refusal) => return Err(refusal),
         Outcome::Job { eval_id, .. } => eval_id,
         _ => EvalId::default(),
     };
     let registered = copy.job(&job.key()).cloned();
-    let jobs = Preview { present, registered, ..Preview::default() };
+    let preview = Preview { current, registered, ..Preview::default() };
     // Periodic and parameterized jobs get no evaluation; only their children do.
-    let Some(eval) = copy.eval(&eval_id) else { return Ok(jobs) };
-    Ok(jobs.with(eval, schedule(Request { view: &copy, eval, now, seed })))
+    let Some(eval) = copy.eval(&eval_id) else { return Ok(preview) };
+    Ok(preview.with_decision(eval, schedule(Request { view: &copy, eval, now, seed })))
 }
 
 impl Preview {
-    fn with(self, eval: &Evaluation, decision: Decision) -> Self {
+    fn with_decision(self, eval: &Evaluation, decision: Decision) -> Self {
         let Decision { plan, explanation } = decision;
-        let (answered, others): (Vec<_>, Vec<_>) = plan.on_commit.into_iter().partition(|e| e.id == eval.id);
-        let failed = answered.into_iter().next().map(|e| e.failed_tg_allocs).unwrap_or_default();
+        let (processed, others): (Vec<_>, Vec<_>) = plan.on_commit.into_iter().partition(|e| e.id == eval.id);
+        let failed = processed.into_iter().next().map(|e| e.failed_tg_allocs).unwrap_or_default();
         let mut preempted: BTreeMap<String, Vec<_>> = BTreeMap::new();
         let placed: Vec<_> = plan.placements.into_iter().filter(|alloc| alloc.create_index == 0).collect();
         for new in placed.iter().filter(|alloc| !alloc.preempted_allocations.is_empty()) {
@@ -85,10 +85,10 @@ impl Preview {
 
     /// The diff from the current job to the new one, annotated with the scheduling effects.
     pub fn diff(&self) -> JobDiff {
-        let mut found = diff(self.present.as_deref(), self.registered.as_deref());
+        let mut job_diff = diff(self.current.as_deref(), self.registered.as_deref());
         if let Some(job) = &self.registered {
-            annotate(&mut found, self.present.as_deref(), job, &self.desired());
+            annotate(&mut job_diff, self.current.as_deref(), job, &self.desired());
         }
-        found
+        job_diff
     }
 }

@@ -1,11 +1,11 @@
 //! The placement rules of one group, compiled once per evaluation.
 
 use crate::{
-    ask,
-    board::Load,
     feasible::{Requirements, condition::Condition},
+    node_cache::Candidates,
+    proposed::NodeLoad,
     rank::{spread::Spreads, tally::Tally},
-    roster::Candidates,
+    resources,
 };
 use floe_model::{Allocation, Job, JobType, Node, TaskGroup, group::Constraint, resources::Amounts};
 use std::borrow::Cow;
@@ -16,17 +16,17 @@ const MIN_CANDIDATES: usize = 2;
 const WIDE_CANDIDATES: usize = 100;
 
 /// The placement rules of one group.
-pub(crate) struct Rules<'a> {
+pub(crate) struct GroupRules<'a> {
     pub(crate) spec: &'a TaskGroup,
     pub(crate) requirements: Requirements<'a>,
     /// The resources that one allocation requests.
-    pub(crate) ask: Amounts,
+    pub(crate) requested: Amounts,
     distinct_hosts: DistinctHosts,
-    properties: Vec<Property<'a>>,
+    properties: Vec<DistinctProperty<'a>>,
     affinities: Vec<(Condition<'a>, f64)>,
     pub(crate) spreads: Spreads<'a>,
     /// Each candidate's feasibility, by position.
-    verdicts: Vec<Verdict>,
+    feasibility_by_node: Vec<Feasibility>,
     /// Why candidates are infeasible.
     reasons: Vec<String>,
     /// Set when a search of all candidates fails: the length of the freed-node list at that time. Only nodes freed since then can fit.
@@ -44,7 +44,7 @@ enum DistinctHosts {
 }
 
 /// A `distinct_property` constraint.
-struct Property<'a> {
+struct DistinctProperty<'a> {
     tally: Tally<'a>,
     name: &'a str,
     /// How many allocations may share one value.
@@ -53,26 +53,26 @@ struct Property<'a> {
 
 /// The cached feasibility of a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Feasibility {
     Unknown,
     Feasible,
     /// The index of the reason.
     Infeasible(u16),
 }
 
-impl<'a> Rules<'a> {
+impl<'a> GroupRules<'a> {
     pub(crate) fn new(job: &'a Job, spec: &'a TaskGroup, candidates: &mut Candidates<'_>) -> Self {
-        let of_tasks = spec.tasks.iter().flat_map(|t| &t.affinities);
-        let affinities = job.affinities.iter().chain(&spec.affinities).chain(of_tasks);
+        let task_affinities = spec.tasks.iter().flat_map(|t| &t.affinities);
+        let affinities = job.affinities.iter().chain(&spec.affinities).chain(task_affinities);
         Self {
             spec,
-            requirements: Requirements::new(job, spec, candidates.facts),
-            ask: ask::amounts(spec),
+            requirements: Requirements::new(job, spec, candidates.feasibility),
+            requested: resources::requested(spec),
             distinct_hosts: distinct_hosts(job, spec),
             properties: properties(job, spec),
-            affinities: affinities.map(|a| (Condition::of_affinity(a), f64::from(a.weight.unwrap_or_default()))).collect(),
+            affinities: affinities.map(|a| (Condition::from_affinity(a), f64::from(a.weight.unwrap_or_default()))).collect(),
             spreads: Spreads::new(job, spec),
-            verdicts: vec![Verdict::Unknown; candidates.len],
+            feasibility_by_node: vec![Feasibility::Unknown; candidates.len],
             reasons: Vec::new(),
             exhausted_since: None,
         }
@@ -80,7 +80,7 @@ impl<'a> Rules<'a> {
 
     /// How many nodes are scored before the best is picked.
     pub(crate) fn candidate_limit(&self, job_type: JobType, nodes: usize, configured: usize) -> usize {
-        if !self.affinities.is_empty() || !self.spreads.rules.is_empty() || self.requirements.devices.have_affinities() {
+        if !self.affinities.is_empty() || !self.spreads.rules.is_empty() || self.requirements.devices.has_affinities() {
             return if configured > 0 { configured } else { WIDE_CANDIDATES.max(self.spec.count() as usize) };
         }
         match job_type {
@@ -90,28 +90,28 @@ impl<'a> Rules<'a> {
     }
 
     /// The feasibility of candidate `i`, computed once and cached.
-    pub(crate) fn verdict(&mut self, i: usize, node: &Node, candidates: &mut Candidates<'_>) -> Verdict {
-        match self.verdicts.get(i) {
-            Some(Verdict::Unknown) | None => {}
-            Some(known) => return *known,
+    pub(crate) fn feasibility(&mut self, i: usize, node: &Node, candidates: &mut Candidates<'_>) -> Feasibility {
+        match self.feasibility_by_node.get(i) {
+            Some(Feasibility::Unknown) | None => {}
+            Some(cached) => return *cached,
         }
-        let verdict = match self.requirements.obstacle(node, candidates.seat(i), candidates.facts) {
-            None => Verdict::Feasible,
-            Some(reason) => Verdict::Infeasible(self.reason_index(reason)),
+        let feasibility = match self.requirements.filter_reason(node, candidates.cache_index(i), candidates.feasibility) {
+            None => Feasibility::Feasible,
+            Some(reason) => Feasibility::Infeasible(self.reason_index(reason)),
         };
-        if let Some(slot) = self.verdicts.get_mut(i) {
-            *slot = verdict;
+        if let Some(slot) = self.feasibility_by_node.get_mut(i) {
+            *slot = feasibility;
         }
-        verdict
+        feasibility
     }
 
     fn reason_index(&mut self, reason: String) -> u16 {
-        let known = self.reasons.iter().position(|r| *r == reason).unwrap_or_else(|| {
+        let index = self.reasons.iter().position(|r| *r == reason).unwrap_or_else(|| {
             self.reasons.push(reason);
             self.reasons.len() - 1
         });
         // A group has far fewer distinct reasons than this: one for each of its constraints and a handful more.
-        u16::try_from(known).unwrap_or(u16::MAX)
+        u16::try_from(index).unwrap_or(u16::MAX)
     }
 
     /// The text of the reason at `index`.
@@ -120,7 +120,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Why a `distinct_*` constraint forbids another allocation on `node`; `None` if none does.
-    pub(crate) fn sibling_obstacle(&self, node: &Node, load: Load<'_>) -> Option<Cow<'static, str>> {
+    pub(crate) fn distinct_filter_reason(&self, node: &Node, load: NodeLoad<'_>) -> Option<Cow<'static, str>> {
         let taken = match self.distinct_hosts {
             DistinctHosts::No => false,
             DistinctHosts::Group => load.siblings(&self.spec.name) > 0,
@@ -129,7 +129,7 @@ impl<'a> Rules<'a> {
         if taken {
             return Some(Cow::Borrowed("distinct_hosts"));
         }
-        self.properties.iter().find_map(|p| p.obstacle(node)).map(Cow::Owned)
+        self.properties.iter().find_map(|p| p.filter_reason(node)).map(Cow::Owned)
     }
 
     /// The group's affinity score for `node`, from -1 to 1; `None` if the matching weights sum to zero.
@@ -140,7 +140,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Whether the group has a `distinct_property` constraint. A stop then frees a value, and with it other nodes than its own.
-    pub(crate) fn has_properties(&self) -> bool {
+    pub(crate) fn has_distinct_property(&self) -> bool {
         !self.properties.is_empty()
     }
 
@@ -150,12 +150,12 @@ impl<'a> Rules<'a> {
     }
 
     /// Adds an allocation of the job to the tallies, or removes it.
-    pub(crate) fn note(&mut self, motion: Motion, alloc: &Allocation, node: &Node) {
+    pub(crate) fn update_tallies(&mut self, change: TallyChange, alloc: &Allocation, node: &Node) {
         let tallies = self.properties.iter_mut().map(|p| &mut p.tally).chain(self.spreads.rules.iter_mut().map(|r| &mut r.tally));
         for tally in tallies {
-            match motion {
-                Motion::Come => tally.add(&alloc.task_group, node),
-                Motion::Leave => tally.remove(&alloc.task_group, node),
+            match change {
+                TallyChange::Add => tally.add(&alloc.task_group, node),
+                TallyChange::Remove => tally.remove(&alloc.task_group, node),
             }
         }
     }
@@ -163,13 +163,13 @@ impl<'a> Rules<'a> {
 
 /// Whether an allocation is added to or removed from a node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Motion {
-    Come,
-    Leave,
+pub(crate) enum TallyChange {
+    Add,
+    Remove,
 }
 
-impl Property<'_> {
-    fn obstacle(&self, node: &Node) -> Option<String> {
+impl DistinctProperty<'_> {
+    fn filter_reason(&self, node: &Node) -> Option<String> {
         match self.tally.value(node) {
             None => Some(format!("distinct_property: {} is missing", self.name)),
             Some(value) => match self.tally.count(value) {
@@ -181,25 +181,25 @@ impl Property<'_> {
 }
 
 fn distinct_hosts(job: &Job, group: &TaskGroup) -> DistinctHosts {
-    let wants = |list: &[Constraint]| list.iter().any(|c| c.operand == "distinct_hosts" && c.r_target != "false");
-    if wants(&job.constraints) {
+    let is_set = |list: &[Constraint]| list.iter().any(|c| c.operand == "distinct_hosts" && c.r_target != "false");
+    if is_set(&job.constraints) {
         DistinctHosts::Job
-    } else if wants(&group.constraints) {
+    } else if is_set(&group.constraints) {
         DistinctHosts::Group
     } else {
         DistinctHosts::No
     }
 }
 
-fn properties<'a>(job: &'a Job, group: &'a TaskGroup) -> Vec<Property<'a>> {
+fn properties<'a>(job: &'a Job, group: &'a TaskGroup) -> Vec<DistinctProperty<'a>> {
     let property = |c: &'a Constraint, scope: Option<&'a str>| {
         // An empty value means one. A non-numeric value allows nothing; registration refuses such jobs.
         let max = if c.r_target.is_empty() { 1 } else { c.r_target.parse().unwrap_or(0) };
-        Property { tally: Tally::new(&c.l_target, scope), name: &c.l_target, max }
+        DistinctProperty { tally: Tally::new(&c.l_target, scope), name: &c.l_target, max }
     };
     let is_property = |c: &&Constraint| c.operand == "distinct_property";
-    let of_job = job.constraints.iter().filter(is_property).map(|c| property(c, None));
-    of_job.chain(group.constraints.iter().filter(is_property).map(|c| property(c, Some(&group.name)))).collect()
+    let job_properties = job.constraints.iter().filter(is_property).map(|c| property(c, None));
+    job_properties.chain(group.constraints.iter().filter(is_property).map(|c| property(c, Some(&group.name)))).collect()
 }
 
 /// The smallest `k` with 2^k >= n.
@@ -210,15 +210,15 @@ fn ceil_log2(n: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::roster::Roster;
+    use crate::node_cache::NodeCache;
 
     fn limit(group: &TaskGroup, job_type: JobType, nodes: usize) -> usize {
-        let (job, mut roster) = (Job::default(), Roster::default());
-        Rules::new(&job, group, &mut roster.candidates(&job)).candidate_limit(job_type, nodes, 0)
+        let (job, mut cache) = (Job::default(), NodeCache::default());
+        GroupRules::new(&job, group, &mut cache.candidates(&job)).candidate_limit(job_type, nodes, 0)
     }
 
     #[test]
-    fn the_number_of_candidates_grows_with_the_logarithm() {
+    fn candidate_limit_grows_logarithmically() {
         let group = TaskGroup::default();
         let limits = [0, 1, 2, 4, 5, 1000, 1024, 1025].map(|n| limit(&group, JobType::Service, n));
         assert_eq!(limits, [2, 2, 2, 2, 3, 10, 10, 11]);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn preferences_widen_the_view() {
+    fn spreads_raise_the_candidate_limit() {
         let spread = floe_model::group::Spread::default();
         let group = |count| TaskGroup { count: Some(count), spreads: vec![spread.clone()], ..TaskGroup::default() };
         assert_eq!(limit(&group(3), JobType::Service, 10_000), 100);

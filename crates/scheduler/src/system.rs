@@ -4,13 +4,12 @@ mod pace;
 mod rollout;
 
 use crate::{
-    Request,
+    Request, descriptions,
     draft::{self, Draft},
-    explanation::Step,
+    explanation::ChangeKind,
     feasible,
-    place::{Placer, Rejection, Want},
-    reconcile::{is_current, lost},
-    words,
+    place::{PlacementRequest, Placer, Rejection},
+    reconcile::{is_current, lost_reason},
 };
 use floe_model::{
     AllocClientStatus, AllocId, Allocation, EvalTrigger, Job, JobType, NodeId, TaskGroup, alloc::BatchOutcome, change::needs_replacement,
@@ -20,14 +19,14 @@ use floe_state::{ids::IdSource, plan::Stop};
 use rollout::{Rollout, is_suspect};
 use std::{collections::BTreeMap, sync::Arc};
 
-struct Run<'a, 'i> {
+struct SystemScheduler<'a, 'i> {
     request: &'a Request<'a>,
     job: &'a Job,
     placer: Placer<'a>,
     ids: &'i mut IdSource,
     draft: Draft,
     /// How many allocations may still be replaced by this evaluation.
-    room: usize,
+    budget: usize,
     /// Whether any replacement has to wait for the next batch.
     held_back: bool,
     /// Whether the current group's `depends_on` is unmet.
@@ -37,25 +36,25 @@ struct Run<'a, 'i> {
 }
 
 /// The state of a group on one node.
-enum Present<'a> {
+enum NodeOutcome<'a> {
     /// The allocation is running, or has finished and must not run again.
-    Stays,
+    Keep,
     /// The allocation must be replaced for this reason. It is stopped only if its replacement fits.
     Replace(&'a Allocation, String),
     /// The allocation was stopped or has ended, so a new one can be placed.
-    Gone(AllocId),
+    Vacant(AllocId),
 }
 
 /// Schedules a system or sysbatch job that is not stopped.
 pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>, ids: &mut IdSource) -> Draft {
-    let room = batch_room(request, job);
-    let mut run = Run {
+    let budget = batch_budget(request, job);
+    let mut run = SystemScheduler {
         request,
         job,
         placer,
         ids,
         draft: Draft::default(),
-        room,
+        budget,
         held_back: false,
         waits_for_dependency: false,
         rollout: Rollout::of(request, job),
@@ -69,45 +68,46 @@ pub(crate) fn run<'a>(request: &'a Request<'a>, job: &'a Job, placer: Placer<'a>
         run.group(position, group, &allocs);
     }
     for alloc in by_group.into_values().flatten().filter(|a| !a.is_terminal()) {
-        run.stop(alloc, words::NOT_NEEDED);
+        run.stop(alloc, descriptions::NOT_NEEDED);
     }
     run.finish()
 }
 
 /// How many allocations may be replaced now: all, or `max_parallel` of them every `stagger`.
-fn batch_room(request: &Request<'_>, job: &Job) -> usize {
-    let Some((parallel, _)) = batches(job) else { return usize::MAX };
-    let waits = |e: &&Arc<floe_model::Evaluation>| {
+fn batch_budget(request: &Request<'_>, job: &Job) -> usize {
+    let Some((parallel, _)) = batch_settings(job) else { return usize::MAX };
+    let is_waiting = |e: &&Arc<floe_model::Evaluation>| {
         e.triggered_by == EvalTrigger::RollingUpdate && !e.is_terminal() && e.id != request.eval.id && e.wait_until > request.now
     };
-    if request.view.evals_of_job(&job.key()).any(|e| waits(&e)) { 0 } else { parallel }
+    if request.view.evals_of_job(&job.key()).any(|e| is_waiting(&e)) { 0 } else { parallel }
 }
 
 /// The batch size and the interval between batches, if the job is updated in batches.
-fn batches(job: &Job) -> Option<(usize, floe_model::Nanos)> {
+fn batch_settings(job: &Job) -> Option<(usize, floe_model::Nanos)> {
     let update = job.update.as_ref().filter(|_| job.job_type == JobType::System)?;
     let parallel = usize::try_from(update.max_parallel?).ok().filter(|n| *n > 0)?;
     update.stagger.filter(|s| s.0 > 0).map(|s| (parallel, s))
 }
 
-impl<'a> Run<'a, '_> {
+impl<'a> SystemScheduler<'a, '_> {
     fn group(&mut self, position: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) {
         self.draft.queued.entry(group.name.clone()).or_default();
         if let Some(rollout) = &self.rollout {
             // An allocation that this evaluation stops will never report its health.
-            let stays = |alloc: &&Allocation| lost(self.request.view, alloc).is_none() && alloc.desired_transition.migrate != Some(true);
-            self.room = rollout.batch_size(group, allocs.iter().map(|alloc| &***alloc).filter(stays));
+            let stays =
+                |alloc: &&Allocation| lost_reason(self.request.view, alloc).is_none() && alloc.desired_transition.migrate != Some(true);
+            self.budget = rollout.batch_size(group, allocs.iter().map(|alloc| &***alloc).filter(stays));
         }
         self.waits_for_dependency = self.request.view.blocking_dependency(self.job, group).is_some();
-        let batch_size = self.room;
+        let batch_size = self.budget;
         let mut by_node: BTreeMap<&NodeId, Vec<&Allocation>> = BTreeMap::new();
         for alloc in allocs {
             by_node.entry(&alloc.node_id).or_default().push(alloc);
         }
-        let mut present: BTreeMap<&NodeId, Present<'a>> = BTreeMap::new();
+        let mut outcomes: BTreeMap<&NodeId, NodeOutcome<'a>> = BTreeMap::new();
         for (node, allocs) in by_node {
-            if let Some(found) = self.on_node(position, group, &allocs) {
-                present.insert(node, found);
+            if let Some(outcome) = self.reconcile_node(position, group, &allocs) {
+                outcomes.insert(node, outcome);
             }
         }
         if group.count() == 0 {
@@ -121,59 +121,59 @@ impl<'a> Run<'a, '_> {
         let mut outdated = Vec::new();
         for i in 0..self.placer.candidates().len {
             let Some(node) = self.placer.candidates().get(i) else { break };
-            match present.remove(&node.id) {
-                Some(Present::Stays) => {}
-                Some(Present::Replace(alloc, why)) => outdated.push((i, alloc, why)),
-                Some(Present::Gone(previous)) => self.fill(i, position, group, previous),
-                None => self.fill(i, position, group, AllocId::default()),
+            match outcomes.remove(&node.id) {
+                Some(NodeOutcome::Keep) => {}
+                Some(NodeOutcome::Replace(alloc, reason)) => outdated.push((i, alloc, reason)),
+                Some(NodeOutcome::Vacant(previous)) => self.place_missing(i, position, group, previous),
+                None => self.place_missing(i, position, group, AllocId::default()),
             }
         }
-        self.pace(group, allocs, outdated.len(), batch_size - self.room);
+        self.pace(group, allocs, outdated.len(), batch_size - self.budget);
         // Broken allocations go first, so that a second bad version takes down no further node.
         outdated.sort_by_key(|(_, alloc, _)| !is_suspect(alloc));
-        for (i, alloc, why) in outdated {
-            if !self.replace(i, position, group, alloc, &why)
+        for (i, alloc, reason) in outdated {
+            if !self.replace(i, position, group, alloc, &reason)
                 && let Some(rollout) = &mut self.rollout
             {
                 rollout.defer(group);
             }
         }
         // Outdated allocations on unschedulable nodes are left alone.
-        let left = present.values().filter(|p| matches!(p, Present::Replace(..))).count();
-        self.draft.explanation.count(&group.name, Step::Ignore, left as u64);
+        let left = outcomes.values().filter(|p| matches!(p, NodeOutcome::Replace(..))).count();
+        self.draft.explanation.count(&group.name, ChangeKind::Ignore, left as u64);
     }
 
     /// Reconciles the group's allocations on one node, and stops those that must stop immediately.
-    fn on_node(&mut self, position: usize, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<Present<'a>> {
+    fn reconcile_node(&mut self, position: usize, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<NodeOutcome<'a>> {
         let mut live: Vec<&Allocation> = allocs.iter().filter(|a| !a.is_terminal()).copied().collect();
         live.sort_by_key(|a| (is_current(a, self.job), a.create_index, a.id.clone()));
         let newest = live.pop();
         for extra in live {
-            self.stop(extra, words::NOT_NEEDED);
+            self.stop(extra, descriptions::NOT_NEEDED);
         }
-        let Some(alloc) = newest else { return self.ended(group, allocs) };
-        if let Some(why) = lost(self.request.view, alloc) {
-            self.stop_lost(alloc, why);
+        let Some(alloc) = newest else { return self.reconcile_terminal(group, allocs) };
+        if let Some(reason) = lost_reason(self.request.view, alloc) {
+            self.stop_lost(alloc, reason);
             return None;
         }
         if group.count() == 0 {
-            self.stop(alloc, words::NOT_NEEDED);
+            self.stop(alloc, descriptions::NOT_NEEDED);
             return None;
         }
         if alloc.desired_transition.migrate == Some(true) {
-            self.stop(alloc, words::MOVED);
-            return Some(Present::Gone(alloc.id.clone()));
+            self.stop(alloc, descriptions::MIGRATED);
+            return Some(NodeOutcome::Vacant(alloc.id.clone()));
         }
-        self.running(position, group, alloc)
+        self.reconcile_running(position, group, alloc)
     }
 
     /// Reconciles a node on which all of the group's allocations are terminal.
-    fn ended(&mut self, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<Present<'a>> {
+    fn reconcile_terminal(&mut self, group: &TaskGroup, allocs: &[&'a Allocation]) -> Option<NodeOutcome<'a>> {
         let newest = allocs.iter().filter(|a| a.next_allocation.is_empty()).max_by_key(|a| (a.create_index, a.id.clone()))?;
         let current = is_current(newest, self.job);
         // A sysbatch job runs once per node and version. A failed system allocation is retried by the next unrelated evaluation, not
         // immediately, because its restart policy has just given up.
-        let rests = match self.job.job_type {
+        let must_not_rerun = match self.job.job_type {
             JobType::Sysbatch => match newest.batch_outcome() {
                 Some(outcome) => outcome != BatchOutcome::Interrupted,
                 None => newest.client_status == AllocClientStatus::Failed && !newest.is_server_terminal(),
@@ -184,23 +184,23 @@ impl<'a> Run<'a, '_> {
                 newest.client_status == AllocClientStatus::Failed && follows_failure
             }
         };
-        if current && rests {
-            self.draft.explanation.count(&group.name, Step::Ignore, 1);
-            Some(Present::Stays)
+        if current && must_not_rerun {
+            self.draft.explanation.count(&group.name, ChangeKind::Ignore, 1);
+            Some(NodeOutcome::Keep)
         } else {
-            Some(Present::Gone(newest.id.clone()))
+            Some(NodeOutcome::Vacant(newest.id.clone()))
         }
     }
 
-    fn running(&mut self, position: usize, group: &TaskGroup, alloc: &'a Allocation) -> Option<Present<'a>> {
+    fn reconcile_running(&mut self, position: usize, group: &TaskGroup, alloc: &'a Allocation) -> Option<NodeOutcome<'a>> {
         let node = self.request.view.node(&alloc.node_id)?;
         if self.waits_for_dependency || (is_current(alloc, self.job) && !self.rollout.as_ref().is_some_and(|rollout| rollout.is_retry)) {
-            self.draft.explanation.count(&group.name, Step::Ignore, 1);
-            return Some(Present::Stays);
+            self.draft.explanation.count(&group.name, ChangeKind::Ignore, 1);
+            return Some(NodeOutcome::Keep);
         }
         let outside = !feasible::covers_datacenter(self.job, &node.datacenter) || !feasible::covers_pool(self.job, feasible::pool_of(node));
-        if outside || self.placer.is_left_out(position, node) {
-            self.stop(alloc, words::NODE_LEFT_OUT);
+        if outside || self.placer.is_infeasible(position, node) {
+            self.stop(alloc, descriptions::NODE_INFEASIBLE);
             return None;
         }
         let same_job = alloc.job.as_deref().filter(|old| old.create_index == self.job.create_index);
@@ -208,11 +208,11 @@ impl<'a> Run<'a, '_> {
             None => Some("it is of an earlier job with the same id".to_owned()),
             Some(old) => needs_replacement(old, self.job, &group.name),
         };
-        match change.or_else(|| self.placer.obstacle_to_stay(position, alloc, node)) {
-            Some(why) => Some(Present::Replace(alloc, why)),
+        match change.or_else(|| self.placer.in_place_blocker(position, alloc, node)) {
+            Some(reason) => Some(NodeOutcome::Replace(alloc, reason)),
             None => {
                 self.update_in_place(group, alloc);
-                Some(Present::Stays)
+                Some(NodeOutcome::Keep)
             }
         }
     }
@@ -221,21 +221,21 @@ impl<'a> Run<'a, '_> {
         let updated = Allocation {
             job: None,
             eval_id: self.request.eval.id.clone(),
-            desired_description: words::UPDATED.to_owned(),
+            desired_description: descriptions::UPDATED.to_owned(),
             task_states: BTreeMap::new(),
             network_status: None,
             ..alloc.clone()
         };
-        self.placer.board.update(updated);
-        self.draft.explanation.count(&group.name, Step::InPlace, 1);
+        self.placer.proposed.update(updated);
+        self.draft.explanation.count(&group.name, ChangeKind::InPlace, 1);
         if is_suspect(alloc) {
             self.count_in_batch();
         }
     }
 
     /// Places an allocation on a node that has none.
-    fn fill(&mut self, candidate: usize, position: usize, group: &TaskGroup, previous: AllocId) {
-        if self.place(candidate, position, group, previous, Step::Place) {
+    fn place_missing(&mut self, candidate: usize, position: usize, group: &TaskGroup, previous: AllocId) {
+        if self.place(candidate, position, group, previous, ChangeKind::Place) {
             self.count_in_batch();
         }
     }
@@ -243,35 +243,35 @@ impl<'a> Run<'a, '_> {
     /// An allocation that has yet to prove healthy counts against `max_parallel`, though it replaces nothing.
     fn count_in_batch(&mut self) {
         if self.rollout.is_some() {
-            self.room = self.room.saturating_sub(1);
+            self.budget = self.budget.saturating_sub(1);
         }
     }
 
-    fn stop(&mut self, alloc: &Allocation, why: &str) {
-        self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: why.to_owned(), ..Stop::default() });
-        self.draft.explanation.count(&alloc.task_group, Step::Stop, 1);
-        self.draft.explanation.because(&alloc.task_group, why, 1);
+    fn stop(&mut self, alloc: &Allocation, reason: &str) {
+        self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: reason.to_owned(), ..Stop::default() });
+        self.draft.explanation.count(&alloc.task_group, ChangeKind::Stop, 1);
+        self.draft.explanation.add_reason(&alloc.task_group, reason, 1);
     }
 
-    fn stop_lost(&mut self, alloc: &Allocation, why: &str) {
+    fn stop_lost(&mut self, alloc: &Allocation, reason: &str) {
         let client_status = Some(AllocClientStatus::Lost);
-        self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: why.to_owned(), client_status, ..Stop::default() });
-        self.draft.explanation.count(&alloc.task_group, Step::Stop, 1);
-        self.draft.explanation.because(&alloc.task_group, why, 1);
+        self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: reason.to_owned(), client_status, ..Stop::default() });
+        self.draft.explanation.count(&alloc.task_group, ChangeKind::Stop, 1);
+        self.draft.explanation.add_reason(&alloc.task_group, reason, 1);
     }
 
     /// Returns whether the allocation was replaced.
-    fn replace(&mut self, candidate: usize, position: usize, group: &TaskGroup, alloc: &Allocation, why: &str) -> bool {
-        if self.room == 0 {
+    fn replace(&mut self, candidate: usize, position: usize, group: &TaskGroup, alloc: &Allocation, reason: &str) -> bool {
+        if self.budget == 0 {
             self.held_back = true;
-            self.draft.explanation.count(&group.name, Step::Ignore, 1);
-            self.draft.explanation.because(&group.name, "wait for the next batch", 1);
+            self.draft.explanation.count(&group.name, ChangeKind::Ignore, 1);
+            self.draft.explanation.add_reason(&group.name, "wait for the next batch", 1);
             return false;
         }
-        self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: words::REPLACED.to_owned(), ..Stop::default() });
-        if self.place(candidate, position, group, alloc.id.clone(), Step::Destructive) {
-            self.room = self.room.saturating_sub(1);
-            self.draft.explanation.because(&group.name, why, 1);
+        self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: descriptions::REPLACED.to_owned(), ..Stop::default() });
+        if self.place(candidate, position, group, alloc.id.clone(), ChangeKind::Destructive) {
+            self.budget = self.budget.saturating_sub(1);
+            self.draft.explanation.add_reason(&group.name, reason, 1);
             true
         } else {
             self.placer.undo_stop(alloc);
@@ -280,36 +280,36 @@ impl<'a> Run<'a, '_> {
     }
 
     /// Places one allocation on one node. Returns whether it succeeded.
-    fn place(&mut self, candidate: usize, position: usize, group: &TaskGroup, previous: AllocId, step: Step) -> bool {
+    fn place(&mut self, candidate: usize, position: usize, group: &TaskGroup, previous: AllocId, kind: ChangeKind) -> bool {
         let name = alloc_name(&self.job.id, &group.name, 0);
-        let want = Want { group: position, id: self.ids.next_uuid().into(), name, previous, ..Want::default() };
-        match self.placer.place_on(candidate, &want) {
+        let request = PlacementRequest { group: position, id: self.ids.next_uuid().into(), name, previous, ..PlacementRequest::default() };
+        match self.placer.place_on(candidate, &request) {
             Ok(()) => {
-                self.draft.explanation.count(&group.name, step, 1);
+                self.draft.explanation.count(&group.name, kind, 1);
                 true
             }
-            Err(Rejection::NotMeant(reason)) => {
-                self.draft.explanation.because(&group.name, &format!("nodes left out by {reason}"), 1);
+            Err(Rejection::Infeasible(reason)) => {
+                self.draft.explanation.add_reason(&group.name, &format!("nodes left out by {reason}"), 1);
                 false
             }
-            Err(Rejection::NoRoom(metric)) => {
-                self.draft.fail_on_node(&group.name, *metric);
-                self.draft.explanation.count_unplaced(&group.name, step);
+            Err(Rejection::Exhausted(metric)) => {
+                self.draft.record_exhausted_node(&group.name, *metric);
+                self.draft.explanation.count_unplaced(&group.name, kind);
                 false
             }
         }
     }
 
     fn finish(mut self) -> Draft {
-        let more = self.rollout.is_none() && self.held_back && self.room == 0;
-        let waiting = batch_room(self.request, self.job) == 0;
-        if let Some((_, stagger)) = batches(self.job).filter(|_| more && !waiting) {
+        let has_more = self.rollout.is_none() && self.held_back && self.budget == 0;
+        let waiting = batch_budget(self.request, self.job) == 0;
+        if let Some((_, stagger)) = batch_settings(self.job).filter(|_| has_more && !waiting) {
             let at = self.request.now.plus(stagger);
             let id = self.ids.next_uuid().into();
-            self.draft.follow_ups.push(draft::delayed(self.request.eval, id, EvalTrigger::RollingUpdate, words::NEXT_BATCH, at));
+            self.draft.follow_ups.push(draft::delayed(self.request.eval, id, EvalTrigger::RollingUpdate, descriptions::NEXT_BATCH, at));
         }
         let mut draft = self.draft;
-        (draft.stops, draft.placements) = self.placer.board.finish();
+        (draft.stops, draft.placements) = self.placer.proposed.finish();
         if let Some(rollout) = self.rollout {
             rollout.finish(&mut draft, self.request.eval.priority, self.ids);
         }

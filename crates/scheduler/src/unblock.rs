@@ -1,6 +1,6 @@
 //! Whether the end of an allocation can help a blocked evaluation.
 
-use crate::{ask, covers_node};
+use crate::{covers_node, resources};
 use floe_model::{Allocation, EvalTrigger, Evaluation};
 use floe_state::State;
 
@@ -18,7 +18,7 @@ pub fn may_unblock(state: &State, eval: &Evaluation, ended: &Allocation) -> bool
         let Some(node) = node else { return false };
         let used = state.usage_of_node(&node.id).map(|usage| usage.amounts()).unwrap_or_default();
         // A plan can free more: by eviction, or by replacing the job's own allocations.
-        (failure.nodes_exhausted > 0 && used.plus(ask::amounts(group)).exceeds(node.capacity()).is_none())
+        (failure.nodes_exhausted > 0 && used.plus(resources::requested(group)).exceeds(node.capacity()).is_none())
             || state.scheduler_config_for(job).preemption.allows(job.job_type)
             || state.allocs_of_job(&key).any(|own| own.node_id == node.id && !own.client_status.is_terminal())
     })

@@ -17,44 +17,44 @@ use std::collections::BTreeMap;
 ///
 /// # Errors
 /// If no node is feasible; the message lists each reason with its node count.
-pub fn node_for(view: &State, volume: &HostVolume) -> Result<NodeId, String> {
+pub fn choose_node(view: &State, volume: &HostVolume) -> Result<NodeId, String> {
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
     let mut best: Option<(usize, &NodeId)> = None;
     for node in view.nodes().filter(|n| volume.node_id.is_empty() || n.id == volume.node_id) {
-        match obstacle(view, volume, node) {
-            Some(why) => *reasons.entry(why).or_default() += 1,
-            None if best.is_none_or(|(least, _)| node.host_volumes.len() < least) => best = Some((node.host_volumes.len(), &node.id)),
+        match filter_reason(view, volume, node) {
+            Some(reason) => *reasons.entry(reason).or_default() += 1,
+            None if best.is_none_or(|(fewest, _)| node.host_volumes.len() < fewest) => best = Some((node.host_volumes.len(), &node.id)),
             None => {}
         }
     }
-    let why = || reasons.iter().map(|(why, nodes)| format!("{why} ({nodes})")).collect::<Vec<_>>().join(", ");
+    let reason = || reasons.iter().map(|(reason, nodes)| format!("{reason} ({nodes})")).collect::<Vec<_>>().join(", ");
     match best {
         Some((_, id)) => Ok(id.clone()),
         None if !volume.node_id.is_empty() && reasons.is_empty() => Err(format!("node {:?} not found", volume.node_id)),
         None if reasons.is_empty() => Err("there is no node".to_owned()),
-        None => Err(format!("no node is feasible for the volume: {}", why())),
+        None => Err(format!("no node is feasible for the volume: {}", reason())),
     }
 }
 
-fn obstacle(view: &State, volume: &HostVolume, node: &Node) -> Option<String> {
-    let wanted_pool = volume.node_pool.as_str();
+fn filter_reason(view: &State, volume: &HostVolume, node: &Node) -> Option<String> {
+    let pool = volume.node_pool.as_str();
     if !node.is_schedulable() {
         return Some("is ineligible".to_owned());
     }
-    if !wanted_pool.is_empty() && wanted_pool != ALL_NODE_POOL && wanted_pool != pool_of(node) {
-        return Some(format!("is not in node pool {wanted_pool:?}"));
+    if !pool.is_empty() && pool != ALL_NODE_POOL && pool != pool_of(node) {
+        return Some(format!("is not in node pool {pool:?}"));
     }
     // Every node that supports dynamic volumes has the default plugin.
     let plugin = if volume.plugin_id.is_empty() { MKDIR } else { &volume.plugin_id };
     if !node.attributes.contains_key(&plugin_attribute(plugin)) {
         return Some(format!("has no plugin {plugin:?}"));
     }
-    if let Some(condition) = volume.constraints.iter().filter_map(Condition::of_constraint).find(|c| !c.holds(node)) {
+    if let Some(condition) = volume.constraints.iter().filter_map(Condition::from_constraint).find(|c| !c.holds(node)) {
         return Some(format!("does not meet {condition}"));
     }
     // Neither the volume itself, when it is recreated, nor a volume that the state no longer knows is a conflict.
-    let is_other = |id: &str| id.is_empty() || (volume.id != *id && view.host_volume(&id.into()).is_some());
-    node.host_volumes.get(&volume.name).filter(|info| is_other(&info.id)).map(|_| format!("has another volume {:?}", volume.name))
+    let conflicts = |id: &str| id.is_empty() || (volume.id != *id && view.host_volume(&id.into()).is_some());
+    node.host_volumes.get(&volume.name).filter(|info| conflicts(&info.id)).map(|_| format!("has another volume {:?}", volume.name))
 }
 
 #[cfg(test)]
@@ -80,20 +80,20 @@ mod tests {
     }
 
     #[test]
-    fn the_node_with_the_fewest_volumes_is_taken_and_else_it_is_said_why_none() {
+    fn picks_the_node_with_the_fewest_volumes_or_explains_why_none_fits() {
         let volume = HostVolume { name: "data".to_owned(), plugin_id: "mkdir".to_owned(), ..HostVolume::default() };
         let mut pooled = node("d", &[]);
         pooled.node_pool = "gpu".to_owned();
         let state = view(vec![node("a", &["x", "y"]), node("b", &["x"]), node("c", &["data"]), pooled]);
-        let named = |id: &str| node_for(&state, &HostVolume { node_id: id.into(), ..volume.clone() });
-        assert_eq!(node_for(&state, &volume).unwrap(), "d");
-        assert_eq!(named("a").unwrap(), "a");
-        assert_eq!(named("c").unwrap_err(), "no node is feasible for the volume: has another volume \"data\" (1)");
-        assert_eq!(named("x").unwrap_err(), "node \"x\" not found");
-        assert_eq!(node_for(&state, &HostVolume { node_pool: "default".to_owned(), ..volume.clone() }).unwrap(), "b");
+        let on_node = |id: &str| choose_node(&state, &HostVolume { node_id: id.into(), ..volume.clone() });
+        assert_eq!(choose_node(&state, &volume).unwrap(), "d");
+        assert_eq!(on_node("a").unwrap(), "a");
+        assert_eq!(on_node("c").unwrap_err(), "no node is feasible for the volume: has another volume \"data\" (1)");
+        assert_eq!(on_node("x").unwrap_err(), "node \"x\" not found");
+        assert_eq!(choose_node(&state, &HostVolume { node_pool: "default".to_owned(), ..volume.clone() }).unwrap(), "b");
         let constraint = Constraint { l_target: "${node.unique.id}".to_owned(), r_target: "a".to_owned(), operand: "=".to_owned() };
-        assert_eq!(node_for(&state, &HostVolume { constraints: vec![constraint], ..volume.clone() }).unwrap(), "a");
-        let zfs = node_for(&state, &HostVolume { plugin_id: "zfs".to_owned(), ..volume }).unwrap_err();
+        assert_eq!(choose_node(&state, &HostVolume { constraints: vec![constraint], ..volume.clone() }).unwrap(), "a");
+        let zfs = choose_node(&state, &HostVolume { plugin_id: "zfs".to_owned(), ..volume }).unwrap_err();
         assert_eq!(zfs, "no node is feasible for the volume: has no plugin \"zfs\" (4)");
     }
 }

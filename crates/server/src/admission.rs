@@ -3,7 +3,7 @@
 pub(crate) mod default_disk;
 
 use floe_model::{
-    Job, JobKey, Namespace, Task, canonical, change, group::Constraint, ids::DEFAULT_NAMESPACE, node::reads_store, support, validate,
+    Job, JobKey, Namespace, Task, canonical, change, group::Constraint, ids::DEFAULT_NAMESPACE, node::store_attribute, support, validate,
 };
 use floe_state::State;
 use floe_template::{Delimiters, Store, TemplateError};
@@ -48,9 +48,9 @@ pub(crate) fn admit_with_networks(job: &mut Job, unknown: &[String]) -> Result<V
 
 fn scaling_schedule_problems(job: &Job) -> impl Iterator<Item = String> {
     job.task_groups.iter().filter_map(|group| {
-        let policy = floe_model::scaling::Policy::read(&group.scaling.as_ref()?.policy).ok()??;
-        let why = floe_control::autoscaler::schedule::problem(&policy)?;
-        Some(format!("group {:?} -> scaling: policy -> {why}", group.name))
+        let policy = floe_model::scaling::Policy::parse(&group.scaling.as_ref()?.policy).ok()??;
+        let reason = floe_control::autoscaler::schedule::problem(&policy)?;
+        Some(format!("group {:?} -> scaling: policy -> {reason}", group.name))
     })
 }
 
@@ -67,7 +67,7 @@ fn template_problems(job: &mut Job) -> Vec<String> {
                     Err(error) => problems.push(problem(&group.name, &task.name, &template.dest_path, &error)),
                 }
             }
-            stores.into_iter().for_each(|store| constrain(task, &reads_store(store.block())));
+            stores.into_iter().for_each(|store| constrain(task, &store_attribute(store.block())));
             // An older client would run the component as a command.
             if task.driver == "wasm" && task.config.get("http_port").is_some_and(|port| !port.is_null()) {
                 constrain(task, "driver.wasm.serve");
@@ -96,9 +96,9 @@ fn constrain(task: &mut Task, attribute: &str) {
 
 /// Keeps the group counts of the stored job, within each group's scaling bounds.
 pub fn preserve_counts(job: &mut Job, view: &State) {
-    let Some(present) = view.job(&key_of(job)) else { return };
+    let Some(stored) = view.job(&key_of(job)) else { return };
     for group in &mut job.task_groups {
-        let Some(old) = present.group(&group.name) else { continue };
+        let Some(old) = stored.group(&group.name) else { continue };
         // Without an explicit minimum, the count in the submitted job is the minimum.
         if let Some(scaling) = &mut group.scaling {
             scaling.min = scaling.min.or(group.count).or(Some(1));
@@ -110,10 +110,10 @@ pub fn preserve_counts(job: &mut Job, view: &State) {
 
 /// Gives each task the resources that it has in the stored job.
 pub fn preserve_resources(job: &mut Job, view: &State) {
-    let Some(present) = view.job(&key_of(job)) else { return };
+    let Some(stored) = view.job(&key_of(job)) else { return };
     for group in &mut job.task_groups {
         for task in &mut group.tasks {
-            if let Some(old) = present.group(&group.name).and_then(|old| old.tasks.iter().find(|old| old.name == task.name)) {
+            if let Some(old) = stored.group(&group.name).and_then(|old| old.tasks.iter().find(|old| old.name == task.name)) {
                 task.resources.clone_from(&old.resources);
             }
         }
@@ -139,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn a_small_job_passes_with_its_defaults() {
+    fn minimal_job_is_admitted_with_defaults() {
         let mut j = job(|_| {});
         assert_eq!(admit(&mut j, &[]), Ok(vec![]));
         assert_eq!((j.region.as_str(), j.priority), ("global", Some(50)));
     }
 
     #[test]
-    fn every_problem_is_said_at_once() {
+    fn all_problems_are_reported_together() {
         let mut j = job(|v| {
             v["Priority"] = json!(1000);
             v["TaskGroups"][0]["Tasks"][0]["Kind"] = json!("x");
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_own_fields_are_not_believed() {
+    fn server_owned_fields_are_cleared() {
         let mut j = job(|v| {
             v["Version"] = json!(9);
             v["Status"] = json!("dead");
@@ -170,13 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn what_reads_a_store_is_for_nodes_that_do() {
+    fn reading_a_store_adds_a_node_constraint() {
         let reads = |source: &str| {
             let mut j = job(|v| v["TaskGroups"][0]["Tasks"][0]["Templates"] = json!([{"EmbeddedTmpl": source, "DestPath": "local/x"}]));
             admit(&mut j, &[]).unwrap();
             let once = j.clone();
             admit(&mut j, &[]).unwrap();
-            assert_eq!(j, once, "a job that comes back stays as it is");
+            assert_eq!(j, once, "admission is idempotent");
             j.task_groups[0].tasks[0].constraints.iter().map(|c| format!("{} {} {}", c.l_target, c.operand, c.r_target)).collect::<Vec<_>>()
         };
         assert_eq!(reads("{{ with secret \"a\" }}{{ end }}"), ["${attr.vault.configured} = true"]);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fields_are_warned_of() {
+    fn unknown_fields_produce_warnings() {
         assert_eq!(admit(&mut job(|_| {}), &["Foo".to_owned()]), Ok(vec!["unknown field Foo was ignored".to_owned()]));
     }
 }

@@ -14,7 +14,7 @@ use std::{
 };
 
 /// Maximum number of records waiting to be written. Further records are counted as lost.
-const QUEUE: usize = 4_096;
+const QUEUE_CAPACITY: usize = 4_096;
 
 /// Location and retention of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl AuditLog {
             DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         }
         config.open()?;
-        let ((queue, records), lost) = (mpsc::sync_channel(QUEUE), Arc::<AtomicU64>::default());
+        let ((queue, records), lost) = (mpsc::sync_channel(QUEUE_CAPACITY), Arc::<AtomicU64>::default());
         let counter = lost.clone();
         std::thread::Builder::new().name("floe-audit".to_owned()).spawn(move || config.write_all(&records, &counter))?;
         Ok(Self { queue, lost })

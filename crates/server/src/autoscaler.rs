@@ -14,9 +14,9 @@ use bytes::Bytes;
 use floe_api::node::AllocResourceUsage;
 use floe_control::{
     Autoscaler,
-    autoscaler::{Due, Found, Verdict},
+    autoscaler::{CheckResult, Decision, DuePolicy},
 };
-use floe_https::service::{Service, Terms};
+use floe_https::service::{Service, ServiceOptions};
 use floe_model::{
     AllocClientStatus, Allocation, Node,
     scaling::{Aggregate, Metric, PoolPolicy, Query},
@@ -34,12 +34,12 @@ use tokio::time::{MissedTickBehavior, timeout};
 /// How often to check which policies are due.
 const TICK: Duration = Duration::from_secs(1);
 /// Maximum number of groups evaluated concurrently.
-const GROUPS_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_GROUPS: usize = 16;
 /// Maximum number of concurrent node requests for one group's allocations.
-const CALLS_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_CALLS: usize = 8;
 /// Timeout for a metrics request.
-const DEADLINE: Duration = Duration::from_secs(5);
-const MAX_ANSWER_BYTES: usize = 256 << 10;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
 
 /// Autoscaler configuration.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -70,16 +70,16 @@ pub struct PrometheusConfig {
 impl PrometheusConfig {
     fn service(&self) -> Result<Service, String> {
         let (username, password_file) = self.basic_auth.clone().unzip();
-        let terms = Terms {
+        let options = ServiceOptions {
             token_header: "authorization",
             token_file: password_file.or_else(|| self.token_file.clone()),
             headers: Vec::new(),
-            connect_deadline: DEADLINE,
-            deadline: DEADLINE,
-            max_answer_bytes: MAX_ANSWER_BYTES,
-            keeps_connections: true,
+            connect_timeout: REQUEST_TIMEOUT,
+            timeout: REQUEST_TIMEOUT,
+            max_response_bytes: MAX_RESPONSE_BYTES,
+            keep_alive: true,
         };
-        Service::new(self.address.clone(), self.ca_file.as_deref(), &self.tls, terms)
+        Service::new(self.address.clone(), self.ca_file.as_deref(), &self.tls, options)
             .map(|service| service.with_username(username))
             .map_err(|e| e.to_string())
     }
@@ -92,7 +92,7 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
         while leadership.wait_for(|now| now.is_leader).await.is_ok() {
             // Rebuilt for each term of leadership, because the files may have changed.
             let prometheus = config.prometheus.as_ref().map(PrometheusConfig::service);
-            let sources = Sources { agent: agent.clone(), prometheus };
+            let sources = MetricSources { agent: agent.clone(), prometheus };
             let pools: Vec<_> = config.pools.iter().map(|policy| pools::lead(&server, &sources, policy, config.hcloud.as_ref())).collect();
             let pools = async {
                 futures::future::join_all(pools).await;
@@ -102,7 +102,7 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
             tokio::select! {
                 () = lead(&server, &sources) => {}
                 () = pools => {}
-                () = lost(&server) => {}
+                () = leadership_lost(&server) => {}
             }
         }
     };
@@ -110,42 +110,42 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
 }
 
 /// Resolves when this server loses leadership.
-async fn lost(server: &Server) {
+async fn leadership_lost(server: &Server) {
     let _ = server.consensus().leadership().wait_for(|now| !now.is_leader).await;
 }
 
-async fn lead(server: &Server, sources: &Sources) {
+async fn lead(server: &Server, sources: &MetricSources) {
     let mut scaler = Autoscaler::default();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while server.leads() {
+    while server.is_leader() {
         tick.tick().await;
         let view = server.view();
         let due = scaler.due(&view, server.now());
-        let looks = due.into_iter().map(|due| async {
-            let found = sources.look(&view, &due).await;
-            (due, found)
+        let checks = due.into_iter().map(|due| async {
+            let results = sources.run_checks(&view, &due).await;
+            (due, results)
         });
-        let mut looks = stream::iter(looks).buffer_unordered(GROUPS_AT_ONCE);
-        while let Some((due, found)) = looks.next().await {
-            let verdict = scaler.judge(&server.view(), &due, &found, server.now());
-            carry_out(server, &due, verdict).await;
+        let mut checks = stream::iter(checks).buffer_unordered(MAX_CONCURRENT_GROUPS);
+        while let Some((due, results)) = checks.next().await {
+            let verdict = scaler.evaluate(&server.view(), &due, &results, server.now());
+            apply_verdict(server, &due, verdict).await;
         }
     }
 }
 
-async fn carry_out(server: &Server, due: &Due, verdict: Verdict) {
+async fn apply_verdict(server: &Server, due: &DuePolicy, verdict: Decision) {
     let (count, message) = match verdict {
-        Verdict::Stay => return,
-        Verdict::Scale { count, why } => (Some(count), why),
-        Verdict::Trouble(why) => (None, why),
+        Decision::Keep => return,
+        Decision::Scale { count, reason } => (Some(count), reason),
+        Decision::ChecksFailed(reason) => (None, reason),
     };
     let (job, group) = (due.job.id.clone(), due.group.clone());
     match count {
-        Some(count) => tracing::info!(%job, group, count, why = message, "scaled a group"),
-        None => tracing::warn!(%job, group, why = message, "failed to apply a group's scaling policy"),
+        Some(count) => tracing::info!(%job, group, count, reason = message, "scaled a group"),
+        None => tracing::warn!(%job, group, reason = message, "failed to apply a group's scaling policy"),
     }
-    let wish = ScaleJob {
+    let request = ScaleJob {
         key: due.job.key(),
         group: due.group.clone(),
         count,
@@ -154,90 +154,93 @@ async fn carry_out(server: &Server, due: &Due, verdict: Verdict) {
         meta: BTreeMap::new(),
         enforce_index: Some(due.job.job_modify_index),
     };
-    if let Err(error) = server.propose(Command::ScaleJob(Box::new(wish))).await {
+    if let Err(error) = server.propose(Command::ScaleJob(Box::new(request))).await {
         tracing::warn!(%job, group, %error, "failed to change a group's count");
     }
 }
 
 /// The metric sources for checks.
-struct Sources {
+struct MetricSources {
     agent: Agent,
     prometheus: Option<Result<Service, String>>,
 }
 
-impl Sources {
+impl MetricSources {
     /// Evaluates a policy's checks and returns the results in the same order.
-    async fn look(&self, view: &State, due: &Due) -> Vec<Found> {
-        let asks_nodes = due.policy.checks.iter().any(|check| matches!(check.query, Query::Usage(..)));
-        let (used, trouble) = if asks_nodes { self.usage(view, due).await } else { (Vec::new(), None) };
-        let look = |query: Query| async {
+    async fn run_checks(&self, view: &State, due: &DuePolicy) -> Vec<CheckResult> {
+        let needs_usage = due.policy.checks.iter().any(|check| matches!(check.query, Query::Usage(..)));
+        let (usage, error) = if needs_usage { self.usage(view, due).await } else { (Vec::new(), None) };
+        let run_checks = |query: Query| async {
             match query {
-                Query::Usage(how, what) => {
-                    let value = summed_up(how, used.iter().map(|used| used.of(what)));
-                    Found { value, trouble: trouble.clone() }
+                Query::Usage(aggregate, metric) => {
+                    let value = aggregate_values(aggregate, usage.iter().map(|usage| usage.value(metric)));
+                    CheckResult { value, error: error.clone() }
                 }
-                Query::Prometheus(query) => self.ask_prometheus(&query).await.into(),
-                Query::Pool(_) | Query::None => Found::default(),
+                Query::Prometheus(query) => self.query_prometheus(&query).await.into(),
+                Query::Pool(_) | Query::None => CheckResult::default(),
             }
         };
-        futures::future::join_all(due.policy.checks.iter().map(|check| look(check.query.clone()))).await
+        futures::future::join_all(due.policy.checks.iter().map(|check| run_checks(check.query.clone()))).await
     }
 
     /// Returns the resource usage of the group's running allocations, and the first error if any could not be measured.
-    async fn usage(&self, view: &State, due: &Due) -> (Vec<Used>, Option<String>) {
+    async fn usage(&self, view: &State, due: &DuePolicy) -> (Vec<Usage>, Option<String>) {
         let key = due.job.key();
-        let runs = |a: &&Arc<Allocation>| a.task_group == due.group && a.client_status == AllocClientStatus::Running && !a.is_terminal();
-        let allocs: Vec<_> = view.allocs_of_job(&key).filter(runs).cloned().collect();
+        let is_running =
+            |a: &&Arc<Allocation>| a.task_group == due.group && a.client_status == AllocClientStatus::Running && !a.is_terminal();
+        let allocs: Vec<_> = view.allocs_of_job(&key).filter(is_running).cloned().collect();
         if allocs.is_empty() {
             return (Vec::new(), Some("the group has no running allocations to measure".to_owned()));
         }
-        let ask = |alloc: Arc<Allocation>| async move {
+        let fetch = |alloc: Arc<Allocation>| async move {
             let node = view.node(&alloc.node_id).ok_or_else(|| format!("node {} no longer exists", alloc.node_id))?;
-            let usage =
-                timeout(DEADLINE, self.usage_of(node, &alloc)).await.unwrap_or_else(|_| Err("no response before the timeout".to_owned()));
-            let usage = usage.map_err(|why| format!("allocation {} on node {}: {why}", alloc.id.short(), node.name))?;
-            Ok(Used::new(&alloc, &usage))
+            let usage = timeout(REQUEST_TIMEOUT, self.usage_of(node, &alloc))
+                .await
+                .unwrap_or_else(|_| Err("no response before the timeout".to_owned()));
+            let usage = usage.map_err(|error| format!("allocation {} on node {}: {error}", alloc.id.short(), node.name))?;
+            Ok(Usage::new(&alloc, &usage))
         };
-        let answers: Vec<Result<Used, String>> = stream::iter(allocs.into_iter().map(ask)).buffer_unordered(CALLS_AT_ONCE).collect().await;
-        let (used, troubles): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
-        (used.into_iter().flatten().collect(), troubles.into_iter().find_map(Result::err))
+        let results: Vec<Result<Usage, String>> =
+            stream::iter(allocs.into_iter().map(fetch)).buffer_unordered(MAX_CONCURRENT_CALLS).collect().await;
+        let (used, errors): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);
+        (used.into_iter().flatten().collect(), errors.into_iter().find_map(Result::err))
     }
 
     async fn usage_of(&self, node: &Node, alloc: &Allocation) -> Result<AllocResourceUsage, String> {
-        if let Some(own) = self.agent.node.get().filter(|own| own.node_id() == node.id) {
-            return own.alloc_usage(alloc.id.clone()).await.map_err(|e| e.to_string());
+        if let Some(local) = self.agent.node.get().filter(|local| local.node_id() == node.id) {
+            return local.alloc_usage(alloc.id.clone()).await.map_err(|e| e.to_string());
         }
         let path = format!("/v1/client/allocation/{}/stats", floe_api::client::escape(alloc.id.as_str()));
-        let answer = proxy::to_agent(&self.agent, node, &path, None).await.map_err(|failure| failure.to_string())?;
-        let is_well = answer.status().is_success();
+        let response = proxy::to_agent(&self.agent, node, &path, None).await.map_err(|failure| failure.to_string())?;
+        let is_success = response.status().is_success();
         let body =
-            http_body_util::Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await.map_err(|e| e.to_string())?.to_bytes();
-        if !is_well {
+            http_body_util::Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(|e| e.to_string())?.to_bytes();
+        if !is_success {
             return Err(String::from_utf8_lossy(&body).trim().to_owned());
         }
         wire::from_slice(&body).map(|decoded| decoded.value).map_err(|e| e.to_string())
     }
 
-    async fn ask_prometheus(&self, query: &str) -> Result<f64, String> {
-        let none = "no Prometheus is configured: add it to the server configuration (autoscaler { prometheus { address = ... } })";
-        let service = self.prometheus.as_ref().ok_or(none)?.as_ref().map_err(Clone::clone)?;
+    async fn query_prometheus(&self, query: &str) -> Result<f64, String> {
+        let unconfigured = "no Prometheus is configured: add it to the server configuration (autoscaler { prometheus { address = ... } })";
+        let service = self.prometheus.as_ref().ok_or(unconfigured)?.as_ref().map_err(Clone::clone)?;
         let path = format!("/api/v1/query?query={}", utf8_percent_encode(query, NON_ALPHANUMERIC));
-        let answer =
+        let response =
             service.call(Method::GET, &path, Bytes::new()).await.map_err(|e| format!("Prometheus at {}: {e}", service.origin()))?;
-        let said: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        let why = |why: &str| format!("Prometheus at {}: {}", service.origin(), answer.clean(why));
-        match said.get("status").and_then(Value::as_str) {
-            Some("success") => single_value(&said).map_err(|e| why(&e)),
-            Some(_) => Err(why(said.get("error").and_then(Value::as_str).unwrap_or("it rejected the query without a reason"))),
-            None => Err(why(&format!("not a Prometheus response (status {}): check the address", answer.status))),
+        let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let describe = |describe: &str| format!("Prometheus at {}: {}", service.origin(), response.sanitize(describe));
+        match json.get("status").and_then(Value::as_str) {
+            Some("success") => single_value(&json).map_err(|e| describe(&e)),
+            Some(_) => Err(describe(json.get("error").and_then(Value::as_str).unwrap_or("it rejected the query without a reason"))),
+            None => Err(describe(&format!("not a Prometheus response (status {}): check the address", response.status))),
         }
     }
 }
 
 /// Extracts the value from an instant query response: a scalar, or a vector with one element.
-fn single_value(said: &Value) -> Result<f64, String> {
-    let result = said.pointer("/data/result").and_then(Value::as_array).ok_or("its response has no result")?;
-    let sample = match said.pointer("/data/resultType").and_then(Value::as_str) {
+fn single_value(json: &Value) -> Result<f64, String> {
+    let result = json.pointer("/data/result").and_then(Value::as_array).ok_or("its response has no result")?;
+    let sample = match json.pointer("/data/resultType").and_then(Value::as_str) {
         Some("scalar") => Some(result),
         Some("vector") if result.is_empty() => return Err("the query returned no data".to_owned()),
         Some("vector") if result.len() > 1 => {
@@ -252,7 +255,7 @@ fn single_value(said: &Value) -> Result<f64, String> {
 
 /// An allocation's resource usage and allocated resources.
 #[derive(Clone, Copy, Debug)]
-struct Used {
+struct Usage {
     cpu_percent: f64,
     cpu_mhz: f64,
     memory_bytes: f64,
@@ -260,10 +263,10 @@ struct Used {
     allocated_bytes: f64,
 }
 
-impl Used {
+impl Usage {
     fn new(alloc: &Allocation, usage: &AllocResourceUsage) -> Self {
         let tasks = || alloc.allocated_resources.tasks.values();
-        Used {
+        Usage {
             cpu_percent: usage.resource_usage.cpu.percent,
             cpu_mhz: usage.resource_usage.cpu.total_ticks,
             memory_bytes: usage.resource_usage.memory.usage as f64,
@@ -272,8 +275,8 @@ impl Used {
         }
     }
 
-    fn of(&self, what: Metric) -> f64 {
-        match what {
+    fn value(&self, metric: Metric) -> f64 {
+        match metric {
             Metric::Cpu => self.cpu_percent,
             Metric::Memory => self.memory_bytes,
             Metric::CpuAllocated => 100.0 * self.cpu_mhz / self.allocated_mhz.max(1.0),
@@ -283,9 +286,9 @@ impl Used {
 }
 
 /// Aggregates the values. Returns `None` if there are none.
-fn summed_up(how: Aggregate, values: impl ExactSizeIterator<Item = f64>) -> Option<f64> {
+fn aggregate_values(aggregate: Aggregate, values: impl ExactSizeIterator<Item = f64>) -> Option<f64> {
     let count = values.len() as f64;
-    match how {
+    match aggregate {
         _ if count == 0.0 => None,
         Aggregate::Sum => Some(values.sum()),
         Aggregate::Avg => Some(values.sum::<f64>() / count),
@@ -301,30 +304,30 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn an_answer_has_one_value() {
-        let answer = |kind: &str, result: Value| single_value(&json!({"data": {"resultType": kind, "result": result}}));
-        assert_eq!(answer("scalar", json!([1.5, "3.25"])), Ok(3.25));
+    fn response_must_have_exactly_one_value() {
+        let parse = |kind: &str, result: Value| single_value(&json!({"data": {"resultType": kind, "result": result}}));
+        assert_eq!(parse("scalar", json!([1.5, "3.25"])), Ok(3.25));
         let series = json!({"metric": {}, "value": [1.5, "7"]});
-        assert_eq!(answer("vector", json!([series])), Ok(7.0));
-        for (kind, result, why) in [
+        assert_eq!(parse("vector", json!([series])), Ok(7.0));
+        for (kind, result, expected) in [
             ("vector", json!([]), "returned no data"),
             ("vector", json!([series, series]), "returned 2 series"),
             ("matrix", json!([]), "must return one value"),
             ("scalar", json!([1.5, "NaN"]), "not a number"),
             ("scalar", json!(null), "no result"),
         ] {
-            let said = answer(kind, result).unwrap_err();
-            assert!(said.contains(why), "{said}");
+            let error = parse(kind, result).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn values_of_allocations_become_one() {
-        let of = |how| summed_up(how, [1.0, 2.0, 6.0].into_iter()).unwrap();
-        assert_eq!([Aggregate::Sum, Aggregate::Avg, Aggregate::Min, Aggregate::Max].map(of), [9.0, 3.0, 1.0, 6.0]);
-        let used = Used { cpu_percent: 150.0, cpu_mhz: 300.0, memory_bytes: 64.0, allocated_mhz: 200.0, allocated_bytes: 256.0 };
+    fn allocation_metrics_are_aggregated() {
+        let aggregated = |kind| aggregate_values(kind, [1.0, 2.0, 6.0].into_iter()).unwrap();
+        assert_eq!([Aggregate::Sum, Aggregate::Avg, Aggregate::Min, Aggregate::Max].map(aggregated), [9.0, 3.0, 1.0, 6.0]);
+        let usage = Usage { cpu_percent: 150.0, cpu_mhz: 300.0, memory_bytes: 64.0, allocated_mhz: 200.0, allocated_bytes: 256.0 };
         assert_eq!(
-            [Metric::Cpu, Metric::Memory, Metric::CpuAllocated, Metric::MemoryAllocated].map(|m| used.of(m)),
+            [Metric::Cpu, Metric::Memory, Metric::CpuAllocated, Metric::MemoryAllocated].map(|m| usage.value(m)),
             [150.0, 64.0, 150.0, 25.0]
         );
     }

@@ -6,7 +6,7 @@ use crate::{
     rpc::ingress::proxy_address,
 };
 use bytes::Bytes;
-use floe_control::floating_ip::{Decision, Failover, Health, ServerId, impair_silent};
+use floe_control::floating_ip::{Decision, Failover, Health, ServerId, impair_unresponsive};
 use floe_model::Node;
 use floe_state::State;
 use futures::future::join_all;
@@ -27,15 +27,15 @@ use tokio::{
 /// How often the nodes' health is read from the state.
 const TICK: Duration = Duration::from_millis(250);
 /// The interval between probes of each proxy. The next constant is the time that a proxy has to respond.
-const PROBE_PAUSE: Duration = Duration::from_millis(500);
-const PROBE_DEADLINE: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the current holder is read from the API while no move is needed.
 const READ_INTERVAL: Duration = Duration::from_secs(30);
-const REQUEST_DEADLINE: Duration = Duration::from_secs(5);
-const ACTION_DEADLINE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const ACTION_TIMEOUT: Duration = Duration::from_secs(30);
 const ACTION_POLL: Duration = Duration::from_secs(1);
 /// Minimum and maximum of the exponential backoff after an error, which protects the API's rate limit.
-const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// A floating IP, and the servers that may hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,10 +54,10 @@ pub struct FloatingIpConfig {
 pub async fn run(server: Server, config: FloatingIpConfig) {
     let mut leadership = server.consensus().leadership();
     while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-        let (found, silent) = watch::channel(BTreeSet::new());
+        let (unresponsive_tx, unresponsive) = watch::channel(BTreeSet::new());
         tokio::select! {
-            () = lead(&server, &config, silent) => {}
-            () = probe(&server, &config, found) => {}
+            () = lead(&server, &config, unresponsive) => {}
+            () = probe(&server, &config, unresponsive_tx) => {}
             () = async { drop(leadership.wait_for(|now| !now.is_leader).await) } => {}
         }
         *server.floating_ip_warning() = None;
@@ -71,15 +71,15 @@ fn ingress_node<'a>(server: &Server, state: &'a State, name: &str) -> Option<&'a
 }
 
 /// Keeps `unresponsive` up to date with the servers whose proxy fails the probe.
-async fn probe(server: &Server, config: &FloatingIpConfig, silent: watch::Sender<BTreeSet<ServerId>>) {
+async fn probe(server: &Server, config: &FloatingIpConfig, unresponsive: watch::Sender<BTreeSet<ServerId>>) {
     loop {
         let proxies: Vec<_> = {
             let state = server.view();
             config.servers.iter().filter_map(|(name, id)| Some((*id, proxy_address(ingress_node(server, &state, name)?)?))).collect()
         };
         let results = join_all(proxies.into_iter().map(|(id, address)| async move { (!responds(address).await).then_some(id) })).await;
-        silent.send_replace(results.into_iter().flatten().collect());
-        sleep(PROBE_PAUSE).await;
+        unresponsive.send_replace(results.into_iter().flatten().collect());
+        sleep(PROBE_INTERVAL).await;
     }
 }
 
@@ -90,22 +90,22 @@ async fn responds(address: SocketAddr) -> bool {
         stream.write_all(b"HEAD / HTTP/1.0\r\n\r\n").await?;
         stream.read_u8().await
     };
-    matches!(timeout(PROBE_DEADLINE, request).await, Ok(Ok(_)))
+    matches!(timeout(PROBE_TIMEOUT, request).await, Ok(Ok(_)))
 }
 
-async fn lead(server: &Server, config: &FloatingIpConfig, silent: watch::Receiver<BTreeSet<ServerId>>) {
-    let mut assigner = Assigner { server, config, silent, failover: Failover::default(), holder: None };
-    let (mut pause, mut reported) = (Duration::ZERO, None);
+async fn lead(server: &Server, config: &FloatingIpConfig, unresponsive: watch::Receiver<BTreeSet<ServerId>>) {
+    let mut assigner = Assigner { server, config, unresponsive, failover: Failover::default(), holder: None };
+    let (mut backoff, mut reported) = (Duration::ZERO, None);
     loop {
         let result = assigner.step().await;
-        pause = if result.is_ok() { Duration::ZERO } else { (pause * 2).clamp(RETRY_PAUSES.0, RETRY_PAUSES.1) };
+        backoff = if result.is_ok() { Duration::ZERO } else { (backoff * 2).clamp(RETRY_BACKOFF.0, RETRY_BACKOFF.1) };
         let problem = result.unwrap_or_else(Some);
         if let Some(problem) = problem.as_ref().filter(|_| problem != reported) {
             tracing::warn!(address = %config.address, problem, "cannot keep the floating IP on a healthy ingress node");
         }
         *server.floating_ip_warning() = problem.as_ref().map(|problem| warning(config, problem));
         reported = problem;
-        sleep(pause.max(TICK)).await;
+        sleep(backoff.max(TICK)).await;
     }
 }
 
@@ -118,7 +118,7 @@ fn warning(config: &FloatingIpConfig, problem: &str) -> String {
 struct Assigner<'a> {
     server: &'a Server,
     config: &'a FloatingIpConfig,
-    silent: watch::Receiver<BTreeSet<ServerId>>,
+    unresponsive: watch::Receiver<BTreeSet<ServerId>>,
     failover: Failover,
     /// The server that held the address, and when that was read.
     holder: Option<(Option<ServerId>, Instant)>,
@@ -146,7 +146,7 @@ impl Assigner<'_> {
     fn decide(&mut self, state: &State, holder: Option<ServerId>) -> Decision {
         let health = |name: &str| ingress_node(self.server, state, name).map_or(Health::Down, Health::of);
         let mut servers: Vec<_> = self.config.servers.iter().map(|(name, id)| (*id, health(name))).collect();
-        impair_silent(&mut servers, &self.silent.borrow());
+        impair_unresponsive(&mut servers, &self.unresponsive.borrow());
         self.failover.observe(servers, self.server.now());
         self.failover.decide(holder, self.server.now())
     }
@@ -154,22 +154,22 @@ impl Assigner<'_> {
     /// Decides from fresh data, and moves the address if necessary.
     async fn reconcile(&mut self) -> Result<Decision, String> {
         self.holder = None;
-        let api = Api::new(&self.config.hcloud, "floating_ip.hcloud", REQUEST_DEADLINE)?;
+        let api = Api::new(&self.config.hcloud, "floating_ip.hcloud", REQUEST_TIMEOUT)?;
         let holder = self.read_holder(&api).await?;
         // A deposed leader fails here, instead of competing with its successor.
         let state = self.server.consensus().linearizable().await.map_err(|error| error.to_string())?;
         let decision = self.decide(&state, holder);
-        let (Decision::Assign(target), true) = (decision, self.server.leads()) else {
+        let (Decision::Assign(target), true) = (decision, self.server.is_leader()) else {
             self.holder = Some((holder, Instant::now()));
             return Ok(decision);
         };
         let node = self.config.servers.iter().find(|(_, id)| **id == target).map_or("", |(name, _)| name.as_str());
-        if let Err(why) = self.assign(&api, target).await {
-            self.failover.failed(target, self.server.now());
-            return Err(format!("assign it to {node} (server {target}): {why}"));
+        if let Err(reason) = self.assign(&api, target).await {
+            self.failover.record_failure(target, self.server.now());
+            return Err(format!("assign it to {node} (server {target}): {reason}"));
         }
         tracing::info!(address = %self.config.address, node, server = target, "assigned the floating IP");
-        self.failover.moved(self.server.now());
+        self.failover.record_move(self.server.now());
         self.holder = Some((Some(target), Instant::now()));
         Ok(decision)
     }
@@ -191,13 +191,13 @@ impl Assigner<'_> {
         let action = body.pointer("/action/id").and_then(Value::as_u64).ok_or("the response has no action")?;
         let finished = async {
             loop {
-                match api.outcome(action).await {
+                match api.action_result(action).await {
                     Some(result) => return result,
                     None => sleep(ACTION_POLL).await,
                 }
             }
         };
-        let late = |_| Err(format!("action {action} did not finish within {} s", ACTION_DEADLINE.as_secs()));
-        timeout(ACTION_DEADLINE, finished).await.unwrap_or_else(late)
+        let timed_out = |_| Err(format!("action {action} did not finish within {} s", ACTION_TIMEOUT.as_secs()));
+        timeout(ACTION_TIMEOUT, finished).await.unwrap_or_else(timed_out)
     }
 }

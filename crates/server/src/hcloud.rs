@@ -1,7 +1,7 @@
 //! Hetzner Cloud API client, for node autoscaling and the floating IP.
 
 use bytes::Bytes;
-use floe_https::service::{Service, Terms};
+use floe_https::service::{Service, ServiceOptions};
 use hyper::Method;
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
@@ -34,18 +34,18 @@ pub(crate) struct Failure {
 }
 
 impl Api {
-    pub(crate) fn new(config: &HcloudConfig, block: &'static str, deadline: Duration) -> Result<Self, String> {
-        let terms = Terms {
+    pub(crate) fn new(config: &HcloudConfig, block: &'static str, timeout: Duration) -> Result<Self, String> {
+        let options = ServiceOptions {
             token_header: "authorization",
             token_file: Some(config.token_file.clone()),
             headers: vec![("user-agent", "floe".to_owned())],
-            connect_deadline: deadline,
-            deadline,
-            max_answer_bytes: MAX_RESPONSE_BYTES,
+            connect_timeout: timeout,
+            timeout,
+            max_response_bytes: MAX_RESPONSE_BYTES,
             // A stale connection would leave the outcome of a create request unknown.
-            keeps_connections: false,
+            keep_alive: false,
         };
-        let service = Service::new(config.address.clone(), config.ca_file.as_deref(), &Default::default(), terms);
+        let service = Service::new(config.address.clone(), config.ca_file.as_deref(), &Default::default(), options);
         Ok(Self { service: service.map_err(|e| e.to_string())?, block })
     }
 
@@ -54,14 +54,14 @@ impl Api {
     }
 
     pub(crate) async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Value, Failure> {
-        let message = |why: String| format!("Hetzner API at {}: {why}", self.origin());
+        let message = |detail: String| format!("Hetzner API at {}: {detail}", self.origin());
         let response = self.service.call(method, path, body).await;
         let response = response.map_err(|e| Failure { code: None, reason: String::new(), message: message(e.to_string()) })?;
         let (status, body) = (response.status, serde_json::from_slice::<Value>(&response.body).unwrap_or_default());
         if (200..300).contains(&status) {
             return Ok(body);
         }
-        let field = |name: &str| response.clean(body.get("error").and_then(|error| error.get(name)?.as_str()).unwrap_or_default());
+        let field = |name: &str| response.sanitize(body.get("error").and_then(|error| error.get(name)?.as_str()).unwrap_or_default());
         let advice = if status == 401 { format!("; check {}.token_file", self.block) } else { String::new() };
         let (code, reason) = (field("code"), field("message"));
         let message = message(format!("{reason} (status {status}, code {code:?}){advice}"));
@@ -69,7 +69,7 @@ impl Api {
     }
 
     /// Returns the result of an action; `None` while it is running or cannot be read.
-    pub(crate) async fn outcome(&self, action: u64) -> Option<Result<(), String>> {
+    pub(crate) async fn action_result(&self, action: u64) -> Option<Result<(), String>> {
         let body = self.call(Method::GET, &format!("/actions/{action}"), Bytes::new()).await.ok()?;
         let field = |path: &str| body.pointer(path).and_then(Value::as_str).unwrap_or_default();
         match field("/action/status") {

@@ -30,8 +30,8 @@ pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) 
             return Err(format!("group {:?} -> port {:?}: host_network {needs}", group.name, port.label));
         }
         let cni = container_network::cni_networks(group).first().map(|_| "a CNI network");
-        let of_service = floe_model::service::needs::version_13_feature(group);
-        if let Some(feature) = cni.or(of_service).or_else(|| floe_model::container::needs::version_13_feature(group)) {
+        let service_feature = floe_model::service::requirements::version_13_feature(group);
+        if let Some(feature) = cni.or(service_feature).or_else(|| floe_model::container::requirements::version_13_feature(group)) {
             return Err(format!("group {:?}: {feature} {needs}", group.name));
         }
         if container_network::has_bridged_tasks(group) {
@@ -40,7 +40,7 @@ pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) 
     }
     let mut upgraded = job.clone();
     container_network::apply_default(&mut upgraded, stored);
-    if let Some(feature) = upgraded.task_groups.iter().find_map(floe_model::container::needs::version_13_feature) {
+    if let Some(feature) = upgraded.task_groups.iter().find_map(floe_model::container::requirements::version_13_feature) {
         return Err(format!("{feature} {needs}"));
     }
     let warning = "not all servers are upgraded, so containers without a network mode use the node's network and will keep it; \
@@ -53,8 +53,8 @@ pub(crate) fn warnings(job: &Job, state: &State, server: &Server) -> Vec<String>
     let unserved = claims(job).next().filter(|_| state.nodes().all(|node| !node.attributes.contains_key(INGRESS_PORT)));
     let no_ingress = unserved
         .map(|(host, _)| format!("no node serves {host}: set ingress = true for a host of the inventory, or configure client.ingress"));
-    let of_ingress = claims(job).next().into_iter().flat_map(|_| server.ingress_warnings(state)).take(MAX_NAMED_NODES);
-    no_ingress.into_iter().chain(of_ingress).chain(broken_bridges(job, state)).chain(exposed_ports(job, state)).collect()
+    let ingress_warnings = claims(job).next().into_iter().flat_map(|_| server.ingress_warnings(state)).take(MAX_NAMED_NODES);
+    no_ingress.into_iter().chain(ingress_warnings).chain(broken_bridges(job, state)).chain(exposed_ports(job, state)).collect()
 }
 
 /// Warns if a port without a host network would be reachable on a public address of a node that could receive the job.

@@ -51,8 +51,8 @@ mod worker;
 
 pub use audit::{AuditConfig, AuditLog};
 pub use autoscaler::{AutoscalerConfig, HcloudConfig, PrometheusConfig};
-pub use backup::{RestoreError, SnapshotConfig, Target, restore, restore_by_pieces, restored_tokens_warning};
-pub use nodes::Told;
+pub use backup::{RestoreError, SnapshotConfig, Target, restore, restore_in_chunks, restored_tokens_warning};
+pub use nodes::SentAllocs;
 pub use reload::{ReloadRequest, Reloads};
 pub use reports::ReportError;
 pub use serve::{ListenError, Listener, Serving, listen, serve};

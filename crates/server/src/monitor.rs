@@ -29,7 +29,7 @@ pub struct Line {
 }
 
 /// The most verbose level that a reader wants. `tracing`'s interest cache is rebuilt when this changes.
-pub fn wanted() -> Option<Level> {
+pub fn max_level() -> Option<Level> {
     LEVELS.into_iter().zip(&READERS).find(|(_, readers)| readers.load(Ordering::Relaxed) > 0).map(|(level, _)| level)
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Reader {
     lines: broadcast::Receiver<Arc<Line>>,
 }
 
-fn count(level: Level, change: impl Fn(&AtomicUsize)) {
+fn update_count(level: Level, change: impl Fn(&AtomicUsize)) {
     LEVELS.into_iter().zip(&READERS).filter(|(each, _)| *each == level).for_each(|(_, readers)| change(readers));
     tracing::callsite::rebuild_interest_cache();
 }
@@ -52,7 +52,7 @@ fn count(level: Level, change: impl Fn(&AtomicUsize)) {
 impl Reader {
     pub(crate) fn new(level: Level) -> Self {
         let lines = LINES.subscribe();
-        count(level, |readers| _ = readers.fetch_add(1, Ordering::Relaxed));
+        update_count(level, |readers| _ = readers.fetch_add(1, Ordering::Relaxed));
         Self { level, lines }
     }
 
@@ -71,6 +71,6 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        count(self.level, |readers| _ = readers.fetch_sub(1, Ordering::Relaxed));
+        update_count(self.level, |readers| _ = readers.fetch_sub(1, Ordering::Relaxed));
     }
 }

@@ -10,7 +10,7 @@ use floe_state::{Change, Command, State, Topic};
 use std::collections::BTreeMap;
 
 /// Validates and normalizes a node's registration before it enters the state.
-pub(crate) fn check(mut node: Node) -> Result<Node, String> {
+pub(crate) fn validate(mut node: Node) -> Result<Node, String> {
     let missing = [("id", node.id.is_empty()), ("name", node.name.is_empty()), ("datacenter", node.datacenter.is_empty())];
     if let Some((field, _)) = missing.into_iter().find(|(_, empty)| *empty) {
         return Err(format!("register node: {field} is missing"));
@@ -31,7 +31,7 @@ impl Server {
         let id = node.id.clone();
         let before = self.view().node(&id).filter(|n| n.status.is_unreachable()).cloned();
         // Count it as a heartbeat now, however long the write takes.
-        self.leader().heard(id.clone()).await;
+        self.leader().heartbeat(id.clone()).await;
         self.propose(Command::RegisterNode { node: Box::new(node) }).await?;
         if let Some(before) = before {
             tracing::info!(node = %id, name = before.name, "node reconnected; it was {}", before.status);
@@ -40,7 +40,7 @@ impl Server {
     }
 
     /// Handles a node's heartbeat. Returns its lease, which may require it to register again, or `None` if this server is not the leader.
-    pub async fn hear(&self, id: NodeId) -> Option<Lease> {
+    pub async fn heartbeat(&self, id: NodeId) -> Option<Lease> {
         let view = self.view();
         // An unreachable node must register again, so that its capabilities are refreshed and its jobs are evaluated. So must a node whose
         // row comes from a restored snapshot, because that row and its allocations may be out of date.
@@ -51,7 +51,7 @@ impl Server {
     }
 
     async fn lease(&self, id: NodeId, unknown: bool) -> Option<Lease> {
-        let ttl_ms = if unknown { 0 } else { self.leader().heard(id).await? };
+        let ttl_ms = if unknown { 0 } else { self.leader().heartbeat(id).await? };
         Some(Lease { ttl_ms, unknown, servers: self.rpc_addresses() })
     }
 
@@ -59,22 +59,22 @@ impl Server {
     ///
     /// # Errors
     /// If it was not committed. The node then sends it again.
-    pub async fn take_report(&self, report: Report) -> Result<u64, ReportError> {
+    pub async fn submit_report(&self, report: Report) -> Result<u64, ReportError> {
         self.reports().write(report).await
     }
 }
 
 /// The allocations that have been sent to one node, by this server or another.
 #[derive(Clone, Debug, Default)]
-pub struct Told {
+pub struct SentAllocs {
     known: BTreeMap<AllocId, u64>,
     not_before: u64,
     is_first: bool,
 }
 
-impl Told {
+impl SentAllocs {
     /// Starts from the allocations that the node already knows, with their modify indexes, as of state index `index`.
-    pub fn already(known: BTreeMap<AllocId, u64>, index: u64) -> Self {
+    pub fn new(known: BTreeMap<AllocId, u64>, index: u64) -> Self {
         Self { known, not_before: index, is_first: true }
     }
 
@@ -89,17 +89,18 @@ impl Told {
 
     /// Returns the node's next update, or `None` if it is up to date.
     ///
-    /// A stop is withheld while the allocation may keep running ([`State::may_run_on`]). A lost allocation is withheld while it can still
-    /// be adopted, because the stream may reach a node before it has registered again.
-    pub fn news(&mut self, state: &State, node: &NodeId, now: Timestamp) -> Option<Desired> {
+    /// A stop is withheld while the allocation may keep running ([`State::may_keep_running`]). A lost allocation is withheld while it can
+    /// still be adopted, because the stream may reach a node before it has registered again.
+    pub fn next_update(&mut self, state: &State, node: &NodeId, now: Timestamp) -> Option<Desired> {
         if state.index() < self.not_before {
             return None;
         }
         let mut desired = Desired { index: state.index(), ..Desired::default() };
         for alloc in state.allocs_of_node(node) {
             let known = self.known.get(&alloc.id);
-            let index =
-                known.filter(|_| alloc.is_adoptable() || state.may_run_on(alloc, now)).map_or(alloc.alloc_modify_index, |index| *index);
+            let index = known
+                .filter(|_| alloc.is_adoptable() || state.may_keep_running(alloc, now))
+                .map_or(alloc.alloc_modify_index, |index| *index);
             if known != Some(&index) {
                 desired.changed.push((**alloc).clone());
             }

@@ -2,8 +2,8 @@
 
 use axum::body::Bytes;
 use floe_api::rpc::{self, HereIsServer, Servers};
-use floe_consensus::{Consensus, Delivery, Rpc, Server, ServerAddress, ServerId, Transport, TransportError, config::CALL_BYTES};
-use floe_rpc::{CallError, Channels, Pipes, pipes::Verdict, read_body};
+use floe_consensus::{Consensus, Delivery, Rpc, Server, ServerAddress, ServerId, Transport, TransportError, config::MAX_CALL_BYTES};
+use floe_rpc::{CallError, Channels, Pipes, pipes::Outcome, read_body};
 use floe_state::command::CLUSTER_VERSION;
 use futures::future::BoxFuture;
 use http_body_util::Full;
@@ -39,7 +39,7 @@ impl Peers {
         path: &str,
         headers: &[(&str, &str)],
         body: Bytes,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Response<Incoming>, CallError> {
         let address = &to.address.rpc;
         let mut request = Request::post(self.channels.uri(address, path)).header(rpc::TARGET_HEADER, to.id.as_str());
@@ -47,39 +47,39 @@ impl Peers {
             request = request.header(*name, *value);
         }
         let unusable = |e: hyper::http::Error| CallError::Connect { address: address.clone(), source: std::io::Error::other(e) };
-        self.channels.call(address, request.body(Full::new(body)).map_err(unusable)?, deadline).await
+        self.channels.call(address, request.body(Full::new(body)).map_err(unusable)?, timeout).await
     }
 
-    async fn exchange(&self, to: Server, rpc: Rpc, body: Vec<u8>, deadline: Duration) -> Result<Vec<u8>, TransportError> {
+    async fn exchange(&self, to: Server, rpc: Rpc, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, TransportError> {
         let fail = |reason: String, delivery| TransportError { target: to.id.clone(), reason, delivery };
-        let unsent = |e: CallError| {
+        let call_failed = |e: CallError| {
             let delivery = match &e {
-                e if e.is_nobody_there() => Delivery::Absent,
+                e if e.is_connection_refused() => Delivery::Absent,
                 e if e.is_certainly_unsent() => Delivery::Refused,
                 _ => Delivery::Unknown,
             };
             fail(e.to_string(), delivery)
         };
-        let (verdict, answer) = match self.pipes.call(&to.address.rpc, to.id.as_str(), rpc.name(), &body, deadline).await {
-            Some(answer) => answer.map(|answer| (answer.verdict, answer.body)).map_err(unsent)?,
+        let (verdict, reply) = match self.pipes.call(&to.address.rpc, to.id.as_str(), rpc.name(), &body, timeout).await {
+            Some(reply) => reply.map(|reply| (reply.outcome, reply.body)).map_err(call_failed)?,
             None => {
                 let path = format!("{}{}", rpc::RAFT, rpc.name());
-                let response = self.post(&to, &path, &[], body.into(), deadline).await.map_err(unsent)?;
+                let response = self.post(&to, &path, &[], body.into(), timeout).await.map_err(call_failed)?;
                 let verdict = match response.status() {
-                    status if status.is_success() => Verdict::Done,
-                    StatusCode::MISDIRECTED_REQUEST => Verdict::Refused,
-                    _ => Verdict::Failed,
+                    status if status.is_success() => Outcome::Done,
+                    StatusCode::MISDIRECTED_REQUEST => Outcome::Refused,
+                    _ => Outcome::Failed,
                 };
-                let answer = read_body(response.into_body(), CALL_BYTES, deadline).await;
-                (verdict, answer.map_err(|e| fail(format!("read the response of {}: {e}", to.address.rpc), Delivery::Unknown))?)
+                let reply = read_body(response.into_body(), MAX_CALL_BYTES, timeout).await;
+                (verdict, reply.map_err(|e| fail(format!("read the response of {}: {e}", to.address.rpc), Delivery::Unknown))?)
             }
         };
         let delivery = match verdict {
-            Verdict::Done => return Ok(answer.into()),
-            Verdict::Refused => Delivery::Refused,
-            Verdict::Failed => Delivery::Unknown,
+            Outcome::Done => return Ok(reply.into()),
+            Outcome::Refused => Delivery::Refused,
+            Outcome::Failed => Delivery::Unknown,
         };
-        Err(fail(format!("{} refused: {}", to.address.rpc, String::from_utf8_lossy(&answer)), delivery))
+        Err(fail(format!("{} refused: {}", to.address.rpc, String::from_utf8_lossy(&reply)), delivery))
     }
 }
 
@@ -90,25 +90,25 @@ impl Transport for Peers {
         address: &'a ServerAddress,
         rpc: Rpc,
         body: Vec<u8>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'a, Result<Vec<u8>, TransportError>> {
-        Box::pin(self.exchange(Server { id: target.clone(), address: address.clone() }, rpc, body, deadline))
+        Box::pin(self.exchange(Server { id: target.clone(), address: address.clone() }, rpc, body, timeout))
     }
 
-    fn trouble(&self) -> Option<String> {
-        self.channels.lag().map(|lag| format!("But {lag}"))
+    fn diagnosis(&self) -> Option<String> {
+        self.channels.clock_lag().map(|lag| format!("But {lag}"))
     }
 }
 
 /// Announcement interval until this server is a member.
-const TELL_SOON: Duration = Duration::from_millis(500);
+const JOIN_INTERVAL: Duration = Duration::from_millis(500);
 /// Announcement interval afterwards. It bounds how long it takes to find a server whose address has changed.
-const TELL_AGAIN: Duration = Duration::from_secs(10);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a refusal must persist before it is logged.
-const REFUSED_FOR: Duration = Duration::from_secs(3);
+const REFUSAL_LOG_DELAY: Duration = Duration::from_secs(3);
 /// Timeout for an announcement. A new member may have to wait for a leader.
-const TELL_DEADLINE: Duration = Duration::from_secs(10);
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The announcer task: sends this server's address to the other servers, and learns theirs. Until this server is a member, each
 /// announcement is also a request to join.
@@ -124,31 +124,32 @@ pub async fn announce(
     let mut was_removed = false;
     // The peers that reported this server as removed. Only they can revoke that: peers removed along with it may still consider it a
     // member.
-    let mut gone: BTreeSet<String> = BTreeSet::new();
-    let mut said = String::new();
+    let mut removed_by: BTreeSet<String> = BTreeSet::new();
+    let mut last_logged = String::new();
     let mut refused: Option<(String, Instant)> = None;
     loop {
-        let here = here(&consensus, &peers, &name);
+        let announcement = announcement(&consensus, &peers, &name);
         let mut targets = configured.borrow_and_update().clone();
         targets.extend(consensus.members().into_iter().map(|m| m.address.rpc));
         targets.sort();
         targets.dedup();
-        targets.retain(|target| *target != here.rpc);
-        let told = futures::future::join_all(targets.iter().map(|target| tell(&consensus, &peers, target, &here)));
-        let Some(told) = stop.run_until_cancelled(told).await else { return };
-        heed(&consensus, &mut gone, &targets, &told);
-        refused = told.iter().find_map(Told::refusal).map(|why| match refused.take() {
-            Some((same, since)) if same == *why => (same, since),
-            _ => (why.clone(), Instant::now()),
+        targets.retain(|target| *target != announcement.rpc);
+        let outcomes = futures::future::join_all(targets.iter().map(|target| announce_to(&consensus, &peers, target, &announcement)));
+        let Some(outcomes) = stop.run_until_cancelled(outcomes).await else { return };
+        track_removal(&consensus, &mut removed_by, &targets, &outcomes);
+        refused = outcomes.iter().find_map(AnnounceOutcome::refusal).map(|reason| match refused.take() {
+            Some((same, since)) if same == *reason => (same, since),
+            _ => (reason.clone(), Instant::now()),
         });
         // Servers that bootstrap together are briefly in different clusters. Also, repeating the message every half second would flood the
         // log.
-        if let Some((why, _)) = refused.as_ref().filter(|(why, since)| *why != said && since.elapsed() >= REFUSED_FOR) {
-            tracing::warn!("cannot join another server: {why}");
-            said.clone_from(why);
+        if let Some((reason, _)) = refused.as_ref().filter(|(reason, since)| *reason != last_logged && since.elapsed() >= REFUSAL_LOG_DELAY)
+        {
+            tracing::warn!("cannot join another server: {reason}");
+            last_logged.clone_from(reason);
         }
         let own = consensus.id();
-        let is_known = consensus.members().iter().any(|m| m.id == *own && m.address.rpc == here.rpc);
+        let is_member = consensus.members().iter().any(|m| m.id == *own && m.address.rpc == announcement.rpc);
         if consensus.status().is_removed && !was_removed {
             tracing::warn!(
                 id = %own,
@@ -157,100 +158,107 @@ pub async fn announce(
             );
         }
         was_removed = consensus.status().is_removed;
-        let pause = if was_removed || (is_known && (told.is_empty() || told.contains(&Told::Known))) { TELL_AGAIN } else { TELL_SOON };
+        let interval = if was_removed || (is_member && (outcomes.is_empty() || outcomes.contains(&AnnounceOutcome::Member))) {
+            ANNOUNCE_INTERVAL
+        } else {
+            JOIN_INTERVAL
+        };
         let changed = async {
             // Without a sender, the addresses never change again.
             if configured.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
         };
-        if stop.run_until_cancelled(tokio::time::timeout(pause, changed)).await.is_none() {
+        if stop.run_until_cancelled(tokio::time::timeout(interval, changed)).await.is_none() {
             return;
         }
     }
 }
 
 /// Builds this server's announcement.
-pub(crate) fn here(consensus: &Consensus, peers: &Peers, name: &str) -> HereIsServer {
+pub(crate) fn announcement(consensus: &Consensus, peers: &Peers, name: &str) -> HereIsServer {
     let cluster = consensus.cluster().map(ToString::to_string).unwrap_or_default();
     HereIsServer { name: name.to_owned(), rpc: peers.own_address().to_owned(), version: CLUSTER_VERSION, cluster }
 }
 
 /// The outcome of an announcement to one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Told {
+enum AnnounceOutcome {
     /// The peer knows this server as a member.
-    Known,
+    Member,
     /// The peer does not know it as a member yet, or was unreachable.
-    NotYet,
+    Pending,
     /// The peer refused.
     Refused(String),
     /// The peer refused permanently.
-    Gone(String),
+    Removed(String),
 }
 
-impl Told {
+impl AnnounceOutcome {
     fn refusal(&self) -> Option<&String> {
         match self {
-            Told::Refused(why) | Told::Gone(why) => Some(why),
-            Told::Known | Told::NotYet => None,
+            AnnounceOutcome::Refused(reason) | AnnounceOutcome::Removed(reason) => Some(reason),
+            AnnounceOutcome::Member | AnnounceOutcome::Pending => None,
         }
     }
 }
 
 /// Withdraws from Raft when a peer reports this server as removed, and resumes when such a peer knows it as a member again.
-fn heed(consensus: &Consensus, gone: &mut BTreeSet<String>, targets: &[String], told: &[Told]) {
-    let of = |wanted: fn(&Told) -> bool| targets.iter().zip(told).filter(move |(_, told)| wanted(told)).map(|(target, _)| target);
-    let say_gone: Vec<String> = of(|told| matches!(told, Told::Gone(_))).cloned().collect();
-    if !say_gone.is_empty() {
+fn track_removal(consensus: &Consensus, removed_by: &mut BTreeSet<String>, targets: &[String], outcome: &[AnnounceOutcome]) {
+    let peers_with = |matches: fn(&AnnounceOutcome) -> bool| {
+        targets.iter().zip(outcome).filter(move |(_, outcome)| matches(outcome)).map(|(target, _)| target)
+    };
+    let reporters: Vec<String> = peers_with(|outcome| matches!(outcome, AnnounceOutcome::Removed(_))).cloned().collect();
+    if !reporters.is_empty() {
         consensus.retire();
-        gone.extend(say_gone);
-    } else if of(|told| *told == Told::Known).any(|target| gone.contains(target)) {
+        removed_by.extend(reporters);
+    } else if peers_with(|outcome| *outcome == AnnounceOutcome::Member).any(|target| removed_by.contains(target)) {
         consensus.reinstate();
-        gone.clear();
+        removed_by.clear();
     }
 }
 
 /// Announces this server to one peer.
-async fn tell(consensus: &Consensus, peers: &Peers, target: &str, here: &HereIsServer) -> Told {
-    match exchange_addresses(peers, target, here).await {
-        Ok(answer) => {
-            let address = ServerAddress { name: answer.own.name, rpc: answer.own.rpc, version: answer.own.version };
-            consensus.learn_address(ServerId::from(answer.id), address);
-            if answer.is_member { Told::Known } else { Told::NotYet }
+async fn announce_to(consensus: &Consensus, peers: &Peers, target: &str, announcement: &HereIsServer) -> AnnounceOutcome {
+    match exchange_addresses(peers, target, announcement).await {
+        Ok(response) => {
+            let address = ServerAddress { name: response.own.name, rpc: response.own.rpc, version: response.own.version };
+            consensus.learn_address(ServerId::from(response.id), address);
+            if response.is_member { AnnounceOutcome::Member } else { AnnounceOutcome::Pending }
         }
-        Err(NotTold::Refused(why)) => Told::Refused(why),
-        Err(NotTold::Gone(why)) => Told::Gone(why),
-        Err(NotTold::Unreached(why)) => {
+        Err(AnnounceError::Refused(why)) => AnnounceOutcome::Refused(why),
+        Err(AnnounceError::Removed(why)) => AnnounceOutcome::Removed(why),
+        Err(AnnounceError::Unreachable(why)) => {
             tracing::debug!(server = target, why, "failed to announce this server's address to a peer");
-            Told::NotYet
+            AnnounceOutcome::Pending
         }
     }
 }
 
 /// A failed announcement.
-enum NotTold {
-    Unreached(String),
+enum AnnounceError {
+    Unreachable(String),
     Refused(String),
     /// A permanent refusal.
-    Gone(String),
+    Removed(String),
 }
 
-async fn exchange_addresses(peers: &Peers, target: &str, here: &HereIsServer) -> Result<Servers, NotTold> {
-    let unreached = |why: String| NotTold::Unreached(why);
-    let body = rmp_serde::to_vec_named(here).map_err(|e| unreached(e.to_string()))?;
-    let request =
-        Request::post(peers.channels.uri(target, rpc::SERVER)).body(Full::new(Bytes::from(body))).map_err(|e| unreached(e.to_string()))?;
-    let response = peers.channels.call(target, request, TELL_DEADLINE).await.map_err(|e| match e.is_distrust() {
+async fn exchange_addresses(peers: &Peers, target: &str, announcement: &HereIsServer) -> Result<Servers, AnnounceError> {
+    let unreachable = |reason: String| AnnounceError::Unreachable(reason);
+    let body = rmp_serde::to_vec_named(announcement).map_err(|e| unreachable(e.to_string()))?;
+    let request = Request::post(peers.channels.uri(target, rpc::SERVER))
+        .body(Full::new(Bytes::from(body)))
+        .map_err(|e| unreachable(e.to_string()))?;
+    let response = peers.channels.call(target, request, ANNOUNCE_TIMEOUT).await.map_err(|e| match e.is_untrusted_peer() {
         // Only an operator can fix this.
-        true => NotTold::Refused(e.to_string()),
-        false => unreached(e.to_string()),
+        true => AnnounceError::Refused(e.to_string()),
+        false => unreachable(e.to_string()),
     })?;
     let status = response.status();
-    let body = read_body(response.into_body(), MAX_ANSWER_BYTES, TELL_DEADLINE).await.map_err(|e| unreached(e.to_string()))?;
+    let body = read_body(response.into_body(), MAX_RESPONSE_BYTES, ANNOUNCE_TIMEOUT).await.map_err(|e| unreachable(e.to_string()))?;
     if !status.is_success() {
-        let why = String::from_utf8_lossy(&body).into_owned();
-        return Err(if status == StatusCode::GONE { NotTold::Gone(why) } else { NotTold::Refused(why) });
+        let reason = String::from_utf8_lossy(&body).into_owned();
+        return Err(if status == StatusCode::GONE { AnnounceError::Removed(reason) } else { AnnounceError::Refused(reason) });
     }
-    floe_model::msgpack::from_slice(&body).map_err(|e| unreached(e.to_string()))
+    floe_model::msgpack::from_slice(&body).map_err(|e| unreachable(e.to_string()))
 }

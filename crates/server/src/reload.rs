@@ -4,7 +4,7 @@ use floe_api::types::AgentReloaded;
 use tokio::sync::{mpsc, oneshot};
 
 /// Capacity of the request queue. Callers wait while it is full.
-const WAITING: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 
 /// A request to reload the configuration. The receiver responds with the result, or with the reason why the agent keeps its old
 /// configuration.
@@ -13,9 +13,9 @@ pub struct ReloadRequest(oneshot::Sender<Result<AgentReloaded, String>>);
 
 impl ReloadRequest {
     /// Sends the result to the requester.
-    pub fn answer(self, answer: Result<AgentReloaded, String>) {
+    pub fn respond(self, respond: Result<AgentReloaded, String>) {
         // If the requester is gone, the result is still in the log.
-        let _ = self.0.send(answer);
+        let _ = self.0.send(respond);
     }
 }
 
@@ -26,19 +26,19 @@ pub struct Reloads(Option<mpsc::Sender<ReloadRequest>>);
 impl Reloads {
     /// Creates a handle and the receiver of its requests.
     pub fn channel() -> (Self, mpsc::Receiver<ReloadRequest>) {
-        let (requests, taken) = mpsc::channel(WAITING);
-        (Self(Some(requests)), taken)
+        let (requests, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        (Self(Some(requests)), receiver)
     }
 
     /// Requests a reload and waits for the result.
     ///
     /// # Errors
     /// A message, if the agent rejects the new configuration or does not respond.
-    pub async fn ask(&self) -> Result<AgentReloaded, String> {
-        const NOBODY: &str = "this agent cannot reload its configuration: it is stopping, or was started without one";
-        let requests = self.0.as_ref().ok_or(NOBODY)?;
-        let (answer, answered) = oneshot::channel();
-        requests.send(ReloadRequest(answer)).await.map_err(|_| NOBODY)?;
-        answered.await.map_err(|_| NOBODY)?
+    pub async fn request(&self) -> Result<AgentReloaded, String> {
+        const UNAVAILABLE: &str = "this agent cannot reload its configuration: it is stopping, or was started without one";
+        let requests = self.0.as_ref().ok_or(UNAVAILABLE)?;
+        let (reply, reply_rx) = oneshot::channel();
+        requests.send(ReloadRequest(reply)).await.map_err(|_| UNAVAILABLE)?;
+        reply_rx.await.map_err(|_| UNAVAILABLE)?
     }
 }

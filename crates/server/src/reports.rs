@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Capacity of the report queue. A node's request waits while it is full.
-const WAITING: usize = 1_024;
+const QUEUE_CAPACITY: usize = 1_024;
 /// A batch takes no further reports once it has this many allocation updates.
 const MAX_UPDATES: usize = 4_096;
 
@@ -29,14 +29,14 @@ impl Reports {
     /// Commits a report, and returns its index.
     pub(crate) async fn write(&self, report: Report) -> Result<u64, ReportError> {
         let stopping = || ReportError("this server is stopping; try another server".to_owned());
-        let (reply, answer) = oneshot::channel();
+        let (reply, reply_rx) = oneshot::channel();
         self.queue.send((report, reply)).await.map_err(|_| stopping())?;
-        answer.await.map_err(|_| stopping())?
+        reply_rx.await.map_err(|_| stopping())?
     }
 }
 
 pub(crate) fn start(consensus: Consensus, stop: &CancellationToken, tasks: &TaskTracker) -> Reports {
-    let (queue, mut inbox) = mpsc::channel(WAITING);
+    let (queue, mut inbox) = mpsc::channel(QUEUE_CAPACITY);
     let stop = stop.clone();
     let write = async move {
         while let Some(Some(first)) = stop.run_until_cancelled(inbox.recv()).await {

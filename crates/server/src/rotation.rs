@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// How often to check for pending agents.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(consensus: Consensus, stop: CancellationToken) {
-    let mut tick = tokio::time::interval(LOOK_EVERY);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.run_until_cancelled(tick.tick()).await.is_some() {
         if consensus.leadership().borrow().is_leader {
@@ -22,12 +22,12 @@ pub(crate) async fn run(consensus: Consensus, stop: CancellationToken) {
 async fn advance(consensus: &Consensus) {
     let state = consensus.view();
     let members = consensus.members();
-    let Some(known) = state.authorities() else { return };
-    if pending(&state, members.iter().map(|member| member.id.as_str())).is_none_or(|waited_for| !waited_for.is_empty()) {
+    let Some(cas) = state.ca_state() else { return };
+    if pending(&state, members.iter().map(|member| member.id.as_str())).is_none_or(|agents| !agents.is_empty()) {
         return;
     }
-    match consensus.propose(Command::AdvanceRotation { round: known.round }).await {
-        Ok(_) => tracing::info!(step = ?known.rotation.as_ref().map(|r| r.step), "completed a CA rotation step"),
+    match consensus.propose(Command::AdvanceRotation { round: cas.round }).await {
+        Ok(_) => tracing::info!(step = ?cas.rotation.as_ref().map(|r| r.step), "completed a CA rotation step"),
         Err(error) => tracing::warn!(%error, "failed to advance CA rotation; retrying"),
     }
 }

@@ -37,7 +37,7 @@ use tower::ServiceExt;
 pub(crate) const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// Maximum number of HTTP/2 streams that a member may reset before they are accepted. Server RPCs have short timeouts, so hundreds are
 /// reset while a machine is stalled, and closing the connection would make that worse. Other callers get the default (20).
-const MAX_MEMBERS_RESETS: usize = 10_000;
+const MAX_MEMBER_RESETS: usize = 10_000;
 /// How long a client may take to send a request head.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long in-flight requests may take after shutdown starts.
@@ -169,7 +169,7 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
 async fn handshake(stream: TcpStream, acceptor: &Acceptor, activity: &Activity) -> Option<(Stream, Caller)> {
     let (stream, caller) = acceptor.accept(stream).await.inspect_err(|error| tracing::debug!(%error, "a handshake failed")).ok()?;
     // API users authenticate later, with a token.
-    if !acceptor.is_for_users() && caller != Caller::Stranger {
+    if !acceptor.is_for_users() && caller != Caller::Anonymous {
         activity.authenticate();
     }
     activity.note_progress();
@@ -180,7 +180,7 @@ async fn respond(router: Router, request: Request<Incoming>, activity: Arc<Activ
     activity.note_request();
     let has_body = !request.body().is_end_stream();
     // Without a certificate the RPC port offers only short calls, so their whole duration counts.
-    let _working = (request.extensions().get::<Caller>() != Some(&Caller::Stranger)).then(|| activity.work());
+    let _working = (request.extensions().get::<Caller>() != Some(&Caller::Anonymous)).then(|| activity.work());
     let is_http2 = request.version() == Version::HTTP_2;
     let response = if has_body && is_http2 && request.extensions().get::<Caller>() == Some(&Caller::Trusted) {
         upload::route(router, request.map(Body::new)).await?
@@ -200,7 +200,7 @@ async fn connection(stream: Stream, (caller, peer): (Caller, Peer), router: Rout
         .max_header_list_size(u32::try_from(MAX_HEADER_BYTES).unwrap_or(u32::MAX))
         .keep_alive_interval(Duration::from_secs(15));
     if matches!(caller, Caller::Member(_)) {
-        builder.http2().max_pending_accept_reset_streams(MAX_MEMBERS_RESETS);
+        builder.http2().max_pending_accept_reset_streams(MAX_MEMBER_RESETS);
     }
     let (socket, draining) = (Socket::new(stream, activity.clone()), activity.draining.clone());
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {

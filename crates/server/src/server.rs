@@ -9,7 +9,7 @@ use crate::{
     keyring::RootKeys,
     leader::{self, LeaderHandle},
     reports::{self, Reports},
-    rpc::Doorkeeper,
+    rpc::JoinHandler,
     worker,
 };
 use floe_consensus::{Consensus, ProposeError, executor};
@@ -45,7 +45,7 @@ pub struct ServerConfig {
     /// Heartbeat timing, which determines when a silent node is marked down.
     pub heartbeat: Timing,
     /// How long terminal objects are retained before garbage collection.
-    pub keep: Thresholds,
+    pub gc_thresholds: Thresholds,
     /// When autopilot promotes new servers and removes dead ones.
     pub autopilot: autopilot::Config,
     /// The initial configuration of scheduled snapshots, if any; see [`Server::configure_snapshots`].
@@ -67,7 +67,7 @@ impl Default for ServerConfig {
             datacenter: "dc1".to_owned(),
             workers: std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get),
             heartbeat: Timing::default(),
-            keep: Thresholds::default(),
+            gc_thresholds: Thresholds::default(),
             autopilot: autopilot::Config::default(),
             snapshots: None,
             keyring: keyring::Config::default(),
@@ -113,12 +113,12 @@ struct Inner {
     events: events::EventLog,
     leader: LeaderHandle,
     reports: Reports,
-    door: Option<Doorkeeper>,
+    join_handler: Option<JoinHandler>,
     health: LatestHealth,
     snapshots: SnapshotAgents,
     keks: RwLock<Option<Arc<Keks>>>,
     root_keys: RootKeys,
-    plans: Semaphore,
+    plan_permits: Semaphore,
     writes: Mutex<Writes>,
     workers: RwLock<Arc<worker::Pool>>,
     providers: crate::sso::provider::Providers,
@@ -131,7 +131,7 @@ impl Server {
     /// Starts the server's tasks on the current runtime.
     ///
     /// `join_handler` admits other machines. Without one, the server runs without TLS, on loopback.
-    pub fn start(config: ServerConfig, consensus: Consensus, door: Option<Doorkeeper>) -> Self {
+    pub fn start(config: ServerConfig, consensus: Consensus, join_handler: Option<JoinHandler>) -> Self {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let events = events::start(consensus.clone(), stop.clone(), &tasks);
@@ -141,19 +141,19 @@ impl Server {
         drop(executor::spawn(tasks.track_future(crate::rotation::run(consensus.clone(), stop.clone()))));
         let health = crate::autopilot::start(&consensus, config.autopilot.clone(), &stop, &tasks);
         let (snapshots, keks) = (SnapshotAgents::default(), RwLock::new(config.keks.clone()));
-        let (root_keys, plans) = (RootKeys::default(), Semaphore::new(crate::http::MAX_PLANS));
+        let (root_keys, plan_permits) = (RootKeys::default(), Semaphore::new(crate::http::MAX_PLANS));
         let inner = Inner {
             config,
             consensus,
             events,
             leader,
             reports,
-            door,
+            join_handler,
             health,
             snapshots,
             keks,
             root_keys,
-            plans,
+            plan_permits,
             writes: Mutex::default(),
             workers,
             providers: Default::default(),
@@ -163,17 +163,17 @@ impl Server {
         };
         let server = Server { inner: Arc::new(inner) };
         drop(executor::spawn(server.inner.tasks.track_future(crate::keyring::run(server.clone()))));
-        server.keep_snapshots(server.config().snapshots.clone());
+        server.configure_snapshots(server.config().snapshots.clone());
         server
     }
 
     /// Replaces the configuration of scheduled snapshots. `None` disables them.
-    pub fn keep_snapshots(&self, wanted: Option<SnapshotConfig>) {
-        self.inner.snapshots.change(self, &self.inner.tasks, wanted);
+    pub fn configure_snapshots(&self, config: Option<SnapshotConfig>) {
+        self.inner.snapshots.reconfigure(self, &self.inner.tasks, config);
     }
 
     /// Starts the autoscaler, which acts whenever this server leads. It reaches nodes through `agent`.
-    pub fn scale_groups(&self, agent: crate::http::Agent, config: AutoscalerConfig) {
+    pub fn start_autoscaler(&self, agent: crate::http::Agent, config: AutoscalerConfig) {
         self.inner.tasks.spawn(autoscaler::run(self.clone(), agent, config));
     }
 
@@ -183,14 +183,14 @@ impl Server {
     }
 
     /// Starts the CSI attacher, which acts whenever this server leads. It reaches nodes through `agent`.
-    pub fn attach_volumes(&self, agent: crate::http::Agent) {
+    pub fn start_csi_attacher(&self, agent: crate::http::Agent) {
         self.inner.tasks.spawn(crate::csi::attacher::run(self.clone(), agent));
     }
 
     /// Replaces the key-encryption keys that wrap and unwrap root keys.
-    pub fn use_keks(&self, keks: Option<Arc<Keks>>) {
+    pub fn set_keks(&self, keks: Option<Arc<Keks>>) {
         *self.inner.keks.write().unwrap_or_else(PoisonError::into_inner) = keks;
-        self.root_keys().try_again();
+        self.root_keys().retry_failed();
     }
 
     /// The key-encryption keys, if any are configured.
@@ -215,7 +215,7 @@ impl Server {
         self.consensus().now()
     }
     /// Whether this server is the leader and has applied everything committed before its term.
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.inner.consensus.leadership().borrow().is_leader
     }
     /// The RPC addresses of the cluster's servers, as known to this one.
@@ -234,10 +234,10 @@ impl Server {
     }
     /// The label and status of each snapshot target.
     pub(crate) fn snapshots(&self) -> Vec<(&'static str, SnapshotStatus)> {
-        self.inner.snapshots.latest()
+        self.inner.snapshots.statuses()
     }
     /// Waits until this server, as the leader, has polled the servers' health.
-    pub(crate) async fn first_look_at_servers(&self) -> Option<Health<String>> {
+    pub(crate) async fn wait_for_servers_health(&self) -> Option<Health<String>> {
         let mut health = self.inner.health.clone();
         health.wait_for(Option::is_some).await.ok().and_then(|h| h.clone())
     }
@@ -246,8 +246,8 @@ impl Server {
         &self.inner.root_keys
     }
     /// Limits the number of concurrent plan requests.
-    pub(crate) fn plans(&self) -> &Semaphore {
-        &self.inner.plans
+    pub(crate) fn plan_permits(&self) -> &Semaphore {
+        &self.inner.plan_permits
     }
     pub(crate) fn writes(&self) -> Writes {
         *self.inner.writes.lock().unwrap_or_else(PoisonError::into_inner)
@@ -264,8 +264,8 @@ impl Server {
         pool.stop.cancel();
         *pool = worker::Pool::start((count, types), consensus, leader, stop, tasks);
     }
-    pub(crate) fn door(&self) -> Option<&Doorkeeper> {
-        self.inner.door.as_ref()
+    pub(crate) fn join_handler(&self) -> Option<&JoinHandler> {
+        self.inner.join_handler.as_ref()
     }
     pub(crate) fn reports(&self) -> &Reports {
         &self.inner.reports
@@ -287,15 +287,15 @@ impl Server {
             outcome => (proposed.index, outcome),
         };
         match outcome {
-            Outcome::Refused(why) => Err(why.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             outcome => Ok((index, outcome)),
         }
     }
 
     /// Replaces the list of hosts that may join with a host secret.
     pub fn declare_hosts(&self, hosts: std::collections::BTreeMap<String, floe_pki::Role>) {
-        if let Some(door) = self.door() {
-            door.declare_hosts(hosts);
+        if let Some(handler) = self.join_handler() {
+            handler.declare_hosts(hosts);
         }
     }
 
@@ -303,13 +303,13 @@ impl Server {
     ///
     /// # Errors
     /// If the command was not committed, or there are too many initial servers.
-    pub async fn begin_founding(&self, founders: impl IntoIterator<Item = String>) -> Result<(), ServerError> {
-        self.propose(Command::BeginFounding { founders: founders.into_iter().collect() }).await.map(drop)
+    pub async fn begin_bootstrap(&self, initial_servers: impl IntoIterator<Item = String>) -> Result<(), ServerError> {
+        self.propose(Command::BeginFounding { founders: initial_servers.into_iter().collect() }).await.map(drop)
     }
 
     /// Ends the leader's loops and all waits for state changes. The state remains readable. Call it before closing the ports, so that an
     /// unreachable leader does not mark its nodes down.
-    pub fn begin_stop(&self) {
+    pub fn begin_shutdown(&self) {
         self.inner.stop.cancel();
     }
 

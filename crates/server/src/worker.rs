@@ -17,16 +17,16 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long a worker waits before it retries, while this server is not the leader.
-const REST: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The outcome of processing an evaluation.
-enum End {
+enum EvalOutcome {
     /// The evaluation is complete, or this worker no longer holds it.
-    Answered,
+    Done,
     /// It still cannot be placed, and nothing was written.
     StillBlocked(Arc<Evaluation>),
     /// Processing failed, and the evaluation should be redelivered.
-    TryAgain,
+    Retry,
 }
 
 /// The workers of a server.
@@ -61,16 +61,16 @@ async fn run(consensus: Consensus, leader: LeaderHandle, types: Arc<[JobType]>, 
     let mut scheduler = Scheduler::default();
     while let Some(delivery) = stop.run_until_cancelled(leader.dequeue(types.clone())).await {
         let Some(delivery) = delivery else {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
         is_busy.store(true, Ordering::Relaxed);
-        let end = work(&consensus, &leader, &delivery, &mut scheduler).await;
+        let outcome = process(&consensus, &leader, &delivery, &mut scheduler).await;
         is_busy.store(false, Ordering::Relaxed);
-        match end {
-            Ok(End::Answered) => leader.ack(&delivery).await,
-            Ok(End::StillBlocked(eval)) => leader.reblock(eval, delivery.token).await,
-            Ok(End::TryAgain) => leader.nack(&delivery).await,
+        match outcome {
+            Ok(EvalOutcome::Done) => leader.ack(&delivery).await,
+            Ok(EvalOutcome::StillBlocked(eval)) => leader.reblock(eval, delivery.token).await,
+            Ok(EvalOutcome::Retry) => leader.nack(&delivery).await,
             Err(error) => {
                 tracing::warn!(eval = %delivery.eval.id, %error, "failed to commit the plan");
                 leader.nack(&delivery).await;
@@ -79,37 +79,42 @@ async fn run(consensus: Consensus, leader: LeaderHandle, types: Arc<[JobType]>, 
     }
 }
 
-async fn work(consensus: &Consensus, leader: &LeaderHandle, delivery: &Delivery, scheduler: &mut Scheduler) -> Result<End, ProposeError> {
+async fn process(
+    consensus: &Consensus,
+    leader: &LeaderHandle,
+    delivery: &Delivery,
+    scheduler: &mut Scheduler,
+) -> Result<EvalOutcome, ProposeError> {
     let eval = &delivery.eval;
-    let mut based_on = eval.modify_index;
+    let mut min_index = eval.modify_index;
     for _ in 0..plan_attempts(eval.job_type) {
-        let Some(view) = view_at(consensus, based_on).await else { return Ok(End::TryAgain) };
-        let Some(decision) = decide(scheduler, consensus, view, eval.clone()).await else { return Ok(End::TryAgain) };
+        let Some(view) = view_at(consensus, min_index).await else { return Ok(EvalOutcome::Retry) };
+        let Some(decision) = schedule(scheduler, consensus, view, eval.clone()).await else { return Ok(EvalOutcome::Retry) };
         if let Some(eval) = still_blocked(eval, &decision.plan) {
-            return Ok(End::StillBlocked(Arc::new(eval)));
+            return Ok(EvalOutcome::StillBlocked(Arc::new(eval)));
         }
         if !leader.is_outstanding(delivery).await {
-            return Ok(End::Answered);
+            return Ok(EvalOutcome::Done);
         }
         let proposed = consensus.propose_as_leader(Command::Plan(Box::new(decision.plan))).await?;
         match proposed.outcome {
-            Outcome::Plan { rejected } if rejected.is_empty() => return Ok(End::Answered),
+            Outcome::Plan { rejected } if rejected.is_empty() => return Ok(EvalOutcome::Done),
             Outcome::Plan { rejected } => {
                 tracing::debug!(eval = %eval.id, nodes = rejected.len(), "part of the plan no longer fits");
-                based_on = proposed.index;
+                min_index = proposed.index;
             }
             other => {
                 tracing::error!(eval = %eval.id, ?other, "unexpected plan outcome");
-                return Ok(End::TryAgain);
+                return Ok(EvalOutcome::Retry);
             }
         }
     }
     // Out of attempts: queue the remaining placements until something changes after the last plan.
-    let Some(view) = view_at(consensus, based_on).await else { return Ok(End::TryAgain) };
-    let Some(wanted) = decide(scheduler, consensus, view, eval.clone()).await else { return Ok(End::TryAgain) };
-    let evals = floe_scheduler::give_up(eval, &wanted.plan, consensus.draw());
+    let Some(view) = view_at(consensus, min_index).await else { return Ok(EvalOutcome::Retry) };
+    let Some(remaining) = schedule(scheduler, consensus, view, eval.clone()).await else { return Ok(EvalOutcome::Retry) };
+    let evals = floe_scheduler::give_up(eval, &remaining.plan, consensus.random());
     consensus.propose_as_leader(Command::UpdateEvals { evals }).await?;
-    Ok(End::Answered)
+    Ok(EvalOutcome::Done)
 }
 
 /// Waits until the state has reached `index`. Returns `None` if this server has stopped.
@@ -120,16 +125,16 @@ async fn view_at(consensus: &Consensus, index: u64) -> Option<State> {
 }
 
 /// Runs the scheduler on a blocking thread, because it may be slow and must not delay heartbeats. Returns `None` if it panicked.
-async fn decide(scheduler: &mut Scheduler, consensus: &Consensus, view: State, eval: Arc<Evaluation>) -> Option<Decision> {
-    let mut own = std::mem::take(scheduler);
-    let (now, seed) = (consensus.now(), consensus.draw());
-    let task = executor::blocking_or_lost(move || {
-        let decision = own.schedule(Request { view: &view, eval: &eval, now, seed });
-        (own, decision)
+async fn schedule(scheduler: &mut Scheduler, consensus: &Consensus, view: State, eval: Arc<Evaluation>) -> Option<Decision> {
+    let mut owned = std::mem::take(scheduler);
+    let (now, seed) = (consensus.now(), consensus.random());
+    let task = executor::blocking_expendable(move || {
+        let decision = owned.schedule(Request { view: &view, eval: &eval, now, seed });
+        (owned, decision)
     });
     match task.await {
-        Ok((own, decision)) => {
-            *scheduler = own;
+        Ok((owned, decision)) => {
+            *scheduler = owned;
             Some(decision)
         }
         Err(error) => {

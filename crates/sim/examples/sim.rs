@@ -5,7 +5,7 @@ use std::process::ExitCode;
 #[allow(clippy::print_stdout)]
 fn main() -> ExitCode {
     let numbers: Vec<u64> = std::env::args().skip(1).filter_map(|argument| argument.parse().ok()).collect();
-    let (seeds, prints) = match numbers.as_slice() {
+    let (seeds, verbose) = match numbers.as_slice() {
         [seed] => (*seed..*seed + 1, true),
         [from, to] => (*from..*to, false),
         _ => {
@@ -13,11 +13,11 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let mut is_well = true;
+    let mut all_passed = true;
     for seed in seeds {
-        let report = floe_sim::run(seed, prints);
-        is_well &= report.violation.is_none();
+        let report = floe_sim::run(seed, verbose);
+        all_passed &= report.violation.is_none();
         println!("{report}");
     }
-    if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -24,31 +24,31 @@ use tokio::time::{sleep, timeout};
 /// Number of clients.
 pub(crate) const CLIENTS: u64 = 8;
 /// Client request timeout.
-const PATIENCE: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Step limit of the linearizability check. A few percent of histories, those with many unknown outcomes, exceed it and stay unchecked.
-const STEPS: u64 = 400_000;
+const MAX_CHECK_STEPS: u64 = 400_000;
 
-type Operations = History<RegisterInput<String>, RegisterOutput<String>>;
+type KeyHistory = History<RegisterInput<String>, RegisterOutput<String>>;
 
 /// State shared by all clients.
 #[derive(Default)]
 pub(crate) struct Clients {
     /// One history per key, since keys are independent.
-    histories: RefCell<BTreeMap<String, Operations>>,
+    histories: RefCell<BTreeMap<String, KeyHistory>>,
     /// The highest log index returned to any client.
-    seen: Cell<u64>,
-    written: Cell<u64>,
+    max_index: Cell<u64>,
+    next_value: Cell<u64>,
     /// Writes with an unknown outcome. `read_values` holds the values that reads returned.
     in_doubt: RefCell<Vec<(String, Call, Option<String>)>>,
-    found: RefCell<BTreeSet<String>>,
-    pub(crate) answered: Cell<u64>,
+    read_values: RefCell<BTreeSet<String>>,
+    pub(crate) responses: Cell<u64>,
 }
 
 /// Key prefix for jobs.
-const JOB: &str = "j";
+const JOB_PREFIX: &str = "j";
 /// Key prefix for variables. All other keys are nodes.
-const VARIABLE: &str = "x";
+const VARIABLE_PREFIX: &str = "x";
 /// The cluster's root key. Values are not really encrypted, since only the clients read them.
 const ROOT_KEY: &str = "root";
 
@@ -57,8 +57,8 @@ fn variable_key(key: &str) -> VariableKey {
 }
 
 /// Whether the key supports compare-and-swap.
-fn is_swapped(key: &str) -> bool {
-    key.starts_with(JOB) || key.starts_with(VARIABLE)
+fn supports_swap(key: &str) -> bool {
+    key.starts_with(JOB_PREFIX) || key.starts_with(VARIABLE_PREFIX)
 }
 
 fn job_key(key: &str) -> JobKey {
@@ -66,44 +66,44 @@ fn job_key(key: &str) -> JobKey {
 }
 
 /// Prefix of every written value.
-const VALUE: char = 'v';
+const VALUE_PREFIX: char = 'v';
 
 /// The key with the given number.
 fn key(number: u64) -> String {
     let kind = match number % 3 {
-        0 => JOB,
-        1 => VARIABLE,
+        0 => JOB_PREFIX,
+        1 => VARIABLE_PREFIX,
         _ => "n",
     };
     format!("{kind}{number}")
 }
 
 /// The key written after all faults have ended.
-pub(crate) const LAST: &str = "last";
+pub(crate) const FINAL_KEY: &str = "last";
 /// The key written after a recovery.
-pub(crate) const AFTER: &str = "after";
+pub(crate) const RECOVERY_KEY: &str = "after";
 
 /// A command that writes `value` to `key`, or deletes the variable if `value` is `None`. With `check_index`, a job or variable must still
 /// have that modify index.
-fn write(key: &str, value: Option<&str>, only_at: Option<u64>) -> Command {
+fn write_command(key: &str, value: Option<&str>, check_index: Option<u64>) -> Command {
     let Some(value) = value else {
-        return Command::Variable(Box::new(VariableChange::Delete { key: variable_key(key), check_index: only_at }));
+        return Command::Variable(Box::new(VariableChange::Delete { key: variable_key(key), check_index }));
     };
-    if key.starts_with(VARIABLE) {
+    if key.starts_with(VARIABLE_PREFIX) {
         let items = Sealed { key: KeyId::from(ROOT_KEY), nonce: Vec::new(), bytes: value.as_bytes().to_vec() };
-        return Command::Variable(Box::new(VariableChange::Put { key: variable_key(key), items, check_index: only_at }));
+        return Command::Variable(Box::new(VariableChange::Put { key: variable_key(key), items, check_index }));
     }
-    if !key.starts_with(JOB) {
+    if !key.starts_with(JOB_PREFIX) {
         return Command::RegisterNode { node: Box::new(Node { id: key.into(), name: value.to_owned(), ..Node::default() }) };
     }
     let JobKey { namespace, id } = job_key(key);
     // A parameterized job creates no evaluations, which nothing here would process.
     let job = Job { id, namespace, name: value.to_owned(), parameterized_job: Some(ParameterizedJobConfig::default()), ..Job::default() };
-    Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: only_at, eval_priority: None })
+    Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: check_index, eval_priority: None })
 }
 
 /// The command that must run before `command`, if its prerequisite is missing.
-fn needed_before(command: &Command, state: &State) -> Option<Command> {
+fn prerequisite(command: &Command, state: &State) -> Option<Command> {
     let Command::Variable(change) = command else { return None };
     if matches!(**change, VariableChange::Delete { .. }) || state.active_root_key().is_some() {
         return None;
@@ -114,7 +114,7 @@ fn needed_before(command: &Command, state: &State) -> Option<Command> {
 }
 
 /// The value that a client's command writes, or `None` for other commands.
-pub(crate) fn written(command: &Command) -> Option<&str> {
+pub(crate) fn written_value(command: &Command) -> Option<&str> {
     let name = match command {
         Command::Variable(change) => match &**change {
             VariableChange::Put { items, .. } => std::str::from_utf8(&items.bytes).ok()?,
@@ -125,16 +125,16 @@ pub(crate) fn written(command: &Command) -> Option<&str> {
         _ => return None,
     };
     // The scheduling workload uses other names.
-    name.starts_with(VALUE).then_some(name)
+    name.starts_with(VALUE_PREFIX).then_some(name)
 }
 
 /// The value of `key` and its modify index.
-pub(crate) fn read(state: &State, key: &str) -> (Option<String>, u64) {
-    if key.starts_with(JOB) {
+pub(crate) fn read_value(state: &State, key: &str) -> (Option<String>, u64) {
+    if key.starts_with(JOB_PREFIX) {
         let job = state.job(&job_key(key));
         return (job.map(|job| job.name.clone()), job.map_or(0, |job| job.job_modify_index));
     }
-    if key.starts_with(VARIABLE) {
+    if key.starts_with(VARIABLE_PREFIX) {
         let found = state.variable(&variable_key(key));
         let text = found.map(|variable| String::from_utf8_lossy(&variable.items.bytes).into_owned());
         return (text, found.map_or(0, |variable| variable.modify_index));
@@ -143,7 +143,7 @@ pub(crate) fn read(state: &State, key: &str) -> (Option<String>, u64) {
 }
 
 /// One client operation.
-pub(crate) struct Wish {
+pub(crate) struct ClientOp {
     pub(crate) client: u64,
     pub(crate) key: String,
     /// For compare-and-swap: the expected value and its modify index.
@@ -154,27 +154,27 @@ pub(crate) struct Wish {
 
 impl World {
     /// Main loop of a client.
-    pub(crate) async fn client(self: Rc<Self>, number: u64) {
-        while !self.is_over.get() {
+    pub(crate) async fn run_client(self: Rc<Self>, number: u64) {
+        while !self.faults_ended.get() {
             sleep(Duration::from_millis(self.executor.below(self.plan.think_ms))).await;
             // Stop once faults end. A recovered cluster has lost whatever no survivor had, so earlier clients must use neither it nor the
             // old cluster.
-            if self.is_over.get() {
+            if self.faults_ended.get() {
                 return;
             }
             let Some((name, owner, server)) = self.any_server() else { continue };
             let key = key(self.executor.below(self.plan.keys));
-            let is_delete = key.starts_with(VARIABLE) && self.executor.below(4) == 0;
-            let wish = Wish { client: number, key, only_if: None, is_delete };
+            let is_delete = key.starts_with(VARIABLE_PREFIX) && self.executor.below(4) == 0;
+            let op = ClientOp { client: number, key, only_if: None, is_delete };
             match self.executor.below(6) {
-                0 | 1 => self.read(wish, &name, owner, server).await,
-                2 | 3 if is_swapped(&wish.key) => {
+                0 | 1 => self.read(op, &name, owner, server).await,
+                2 | 3 if supports_swap(&op.key) => {
                     // This server's view may be stale. Another client has then written first, and the swap must fail.
-                    let only_if = Some(read(&server.view(), &wish.key));
-                    let _ = self.write(Wish { only_if, ..wish }, &name, owner, server).await;
+                    let only_if = Some(read_value(&server.view(), &op.key));
+                    let _ = self.write(ClientOp { only_if, ..op }, &name, owner, server).await;
                 }
                 _ => {
-                    let _ = self.write(wish, &name, owner, server).await;
+                    let _ = self.write(op, &name, owner, server).await;
                 }
             }
         }
@@ -182,7 +182,7 @@ impl World {
 
     /// All keys.
     pub(crate) fn keys(&self) -> Vec<String> {
-        (0..self.plan.keys).map(key).chain([LAST.to_owned()]).collect()
+        (0..self.plan.keys).map(key).chain([FINAL_KEY.to_owned()]).collect()
     }
 
     fn any_server(&self) -> Option<(String, Owner, Consensus)> {
@@ -193,18 +193,18 @@ impl World {
     }
 
     /// Performs one write. Returns its log index if it was acknowledged.
-    pub(crate) async fn write(self: &Rc<Self>, wish: Wish, name: &str, owner: Owner, server: Consensus) -> Option<u64> {
-        let Wish { client, key, only_if, is_delete } = wish;
-        let value = (!is_delete).then(|| format!("{VALUE}{}", self.clients.written.replace(self.clients.written.get() + 1)));
+    pub(crate) async fn write(self: &Rc<Self>, op: ClientOp, name: &str, owner: Owner, server: Consensus) -> Option<u64> {
+        let ClientOp { client, key, only_if, is_delete } = op;
+        let value = (!is_delete).then(|| format!("{VALUE_PREFIX}{}", self.clients.next_value.replace(self.clients.next_value.get() + 1)));
         let shown = value.as_deref().unwrap_or("nothing").to_owned();
-        let command = write(&key, value.as_deref(), only_if.as_ref().map(|(_, index)| *index));
+        let command = write_command(&key, value.as_deref(), only_if.as_ref().map(|(_, index)| *index));
         let input = match only_if {
             None => RegisterInput::Write(value.clone()),
             Some((expected, _)) => RegisterInput::Swap { expected, new: value.clone() },
         };
-        let call = self.clients.of(&key, |history| history.call(client, input.clone()));
-        let ask = async move {
-            if let Some(first) = needed_before(&command, &server.view()) {
+        let call = self.clients.with_history(&key, |history| history.call(client, input.clone()));
+        let request = async move {
+            if let Some(first) = prerequisite(&command, &server.view()) {
                 // If this fails, the write is refused.
                 let _ = server.propose(first).await;
             }
@@ -212,10 +212,10 @@ impl World {
             let view = server.view().log_index();
             (proposed, view)
         };
-        let asked = timeout(PATIENCE, Rc::clone(&self.executor).ask(owner, ask)).await;
-        match asked {
+        let result = timeout(REQUEST_TIMEOUT, Rc::clone(&self.executor).run_as(owner, request)).await;
+        match result {
             Ok(Some((Ok(Proposed { log_index: index, outcome, .. }), view))) => {
-                self.trace.say(format_args!("client {client} wrote {key}={shown} at {name}: entry {index}, {outcome:?}"));
+                self.trace.log(format_args!("client {client} wrote {key}={shown} at {name}: entry {index}, {outcome:?}"));
                 let is_done = !matches!(outcome, Outcome::Refused(_));
                 let output = match input {
                     RegisterInput::Swap { .. } => {
@@ -225,57 +225,57 @@ impl World {
                     _ => RegisterOutput::Written,
                 };
                 let has_no_key = matches!(outcome, Outcome::Refused(Refusal::Variable(VariableRefusal::NoSuchKey(_))));
-                self.clients.of(&key, |history| if has_no_key { history.refuse(call) } else { history.answer(call, output) });
-                self.clients.answered.set(self.clients.answered.get() + 1);
-                self.clients.seen.set(self.clients.seen.get().max(index));
+                self.clients.with_history(&key, |history| if has_no_key { history.discard(call) } else { history.complete(call, output) });
+                self.clients.responses.set(self.clients.responses.get() + 1);
+                self.clients.max_index.set(self.clients.max_index.get().max(index));
                 if view < index {
-                    self.violated(Invariant::AnswerIsInView, format!("{name} answered with entry {index} and shows {view}"));
+                    self.violated(Invariant::ResponseIsInView, format!("{name} answered with entry {index} and shows {view}"));
                 }
-                value.iter().for_each(|value| self.observer.borrow_mut().acknowledged(self, index, value));
+                value.iter().for_each(|value| self.observer.borrow_mut().on_write_acknowledged(self, index, value));
                 if is_delete && is_done {
                     self.trace.count("deleted");
                 }
                 return Some(index);
             }
             Ok(Some((Err(error), _))) if is_refusal(&error) => {
-                self.trace.say(format_args!("client {client} was refused {key}={shown} at {name}: {error}"));
-                self.clients.of(&key, |history| history.refuse(call));
-                value.iter().for_each(|value| self.observer.borrow_mut().refused(self, value));
+                self.trace.log(format_args!("client {client} was refused {key}={shown} at {name}: {error}"));
+                self.clients.with_history(&key, |history| history.discard(call));
+                value.iter().for_each(|value| self.observer.borrow_mut().on_write_refused(self, value));
             }
             Ok(Some((Err(error), _))) => {
-                self.trace.say(format_args!("client {client} wrote {key}={shown} at {name}, in doubt: {error}"));
+                self.trace.log(format_args!("client {client} wrote {key}={shown} at {name}, in doubt: {error}"));
                 self.trace.count("in doubt");
                 self.clients.in_doubt.borrow_mut().push((key, call, value));
             }
             Ok(None) | Err(_) => {
-                self.trace.say(format_args!("client {client} wrote {key}={shown} at {name}, and never heard of it"));
+                self.trace.log(format_args!("client {client} wrote {key}={shown} at {name}, and never heard of it"));
                 self.clients.in_doubt.borrow_mut().push((key, call, value));
             }
         }
         None
     }
 
-    async fn read(self: &Rc<Self>, wish: Wish, name: &str, owner: Owner, server: Consensus) {
-        let Wish { client, key, .. } = wish;
-        let seen = self.clients.seen.get();
-        let call = self.clients.of(&key, |history| history.call(client, RegisterInput::Read));
-        let ask = async move { server.linearizable().await };
-        match timeout(PATIENCE, Rc::clone(&self.executor).ask(owner, ask)).await {
+    async fn read(self: &Rc<Self>, op: ClientOp, name: &str, owner: Owner, server: Consensus) {
+        let ClientOp { client, key, .. } = op;
+        let seen = self.clients.max_index.get();
+        let call = self.clients.with_history(&key, |history| history.call(client, RegisterInput::Read));
+        let request = async move { server.linearizable().await };
+        match timeout(REQUEST_TIMEOUT, Rc::clone(&self.executor).run_as(owner, request)).await {
             Ok(Some(Ok(view))) => {
-                let (found, _) = read(&view, &key);
-                self.clients.found.borrow_mut().extend(found.clone());
-                self.trace.say(format_args!("client {client} read {key}={found:?} at {name}: index {}", view.log_index()));
+                let (found, _) = read_value(&view, &key);
+                self.clients.read_values.borrow_mut().extend(found.clone());
+                self.trace.log(format_args!("client {client} read {key}={found:?} at {name}: index {}", view.log_index()));
                 if view.log_index() < seen {
                     let text = format!("{name} read at index {}, though {seen} was answered before", view.log_index());
                     self.violated(Invariant::ReadsNeverGoBack, text);
                 }
-                self.clients.seen.set(self.clients.seen.get().max(view.log_index()));
-                self.clients.answered.set(self.clients.answered.get() + 1);
-                self.clients.of(&key, |history| history.answer(call, RegisterOutput::Read(found)));
+                self.clients.max_index.set(self.clients.max_index.get().max(view.log_index()));
+                self.clients.responses.set(self.clients.responses.get() + 1);
+                self.clients.with_history(&key, |history| history.complete(call, RegisterOutput::Read(found)));
             }
             _ => {
-                self.trace.say(format_args!("client {client} could not read {key} at {name}"));
-                self.clients.of(&key, |history| history.refuse(call));
+                self.trace.log(format_args!("client {client} could not read {key} at {name}"));
+                self.clients.with_history(&key, |history| history.discard(call));
             }
         }
     }
@@ -284,22 +284,22 @@ impl World {
     pub(crate) fn check_history(&self) {
         // Drop writes with an unknown outcome that no read observed: they cannot affect the verdict, and each would double the search. Keys
         // with compare-and-swap are exempt, because such a write may have made a swap fail.
-        let found = self.clients.found.borrow();
+        let found = self.clients.read_values.borrow();
         let unseen = self
             .clients
             .in_doubt
             .take()
             .into_iter()
-            .filter(|(key, _, value)| !is_swapped(key) && value.as_ref().is_none_or(|value| !found.contains(value)));
-        unseen.for_each(|(key, call, _)| self.clients.of(&key, |history| history.refuse(call)));
+            .filter(|(key, _, value)| !supports_swap(key) && value.as_ref().is_none_or(|value| !found.contains(value)));
+        unseen.for_each(|(key, call, _)| self.clients.with_history(&key, |history| history.discard(call)));
         for (key, history) in &*self.clients.histories.borrow() {
             let operations = history.operations();
-            match check(&Register::<String>::default(), &operations, STEPS) {
+            match check(&Register::<String>::default(), &operations, MAX_CHECK_STEPS) {
                 Verdict::Linearizable(_) => {}
                 Verdict::Violation(found) => self.violated(Invariant::Linearizable, format!("{key}: {}", found.describe(&operations))),
                 Verdict::GaveUp => {
                     self.trace.count("history too long");
-                    self.trace.say(format_args!("the history of {key} is too long to check"));
+                    self.trace.log(format_args!("the history of {key} is too long to check"));
                 }
             }
         }
@@ -307,7 +307,7 @@ impl World {
 }
 
 impl Clients {
-    pub(crate) fn of<T>(&self, key: &str, change: impl FnOnce(&mut Operations) -> T) -> T {
+    pub(crate) fn with_history<T>(&self, key: &str, change: impl FnOnce(&mut KeyHistory) -> T) -> T {
         change(self.histories.borrow_mut().entry(key.to_owned()).or_default())
     }
 }

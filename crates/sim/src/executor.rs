@@ -6,7 +6,7 @@
 //!
 //! Time is tokio's paused clock, which jumps to the next timer when no task is runnable.
 
-use floe_store::twin::Chance;
+use floe_store::fake_disk::SeededRng;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use std::{
     cell::{Cell, RefCell},
@@ -21,7 +21,7 @@ use std::{
 use tokio::sync::oneshot;
 
 /// This many polls without the clock advancing count as a livelock.
-const POLLS_IN_AN_INSTANT: u64 = 200_000;
+const MAX_POLLS_PER_INSTANT: u64 = 200_000;
 
 /// Identifies the owner of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,7 +87,7 @@ pub(crate) struct Executor {
     next_task: Cell<TaskId>,
     next_owner: Cell<u64>,
     current: Cell<Owner>,
-    chance: RefCell<Chance>,
+    rng: RefCell<SeededRng>,
     polls: Cell<u64>,
     panics: RefCell<Vec<(Owner, String)>>,
 }
@@ -98,15 +98,15 @@ thread_local! {
 
 /// The executor of the simulation running on this thread.
 pub(crate) fn current() -> Rc<Executor> {
-    CURRENT.with_borrow(Clone::clone).expect("invariant: this is called by tasks of a simulation alone")
+    CURRENT.with_borrow(Clone::clone).expect("invariant: only simulation tasks call this")
 }
 
 /// Callbacks through which the simulation observes execution.
-pub(crate) trait Watch {
+pub(crate) trait Hooks {
     /// Called after each poll of a task. Returning false ends the simulation.
-    fn polled(&self, owner: Owner, task: u64) -> bool;
+    fn on_poll(&self, owner: Owner, task: u64) -> bool;
     /// Called when no task can run until the clock advances. Returning false ends the simulation.
-    fn settled(&self) -> bool;
+    fn on_idle(&self) -> bool;
 }
 
 impl Executor {
@@ -118,7 +118,7 @@ impl Executor {
             next_task: Cell::new(0),
             next_owner: Cell::new(1),
             current: Cell::new(Owner::WORLD),
-            chance: RefCell::new(Chance::new(seed)),
+            rng: RefCell::new(SeededRng::new(seed)),
             polls: Cell::new(0),
             panics: RefCell::default(),
         })
@@ -126,14 +126,14 @@ impl Executor {
 
     /// Installs this executor on the current thread, for the simulation and for floe's own code, until the returned guard is dropped.
     pub(crate) fn enter(self: &Rc<Self>) -> impl Drop + use<> {
-        struct Entered(#[expect(dead_code, reason = "ends when it is dropped")] floe_consensus::executor::Simulated);
+        struct Entered(#[expect(dead_code, reason = "held only for its Drop")] floe_consensus::executor::ExecutorGuard);
         impl Drop for Entered {
             fn drop(&mut self) {
                 CURRENT.set(None);
             }
         }
         CURRENT.set(Some(Rc::clone(self)));
-        Entered(floe_consensus::executor::Simulated::on(Rc::new(Handle(Rc::clone(self)))))
+        Entered(floe_consensus::executor::ExecutorGuard::install(Rc::new(Handle(Rc::clone(self)))))
     }
 
     /// Creates a task owner with the given maximum disk latency.
@@ -145,16 +145,16 @@ impl Executor {
 
     /// A random number below `limit`.
     pub(crate) fn below(&self, limit: u64) -> u64 {
-        self.chance.borrow_mut().below(limit)
+        self.rng.borrow_mut().below(limit)
     }
 
-    pub(crate) fn draw(&self) -> u64 {
-        self.chance.borrow_mut().draw()
+    pub(crate) fn next_u64(&self) -> u64 {
+        self.rng.borrow_mut().next_u64()
     }
 
     /// Forks an independent generator, so that the number of draws in one place does not affect another.
-    pub(crate) fn fork(&self) -> Chance {
-        Chance::new(self.draw())
+    pub(crate) fn fork(&self) -> SeededRng {
+        SeededRng::new(self.next_u64())
     }
 
     /// Spawns a task for `owner`. Does nothing if the owner was killed.
@@ -169,20 +169,20 @@ impl Executor {
     }
 
     /// Runs a task as `owner` and awaits its result. Returns `None` if the owner is killed first.
-    pub(crate) async fn ask<T: 'static>(self: Rc<Self>, owner: Owner, future: impl Future<Output = T> + 'static) -> Option<T> {
-        let (tell, told) = oneshot::channel();
-        self.spawn(owner, async move { drop(tell.send(future.await)) });
+    pub(crate) async fn run_as<T: 'static>(self: Rc<Self>, owner: Owner, future: impl Future<Output = T> + 'static) -> Option<T> {
+        let (sender, receiver) = oneshot::channel();
+        self.spawn(owner, async move { drop(sender.send(future.await)) });
         drop(self);
-        told.await.ok()
+        receiver.await.ok()
     }
 
     /// A random latency for the owner's next disk operation.
     pub(crate) fn disk_delay(&self, owner: Owner) -> Duration {
-        let most = self.owners.borrow().get(&owner).map_or(0, |o| o.disk_ms);
-        Duration::from_millis(self.below(most + 1))
+        let max_ms = self.owners.borrow().get(&owner).map_or(0, |o| o.disk_ms);
+        Duration::from_millis(self.below(max_ms + 1))
     }
 
-    pub(crate) fn set_disk(&self, owner: Owner, disk_ms: u64) {
+    pub(crate) fn set_disk_latency(&self, owner: Owner, disk_ms: u64) {
         if let Some(state) = self.owners.borrow_mut().get_mut(&owner) {
             state.disk_ms = disk_ms;
         }
@@ -206,13 +206,13 @@ impl Executor {
     /// Drops all of the owner's tasks at their current await points.
     pub(crate) fn kill(&self, owner: Owner) {
         self.owners.borrow_mut().remove(&owner);
-        let before = self.current.replace(owner);
-        let gone: Vec<TaskId> = self.tasks.borrow().iter().filter(|(_, task)| task.owner == owner).map(|(id, _)| *id).collect();
-        for id in gone {
+        let previous = self.current.replace(owner);
+        let owned: Vec<TaskId> = self.tasks.borrow().iter().filter(|(_, task)| task.owner == owner).map(|(id, _)| *id).collect();
+        for id in owned {
             let task = self.tasks.borrow_mut().remove(&id);
             drop(task);
         }
-        self.current.set(before);
+        self.current.set(previous);
     }
 
     /// Takes the task panics recorded since the last call.
@@ -221,22 +221,22 @@ impl Executor {
     }
 
     /// Runs until `hooks` ends the simulation.
-    pub(crate) async fn run(&self, watch: &dyn Watch) {
+    pub(crate) async fn run(&self, hooks: &dyn Hooks) {
         let root = poll_fn(|cx| {
             *self.ready.root.lock().unwrap_or_else(PoisonError::into_inner) = Some(cx.waker().clone());
             self.polls.set(0);
             while let Some(id) = self.pick() {
                 let Some(owner) = self.poll_task(id) else { continue };
-                if !watch.polled(owner, id) {
+                if !hooks.on_poll(owner, id) {
                     return Poll::Ready(());
                 }
                 self.polls.set(self.polls.get() + 1);
-                if self.polls.get() > POLLS_IN_AN_INSTANT {
-                    self.panics.borrow_mut().push((owner, format!("{POLLS_IN_AN_INSTANT} polls in one instant")));
+                if self.polls.get() > MAX_POLLS_PER_INSTANT {
+                    self.panics.borrow_mut().push((owner, format!("{MAX_POLLS_PER_INSTANT} polls in one instant")));
                     return Poll::Ready(());
                 }
             }
-            if watch.settled() { Poll::Pending } else { Poll::Ready(()) }
+            if hooks.on_idle() { Poll::Pending } else { Poll::Ready(()) }
         });
         tokio::task::unconstrained(root).await;
     }
@@ -289,23 +289,23 @@ impl floe_consensus::executor::Executor for Handle {
 
     fn block(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let owner = self.0.current.get();
-        let (tell, told) = oneshot::channel::<()>();
+        let (sender, receiver) = oneshot::channel::<()>();
         let (before, after) = (self.0.disk_delay(owner), self.0.disk_delay(owner));
         self.0.spawn(owner, async move {
             tokio::time::sleep(before).await;
             work();
             tokio::time::sleep(after).await;
             // The receiver may have been dropped.
-            let _ = tell.send(());
+            let _ = sender.send(());
         });
-        Box::pin(async move { drop(told.await) })
+        Box::pin(async move { drop(receiver.await) })
     }
 
-    fn loses_work(&self) -> bool {
-        crate::world::current().loses_work(self.0.current.get())
+    fn drops_work(&self) -> bool {
+        crate::world::current().drops_work(self.0.current.get())
     }
 
     fn random(&self) -> u64 {
-        self.0.draw()
+        self.0.next_u64()
     }
 }

@@ -2,13 +2,13 @@
 
 use crate::{
     executor::Owner,
-    host::{Fate, Host, address, id},
-    net::Weather,
+    host::{DiskHealth, Host, address, id},
+    net::NetConditions,
     plan::Fault,
     world::World,
 };
 use floe_consensus::{Consensus, Start};
-use floe_store::twin;
+use floe_store::fake_disk;
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -17,13 +17,13 @@ impl World {
         self.executor.below(limit)
     }
 
-    pub(crate) fn pick<T: Clone>(&self, among: &[T]) -> Option<T> {
-        let nth = usize::try_from(self.below(among.len() as u64)).ok()?;
-        among.get(nth).cloned()
+    pub(crate) fn pick<T: Clone>(&self, items: &[T]) -> Option<T> {
+        let nth = usize::try_from(self.below(items.len() as u64)).ok()?;
+        items.get(nth).cloned()
     }
 
-    pub(crate) fn names(&self, wanted: impl Fn(&Host) -> bool) -> Vec<String> {
-        self.hosts.borrow().values().filter(|host| wanted(host)).map(|host| host.name.clone()).collect()
+    pub(crate) fn names(&self, filter: impl Fn(&Host) -> bool) -> Vec<String> {
+        self.hosts.borrow().values().filter(|host| filter(host)).map(|host| host.name.clone()).collect()
     }
 
     pub(crate) fn running(&self) -> Vec<String> {
@@ -37,10 +37,10 @@ impl World {
     }
 
     /// Injects random faults for the duration set in the plan.
-    pub(crate) async fn break_things(self: Rc<Self>) {
-        let end = Instant::now() + self.plan.lasts;
+    pub(crate) async fn inject_faults(self: Rc<Self>) {
+        let end = Instant::now() + self.plan.duration;
         while Instant::now() < end {
-            sleep(Duration::from_millis(self.below(self.plan.pace_ms))).await;
+            sleep(Duration::from_millis(self.below(self.plan.fault_interval_ms))).await;
             let fault = self.plan.fault(&mut self.executor.fork());
             if let Some(fault) = fault {
                 self.inject(fault);
@@ -58,13 +58,15 @@ impl World {
             | Fault::FullDisk
             | Fault::FailedSync
             | Fault::SlowDisk => self.inject_disk(fault),
-            Fault::BitFlip | Fault::LostLog => self.lose(fault),
+            Fault::BitFlip | Fault::LostLog => self.damage_disk(fault),
             Fault::Pause | Fault::ClockJump => self.inject_time(fault),
-            Fault::Weather | Fault::Isolation | Fault::OneWay | Fault::Bridge | Fault::Split => self.inject_net(fault),
-            Fault::Transfer | Fault::Replace | Fault::Snapshot | Fault::Restore => self.inject_wish(fault),
+            Fault::FlakyNetwork | Fault::Isolation | Fault::OneWay | Fault::Bridge | Fault::Split => self.inject_net(fault),
+            Fault::Transfer | Fault::Replace | Fault::Snapshot | Fault::Restore => self.inject_admin_op(fault),
             Fault::NodeSilent => self.silence_node(),
             Fault::LeftBehind | Fault::CrashInInstall => self.inject_install(fault),
-            Fault::LostWork | Fault::PauseInWork | Fault::CutInRestore | Fault::NodeWithLeader | Fault::TwoReplaced => self.aim(fault),
+            Fault::LostWork | Fault::PauseInWork | Fault::CutInRestore | Fault::NodeWithLeader | Fault::TwoReplaced => {
+                self.inject_targeted(fault)
+            }
         }
     }
 
@@ -86,31 +88,31 @@ impl World {
             _ => {
                 let after = self.below(60);
                 self.trace.count(fault.name());
-                self.trace.say(format_args!("{name}: {fault:?} after {after} operations"));
+                self.trace.log(format_args!("{name}: {fault:?} after {after} operations"));
                 let mut hosts = self.hosts.borrow_mut();
                 let Some(host) = hosts.get_mut(&name) else { return };
                 host.is_disk_faulty = true;
                 host.set_fault(|now| match fault {
-                    Fault::FullDisk => twin::Fault::Full { at: now + after },
-                    Fault::FailedSync => twin::Fault::SyncFails { at: now + after },
-                    _ => twin::Fault::PowerCut { at: now + after },
+                    Fault::FullDisk => fake_disk::Fault::Full { at: now + after },
+                    Fault::FailedSync => fake_disk::Fault::SyncFails { at: now + after },
+                    _ => fake_disk::Fault::PowerCut { at: now + after },
                 });
             }
         }
     }
 
     /// Records a rare event on a server and sometimes crashes the server right after it, a window that random crashes seldom hit.
-    pub(crate) fn happened(self: &Rc<Self>, name: &str, what: &'static str) {
+    pub(crate) fn on_rare_event(self: &Rc<Self>, name: &str, what: &'static str) {
         self.trace.count(what);
-        if !self.plan.crashes_after_events || self.is_over.get() || self.below(4) > 0 {
+        if !self.plan.crashes_after_events || self.faults_ended.get() || self.below(4) > 0 {
             return;
         }
         let after = Duration::from_millis(self.below(25));
         let (world, name) = (Rc::clone(self), name.to_owned());
         self.executor.spawn(Owner::WORLD, async move {
             sleep(after).await;
-            if !world.is_over.get() && world.server(&name).is_some() {
-                world.trace.say(format_args!("{name}: the power goes because of a {what}"));
+            if !world.faults_ended.get() && world.server(&name).is_some() {
+                world.trace.log(format_args!("{name}: the power goes because of a {what}"));
                 world.power_cycle(&name);
             }
         });
@@ -122,20 +124,20 @@ impl World {
     }
 
     /// Schedules a power loss after the given number of polls of the server's tasks.
-    pub(crate) fn crash_after(&self, name: &str, steps: u64, because: Fault) {
+    pub(crate) fn crash_after(&self, name: &str, steps: u64, cause: Fault) {
         if let Some(host) = self.hosts.borrow_mut().get_mut(name) {
-            host.steps_left = host.steps_left.or(Some((steps, because)));
+            host.steps_left = host.steps_left.or(Some((steps, cause)));
         }
     }
 
     /// Counts down one poll of a server's task. Returns the server and the fault if the power fails now.
-    pub(crate) fn is_last_step(&self, owner: Owner) -> Option<(String, Fault)> {
+    pub(crate) fn count_down_crash(&self, owner: Owner) -> Option<(String, Fault)> {
         let mut hosts = self.hosts.borrow_mut();
         let host = hosts.values_mut().find(|host| host.owner == Some(owner))?;
         match host.steps_left.take() {
             Some((0, fault)) => Some((host.name.clone(), fault)),
-            left => {
-                host.steps_left = left.map(|(steps, fault)| (steps - 1, fault));
+            remaining => {
+                host.steps_left = remaining.map(|(steps, fault)| (steps - 1, fault));
                 None
             }
         }
@@ -146,7 +148,7 @@ impl World {
         let Some((owner, server)) = self.server(name) else { return };
         let agent = self.hosts.borrow().get(name).and_then(|host| host.agent.clone());
         self.trace.count(Fault::Stop.name());
-        self.trace.say(format_args!("{name} is shut down"));
+        self.trace.log(format_args!("{name} is shut down"));
         let (world, name) = (Rc::clone(self), name.to_owned());
         self.executor.spawn(Owner::WORLD, async move {
             let stop = async move {
@@ -155,37 +157,37 @@ impl World {
                     None => server.shutdown().await,
                 }
             };
-            if Rc::clone(&world.executor).ask(owner, stop).await.is_some() {
+            if Rc::clone(&world.executor).run_as(owner, stop).await.is_some() {
                 world.power_cycle(&name);
             }
         });
     }
 
     fn slow_disk(self: &Rc<Self>, name: &str) {
-        let (ms, lasts) = (50 + self.below(1000), Duration::from_millis(self.below(5000)));
+        let (ms, duration) = (50 + self.below(1000), Duration::from_millis(self.below(5000)));
         let Some(owner) = self.hosts.borrow().get(name).and_then(|host| host.owner) else { return };
-        self.trace.say(format_args!("{name}: the disk takes up to {ms} ms for {lasts:?}"));
-        self.executor.set_disk(owner, ms);
+        self.trace.log(format_args!("{name}: the disk takes up to {ms} ms for {duration:?}"));
+        self.executor.set_disk_latency(owner, ms);
         self.trace.count(Fault::SlowDisk.name());
         let world = Rc::clone(self);
         self.executor.spawn(Owner::WORLD, async move {
-            sleep(lasts).await;
-            world.executor.set_disk(owner, world.plan.disk_ms);
+            sleep(duration).await;
+            world.executor.set_disk_latency(owner, world.plan.disk_ms);
         });
     }
 
     /// Injects permanent disk damage, on at most one server and only if the others still form a majority.
-    fn lose(self: &Rc<Self>, fault: Fault) {
-        let is_first = self.hosts.borrow().values().all(|host| host.fate == Fate::Well);
-        let founders: Vec<String> = self.names(|host| host.owner.is_some() && host.start != Start::Join);
-        if self.plan.servers < 3 || !is_first || self.fewest_voters() < 3 {
+    fn damage_disk(self: &Rc<Self>, fault: Fault) {
+        let is_first = self.hosts.borrow().values().all(|host| host.health == DiskHealth::Intact);
+        let initial_servers: Vec<String> = self.names(|host| host.owner.is_some() && host.start != Start::Join);
+        if self.plan.servers < 3 || !is_first || self.min_voters() < 3 {
             return;
         }
-        let Some(name) = self.pick(&founders) else { return };
+        let Some(name) = self.pick(&initial_servers) else { return };
         self.trace.count(fault.name());
         self.crash(&name);
         if fault == Fault::BitFlip {
-            self.flip(&name)
+            self.corrupt_bit(&name)
         } else {
             self.wipe(&name)
         }
@@ -193,7 +195,7 @@ impl World {
     }
 
     /// Lower bound for the number of voters, whatever the outcome of pending membership changes.
-    fn fewest_voters(&self) -> usize {
+    fn min_voters(&self) -> usize {
         let count = |server: &Consensus| server.members().iter().filter(|member| member.is_voter).count();
         let known = self.hosts.borrow().values().filter_map(|host| host.server.as_ref()).map(count).filter(|voters| *voters > 0).min();
         known.unwrap_or(self.plan.servers).saturating_sub(self.replacing.get())
@@ -203,11 +205,11 @@ impl World {
         let Some(name) = self.victim() else { return };
         if fault == Fault::ClockJump {
             let by_ms = i64::try_from(self.below(7_200_000)).unwrap_or(0) - 3_600_000;
-            self.trace.say(format_args!("{name}: the clock jumps by {by_ms} ms"));
+            self.trace.log(format_args!("{name}: the clock jumps by {by_ms} ms"));
             self.trace.count(fault.name());
             self.trace.count(if by_ms < 0 { "clock goes back" } else { "clock goes ahead" });
             if let Some(host) = self.hosts.borrow().get(&name) {
-                host.jump(by_ms * 1_000_000);
+                host.shift_clock(by_ms * 1_000_000);
             }
             return;
         }
@@ -215,64 +217,64 @@ impl World {
     }
 
     /// Pauses a server for the given duration.
-    pub(crate) fn pause(self: &Rc<Self>, name: &str, lasts: Duration, because: Fault) {
+    pub(crate) fn pause(self: &Rc<Self>, name: &str, duration: Duration, cause: Fault) {
         let Some(owner) = self.hosts.borrow().get(name).and_then(|host| host.owner) else { return };
-        self.trace.say(format_args!("{name} does nothing for {lasts:?}"));
+        self.trace.log(format_args!("{name} does nothing for {duration:?}"));
         self.executor.pause(owner);
-        self.trace.count(because.name());
+        self.trace.count(cause.name());
         let world = Rc::clone(self);
         self.executor.spawn(Owner::WORLD, async move {
-            sleep(lasts).await;
+            sleep(duration).await;
             world.executor.resume(owner);
         });
     }
 
     fn inject_net(self: &Rc<Self>, fault: Fault) {
-        let lasts = Duration::from_millis(200 + self.below(5000));
-        if fault == Fault::Weather {
-            let weather = Weather {
+        let duration = Duration::from_millis(200 + self.below(5000));
+        if fault == Fault::FlakyNetwork {
+            let conditions = NetConditions {
                 slow_ms: 10 + self.below(600),
                 slow: self.below(40),
                 lost: self.below(25),
-                twice: self.below(25),
+                duplicated: self.below(25),
                 broken: self.below(15),
             };
-            self.trace.say(format_args!("for {lasts:?} {weather:?}"));
-            *self.net.weather.borrow_mut() = weather;
+            self.trace.log(format_args!("for {duration:?} {conditions:?}"));
+            *self.net.conditions.borrow_mut() = conditions;
             self.trace.count(fault.name());
         } else {
-            self.cut(fault, lasts);
+            self.partition(fault, duration);
         }
         let world = Rc::clone(self);
         self.executor.spawn(Owner::WORLD, async move {
-            sleep(lasts).await;
-            if fault == Fault::Weather {
-                *world.net.weather.borrow_mut() = Weather::default();
+            sleep(duration).await;
+            if fault == Fault::FlakyNetwork {
+                *world.net.conditions.borrow_mut() = NetConditions::default();
             } else {
-                world.trace.say(format_args!("the network is whole again"));
+                world.trace.log(format_args!("the network is whole again"));
                 world.net.heal();
             }
         });
     }
 
-    fn cut(&self, fault: Fault, lasts: Duration) {
+    fn partition(&self, fault: Fault, duration: Duration) {
         let all = self.names(|_| true);
-        let Some(one) = self.victim().or_else(|| self.pick(&all)) else { return };
-        let others: Vec<String> = all.iter().filter(|name| **name != one).cloned().collect();
+        let Some(target) = self.victim().or_else(|| self.pick(&all)) else { return };
+        let others: Vec<String> = all.iter().filter(|name| **name != target).cloned().collect();
         let half: BTreeSet<String> = others.iter().filter(|_| self.below(2) == 0).cloned().collect();
-        let both = |a: &str, b: &str| {
+        let cut_both_ways = |a: &str, b: &str| {
             self.net.cut(a, b);
             self.net.cut(b, a);
         };
-        self.trace.say(format_args!("{fault:?} around {one}, {half:?} on one side, for {lasts:?}"));
+        self.trace.log(format_args!("{fault:?} around {target}, {half:?} on one side, for {duration:?}"));
         match fault {
-            Fault::Isolation => others.iter().for_each(|other| both(&one, other)),
-            Fault::OneWay if self.below(2) == 0 => others.iter().for_each(|other| self.net.cut(&one, other)),
-            Fault::OneWay => others.iter().for_each(|other| self.net.cut(other, &one)),
+            Fault::Isolation => others.iter().for_each(|other| cut_both_ways(&target, other)),
+            Fault::OneWay if self.below(2) == 0 => others.iter().for_each(|other| self.net.cut(&target, other)),
+            Fault::OneWay => others.iter().for_each(|other| self.net.cut(other, &target)),
             _ => {
                 // As a bridge, the chosen server reaches both halves. In a split it joins the other side.
-                let rest = others.iter().filter(|name| !half.contains(*name)).chain((fault == Fault::Split).then_some(&one));
-                rest.for_each(|a| half.iter().for_each(|b| both(a, b)));
+                let rest = others.iter().filter(|name| !half.contains(*name)).chain((fault == Fault::Split).then_some(&target));
+                rest.for_each(|a| half.iter().for_each(|b| cut_both_ways(a, b)));
             }
         }
         if self.net.is_cut() {
@@ -280,31 +282,31 @@ impl World {
         }
     }
 
-    fn inject_wish(self: &Rc<Self>, fault: Fault) {
+    fn inject_admin_op(self: &Rc<Self>, fault: Fault) {
         let Some(name) = self.pick(&self.running()) else { return };
         let Some((owner, server)) = self.server(&name) else { return };
         let world = Rc::clone(self);
-        self.trace.say(format_args!("{name} is asked for: {fault:?}"));
+        self.trace.log(format_args!("{name} is asked for: {fault:?}"));
         if !matches!(fault, Fault::Replace | Fault::Restore) {
             self.trace.count(fault.name());
         }
         match fault {
-            Fault::Replace => self.executor.spawn(Owner::WORLD, world.replace(owner, server)),
-            Fault::Restore => self.executor.spawn(Owner::WORLD, world.restore(name, owner, server)),
+            Fault::Replace => self.executor.spawn(Owner::WORLD, world.replace_member(owner, server)),
+            Fault::Restore => self.executor.spawn(Owner::WORLD, world.back_up_or_restore(name, owner, server)),
             Fault::Snapshot => self.executor.spawn(owner, async move { drop(server.snapshot().await) }),
             _ => self.executor.spawn(owner, async move {
                 let done = server.transfer_leadership(None).await;
-                world.trace.say(format_args!("transfer asked of {}: {done:?}", server.id()));
+                world.trace.log(format_args!("transfer asked of {}: {done:?}", server.id()));
             }),
         }
     }
 
     /// Adds a new server and removes a member.
-    pub(crate) async fn replace(self: Rc<Self>, owner: Owner, server: Consensus) {
+    pub(crate) async fn replace_member(self: Rc<Self>, owner: Owner, server: Consensus) {
         let name = format!("s{}", self.hosts.borrow().len() + 1);
         // More servers slow the run without finding more bugs.
-        const MOST: usize = 8;
-        if self.hosts.borrow().len() >= MOST {
+        const MAX_HOSTS: usize = 8;
+        if self.hosts.borrow().len() >= MAX_HOSTS {
             return;
         }
         let old = self.pick(&server.members());
@@ -312,15 +314,15 @@ impl World {
         self.replacing.set(self.replacing.get() + 1);
         self.hosts.borrow_mut().insert(name.clone(), Host::new(&name, Start::Join, self.plan.disk_ms));
         self.executor.spawn(Owner::WORLD, Rc::clone(&self).start(name.clone()));
-        let ask = {
+        let request = {
             let (world, server, name) = (Rc::clone(&self), server.clone(), name.clone());
             async move {
                 let added = server.add_learner(id(&name), address(&name)).await;
-                world.trace.say(format_args!("{name} is taken in: {added:?}"));
+                world.trace.log(format_args!("{name} is taken in: {added:?}"));
                 for _ in 0..4 {
                     sleep(Duration::from_millis(400)).await;
                     let promoted = server.promote(id(&name)).await;
-                    world.trace.say(format_args!("{name} is promoted: {promoted:?}"));
+                    world.trace.log(format_args!("{name} is promoted: {promoted:?}"));
                     if promoted.is_ok() {
                         break;
                     }
@@ -330,12 +332,12 @@ impl World {
                     if removed.is_ok() {
                         world.trace.count(Fault::Replace.name());
                     }
-                    world.trace.say(format_args!("{} is removed: {removed:?}", old.id));
+                    world.trace.log(format_args!("{} is removed: {removed:?}", old.id));
                 }
             }
         };
         // The server that handles the request may crash in the meantime.
-        let _ = Rc::clone(&self.executor).ask(owner, ask).await;
+        let _ = Rc::clone(&self.executor).run_as(owner, request).await;
         self.busy.set(self.busy.get() - 1);
         self.replacing.set(self.replacing.get() - 1);
     }

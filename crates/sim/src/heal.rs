@@ -1,11 +1,11 @@
 //! Ends all faults and checks that the servers converge in bounded time.
 
 use crate::{
-    clients::{AFTER, LAST, Wish},
+    clients::{ClientOp, FINAL_KEY, RECOVERY_KEY},
     executor::Owner,
-    host::{Fate, Host},
+    host::{DiskHealth, Host},
     invariant::Invariant,
-    net::Weather,
+    net::NetConditions,
     world::World,
 };
 use floe_consensus::{Consensus, Start};
@@ -13,40 +13,41 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time allowed for convergence after the last fault.
-const HEALED: Duration = Duration::from_secs(10);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl World {
     /// Repairs all faults, then requires the servers to accept a write and converge in bounded time.
     pub(crate) async fn heal(self: &Rc<Self>) {
-        self.trace.say(format_args!("all faults end"));
+        self.trace.log(format_args!("all faults end"));
         self.net.heal();
-        *self.net.weather.borrow_mut() = Weather::default();
+        *self.net.conditions.borrow_mut() = NetConditions::default();
         for name in self.names(|_| true) {
-            self.mend(&name);
+            self.repair(&name);
         }
-        self.must_agree().await;
+        self.expect_convergence().await;
         self.observer.borrow().check_restores(self);
         if self.below(3) == 0 {
-            self.must_be_quiet().await;
-            self.must_change_members().await;
+            self.wait_until_idle().await;
+            self.expect_membership_change().await;
         }
-        self.must_come_to_rest().await;
+        self.expect_settled().await;
     }
 
     /// Checks that the current cluster's servers accept a write and converge in time.
-    pub(crate) async fn must_agree(self: &Rc<Self>) {
-        if timeout(HEALED, self.agree()).await.is_err() {
+    pub(crate) async fn expect_convergence(self: &Rc<Self>) {
+        if timeout(CONVERGE_TIMEOUT, self.converge()).await.is_err() {
             let servers: Vec<String> = self.hosts.borrow().values().map(describe).collect();
-            self.violated(Invariant::Live, format!("{HEALED:?} after the last fault:\n    {}", servers.join("\n    ")));
+            self.violated(Invariant::Live, format!("{CONVERGE_TIMEOUT:?} after the last fault:\n    {}", servers.join("\n    ")));
         }
     }
 
     /// Checks that one server can join and another can be removed. Skipped if any server is damaged or down, since changes may then be
     /// refused.
-    async fn must_change_members(self: &Rc<Self>) {
-        const PATIENCE: Duration = Duration::from_secs(20);
-        let all_well = self.names(|host| host.fate != Fate::Well || host.server.is_none()).is_empty();
-        let Some((name, (owner, server))) = self.leading().filter(|_| all_well).and_then(|name| Some((name.clone(), self.server(&name)?)))
+    async fn expect_membership_change(self: &Rc<Self>) {
+        const TIMEOUT: Duration = Duration::from_secs(20);
+        let all_healthy = self.names(|host| host.health != DiskHealth::Intact || host.server.is_none()).is_empty();
+        let Some((name, (owner, server))) =
+            self.leader_name().filter(|_| all_healthy).and_then(|name| Some((name.clone(), self.server(&name)?)))
         else {
             return;
         };
@@ -59,10 +60,10 @@ impl World {
         // Do not remove the server that handles the request: once removed, it cannot confirm the removal.
         let others: Vec<_> = server.members().into_iter().filter(|member| member.id != *server.id()).collect();
         let Some(old) = self.pick(&others).map(|member| member.id) else { return };
-        let (asked, end) = (server.clone(), Instant::now() + PATIENCE);
-        let gone = old.clone();
-        let ask = async move {
-            while let Err(error) = asked.remove(gone.clone()).await {
+        let (leader, end) = (server.clone(), Instant::now() + TIMEOUT);
+        let target = old.clone();
+        let request = async move {
+            while let Err(error) = leader.remove(target.clone()).await {
                 if Instant::now() >= end {
                     return Err(error);
                 }
@@ -70,14 +71,14 @@ impl World {
             }
             Ok(())
         };
-        if let Some(Err(error)) = Rc::clone(&self.executor).ask(owner, ask).await {
+        if let Some(Err(error)) = Rc::clone(&self.executor).run_as(owner, request).await {
             self.violated(Invariant::MembersCanChange, format!("{old} could not be removed when all faults were over: {error}"));
         }
         self.trace.count("members changed at last");
-        self.must_agree().await;
+        self.expect_convergence().await;
     }
 
-    fn mend(self: &Rc<Self>, name: &str) {
+    fn repair(self: &Rc<Self>, name: &str) {
         let (owner, is_faulty, is_stopped) = {
             let mut hosts = self.hosts.borrow_mut();
             let Some(host) = hosts.get_mut(name) else { return };
@@ -87,7 +88,7 @@ impl World {
         };
         if let Some(owner) = owner {
             self.executor.resume(owner);
-            self.executor.set_disk(owner, self.plan.disk_ms);
+            self.executor.set_disk_latency(owner, self.plan.disk_ms);
         }
         if is_faulty || is_stopped {
             self.crash(name);
@@ -95,13 +96,13 @@ impl World {
         self.executor.spawn(Owner::WORLD, Rc::clone(self).start(name.to_owned()));
     }
 
-    async fn agree(self: &Rc<Self>) {
-        let index = self.write_at_last().await;
+    async fn converge(self: &Rc<Self>) {
+        let index = self.final_write().await;
         loop {
             let views = self.member_views();
-            let is_whole = views.iter().all(|view| view.as_ref().is_some_and(|view| view.log_index() >= index));
+            let all_caught_up = views.iter().all(|view| view.as_ref().is_some_and(|view| view.log_index() >= index));
             let states: BTreeSet<Vec<u8>> = views.iter().flatten().map(floe_state::State::encode).collect();
-            if is_whole && states.len() == 1 {
+            if all_caught_up && states.len() == 1 {
                 return;
             }
             sleep(Duration::from_millis(50)).await;
@@ -109,19 +110,20 @@ impl World {
     }
 
     /// Retries a write on random servers until it succeeds, and returns its log index.
-    async fn write_at_last(self: &Rc<Self>) -> u64 {
+    async fn final_write(self: &Rc<Self>) -> u64 {
         loop {
-            let names = self.names(|host| host.server.is_some() && host.fate == Fate::Well && host.era == self.present_era.get());
+            let names =
+                self.names(|host| host.server.is_some() && host.health == DiskHealth::Intact && host.generation == self.generation.get());
             if let Some(name) = self.pick(&names)
                 && let Some((owner, server)) = self.server(&name)
             {
-                let wish = Wish {
+                let op = ClientOp {
                     client: u64::MAX,
-                    key: if self.present_era.get() > 0 { AFTER } else { LAST }.to_owned(),
+                    key: if self.generation.get() > 0 { RECOVERY_KEY } else { FINAL_KEY }.to_owned(),
                     only_if: None,
                     is_delete: false,
                 };
-                if let Some(index) = self.write(wish, &name, owner, server).await {
+                if let Some(index) = self.write(op, &name, owner, server).await {
                     return index;
                 }
             }
@@ -132,18 +134,24 @@ impl World {
     /// The states of all members that are expected to run, with `None` for those that have not started yet.
     fn member_views(&self) -> Vec<Option<floe_state::State>> {
         let hosts = self.hosts.borrow();
-        let era = self.present_era.get();
-        let newest =
-            hosts.values().filter(|host| host.era == era).filter_map(|h| h.server.as_ref()).max_by_key(|server| server.view().log_index());
+        let era = self.generation.get();
+        let newest = hosts
+            .values()
+            .filter(|host| host.generation == era)
+            .filter_map(|h| h.server.as_ref())
+            .max_by_key(|server| server.view().log_index());
         let members: BTreeSet<_> = newest.map(|server| server.members().into_iter().map(|m| m.id).collect()).unwrap_or_default();
-        let is_wanted =
-            |host: &&Host| host.era == era && members.contains(&host.id()) && !matches!(host.fate, Fate::Refuses | Fate::LostLog);
-        hosts.values().filter(is_wanted).map(|host| host.server.as_ref().map(Consensus::view)).collect()
+        let is_expected = |host: &&Host| {
+            host.generation == era
+                && members.contains(&host.id())
+                && !matches!(host.health, DiskHealth::DamageDetected | DiskHealth::LostLog)
+        };
+        hosts.values().filter(is_expected).map(|host| host.server.as_ref().map(Consensus::view)).collect()
     }
 }
 
 fn describe(host: &Host) -> String {
-    let Some(server) = &host.server else { return format!("{}: {:?}, open: {}", host.name, host.fate, host.owner.is_some()) };
+    let Some(server) = &host.server else { return format!("{}: {:?}, open: {}", host.name, host.health, host.owner.is_some()) };
     let status = server.status();
     let members: Vec<String> = status.peers.iter().map(|p| format!("{}{}", p.server.id, if p.is_voter { "*" } else { "" })).collect();
     format!(

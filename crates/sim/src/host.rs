@@ -1,17 +1,17 @@
 //! A simulated machine: a server and its disk, which survives restarts.
 
-use crate::{executor::Owner, net::Wire, plan, world::World};
+use crate::{executor::Owner, net::SimTransport, plan, world::World};
 use floe_consensus::{
     Clock, Config, Consensus, Entropy, ServerAddress, ServerId, Start, Timings,
-    config::{ENTRY_BYTES, LOG_ENTRIES_KEPT, SNAPSHOT_ENTRIES},
+    config::{LOG_ENTRIES_KEPT, MAX_ENTRY_BYTES, SNAPSHOT_ENTRIES},
 };
 use floe_model::Timestamp;
 use floe_server::{Server, ServerConfig};
 use floe_state::{State, command::CLUSTER_VERSION};
 use floe_store::{
     LogStore, SnapshotStore,
+    fake_disk::{Dir, Disk, Fault, SeededRng, flip_bit},
     log::{LogWriter, TAIL_BYTES},
-    twin::{Chance, Disk, Fault, Folder, flip_bit},
 };
 use std::{
     collections::BTreeMap,
@@ -28,17 +28,17 @@ use tokio::time::{Instant, sleep};
 const EPOCH: i64 = 1_700_000_000_000_000_000;
 
 /// Entries between state comparisons in the simulation.
-const CHECKED_ENTRIES: u64 = 64;
+const CHECK_ENTRIES: u64 = 64;
 
 /// Permanent damage to a server's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum DiskHealth {
     /// The disk is undamaged.
-    Well,
+    Intact,
     /// A bit on the disk was flipped.
-    Flipped,
+    BitFlipped,
     /// The server detected the damage and stays down.
-    Refuses,
+    DamageDetected,
     /// The disk was replaced with an empty one.
     LostLog,
 }
@@ -48,7 +48,7 @@ pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) start: Start,
     pub(crate) disk: Disk,
-    pub(crate) folder: Folder,
+    pub(crate) snapshot_dir: Dir,
     /// Owner of the running server's tasks. `None` while the server is down.
     pub(crate) owner: Option<Owner>,
     /// `None` until the server has opened.
@@ -57,14 +57,14 @@ pub(crate) struct Host {
     pub(crate) agent: Option<Server>,
     pub(crate) log: Option<LogStore>,
     pub(crate) snapshots: Option<SnapshotStore>,
-    pub(crate) fate: Fate,
+    pub(crate) health: DiskHealth,
     /// A disk fault was injected, so the server is allowed to stop.
     pub(crate) is_disk_faulty: bool,
     /// Whether the log was settled at the last power loss.
     is_settled: bool,
     pub(crate) disk_ms: u64,
     /// Cluster generation: zero before a recovery, one in the recovered cluster.
-    pub(crate) era: u32,
+    pub(crate) generation: u32,
     /// Remaining task polls until a scheduled power loss, and the fault that caused it.
     pub(crate) steps_left: Option<(u64, plan::Fault)>,
     /// The power fails at or shortly after the next snapshot chunk.
@@ -78,17 +78,17 @@ impl Host {
             name: name.to_owned(),
             start,
             disk: Disk::new(Fault::None),
-            folder: Folder::new(Fault::None),
+            snapshot_dir: Dir::new(Fault::None),
             owner: None,
             server: None,
             agent: None,
             log: None,
             snapshots: None,
-            fate: Fate::Well,
+            health: DiskHealth::Intact,
             is_disk_faulty: false,
             is_settled: true,
             disk_ms,
-            era: 0,
+            generation: 0,
             steps_left: None,
             crashes_in_install: false,
             clock_ns: Arc::default(),
@@ -100,23 +100,23 @@ impl Host {
     }
 
     /// Replaces the disk with an empty one.
-    pub(crate) fn empty(&mut self) {
-        (self.disk, self.folder) = (Disk::new(Fault::None), Folder::new(Fault::None));
+    pub(crate) fn reset_disk(&mut self) {
+        (self.disk, self.snapshot_dir) = (Disk::new(Fault::None), Dir::new(Fault::None));
         self.start = Start::Join;
     }
 
-    pub(crate) fn is_out(&self) -> bool {
-        self.disk.is_out() || self.folder.is_out()
+    pub(crate) fn is_powered_off(&self) -> bool {
+        self.disk.is_powered_off() || self.snapshot_dir.is_powered_off()
     }
 
     /// Sets a fault on both the log disk and the snapshot directory.
     pub(crate) fn set_fault(&mut self, fault: impl Fn(u64) -> Fault) {
         self.disk.set_fault(fault(self.disk.operations()));
-        self.folder.set_fault(fault(self.folder.operations()));
+        self.snapshot_dir.set_fault(fault(self.snapshot_dir.operations()));
     }
 
     /// Shifts the wall clock.
-    pub(crate) fn jump(&self, by: i64) {
+    pub(crate) fn shift_clock(&self, by: i64) {
         self.clock_ns.fetch_add(by, Ordering::Relaxed);
     }
 }
@@ -135,23 +135,23 @@ pub(crate) fn bootstrap(names: &[String]) -> Start {
 }
 
 struct SimClock {
-    begun: Instant,
+    start: Instant,
     offset_ns: Arc<AtomicI64>,
 }
 
 impl Clock for SimClock {
     fn now(&self) -> Timestamp {
-        let since = i64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(i64::MAX);
+        let since = i64::try_from(self.start.elapsed().as_nanos()).unwrap_or(i64::MAX);
         Timestamp(EPOCH.saturating_add(since).saturating_add(self.offset_ns.load(Ordering::Relaxed)))
     }
 }
 
-struct SimEntropy(Mutex<Chance>);
+struct SimEntropy(Mutex<SeededRng>);
 
 impl Entropy for SimEntropy {
     fn seed(&self) -> (u64, u64) {
-        let mut chance = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        (chance.draw(), chance.draw())
+        let mut rng = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        (rng.next_u64(), rng.next_u64())
     }
 }
 
@@ -162,22 +162,22 @@ fn timings() -> Timings {
 
 impl World {
     fn config(&self, host: &Host) -> Config {
-        let few = self.plan.snapshot_entries;
-        debug_assert!(few <= SNAPSHOT_ENTRIES && 2 * few <= LOG_ENTRIES_KEPT && ENTRY_BYTES > 0);
+        let interval = self.plan.snapshot_entries;
+        debug_assert!(interval <= SNAPSHOT_ENTRIES && 2 * interval <= LOG_ENTRIES_KEPT && MAX_ENTRY_BYTES > 0);
         Config {
             id: host.id(),
             data: self.data.clone(),
             address: address(&host.name),
             start: host.start.clone(),
             timings: timings(),
-            snapshot_entries: few,
-            log_entries_kept: 2 * few,
-            snapshot_piece_bytes: self.plan.piece_bytes,
-            check_entries: CHECKED_ENTRIES,
+            snapshot_entries: interval,
+            log_entries_kept: 2 * interval,
+            snapshot_chunk_bytes: self.plan.chunk_bytes,
+            check_entries: CHECK_ENTRIES,
             apply: State::apply,
             known_version: CLUSTER_VERSION,
-            transport: Arc::new(Wire { from: host.name.clone() }),
-            clock: Arc::new(SimClock { begun: self.begun, offset_ns: Arc::clone(&host.clock_ns) }),
+            transport: Arc::new(SimTransport { from: host.name.clone() }),
+            clock: Arc::new(SimClock { start: self.start_time, offset_ns: Arc::clone(&host.clock_ns) }),
             entropy: Arc::new(SimEntropy(Mutex::new(self.executor.fork()))),
         }
     }
@@ -185,24 +185,24 @@ impl World {
     /// Starts a stopped server. Returns once it has opened or is down again.
     pub(crate) async fn start(self: Rc<Self>, name: String) {
         let Some((owner, config, store, snapshots)) = self.power_on(&name) else { return };
-        let has_desk = self.plan.nodes > 0;
+        let has_nodes = self.plan.nodes > 0;
         let open = async move {
             let server = Consensus::open_on(config, store, snapshots).await?;
-            let agent = has_desk.then(|| Server::start(ServerConfig { workers: 2, ..ServerConfig::default() }, server.clone(), None));
+            let agent = has_nodes.then(|| Server::start(ServerConfig { workers: 2, ..ServerConfig::default() }, server.clone(), None));
             Ok::<_, floe_consensus::OpenError>((server, agent))
         };
-        let opened = Rc::clone(&self.executor).ask(owner, open).await;
+        let opened = Rc::clone(&self.executor).run_as(owner, open).await;
         match opened {
             // The server crashed while opening.
             None => {}
             Some(Ok((server, agent))) => {
-                self.trace.say(format_args!("{name} is open"));
+                self.trace.log(format_args!("{name} is open"));
                 self.net.listen(&address(&name).rpc, owner, &name, server.clone());
                 if let Some(host) = self.hosts.borrow_mut().get_mut(&name) {
                     (host.server, host.agent) = (Some(server), agent);
                 }
             }
-            Some(Err(error)) => self.could_not_open(&name, &floe_errors::chain(&error)),
+            Some(Err(error)) => self.on_open_failed(&name, &floe_errors::chain(&error)),
         }
     }
 
@@ -210,26 +210,28 @@ impl World {
     fn power_on(self: &Rc<Self>, name: &str) -> Option<(Owner, Config, LogStore, SnapshotStore)> {
         let opened = {
             let mut hosts = self.hosts.borrow_mut();
-            let host = hosts.get_mut(name).filter(|host| host.owner.is_none() && host.fate != Fate::Refuses)?;
+            let host = hosts.get_mut(name).filter(|host| host.owner.is_none() && host.health != DiskHealth::DamageDetected)?;
             let tail = if self.plan.keeps_tail { TAIL_BYTES } else { 0 };
             let log = LogStore::open_driven(host.disk.clone(), tail).map_err(|e| floe_errors::chain(&e));
-            log.and_then(|log| SnapshotStore::open_in(Arc::new(host.folder.clone())).map(|s| (log, s)).map_err(|e| floe_errors::chain(&e)))
-                .map(|((log, writer), snapshots)| {
-                    let owner = self.executor.owner(host.disk_ms);
-                    (host.owner, host.log, host.snapshots) = (Some(owner), Some(log.clone()), Some(snapshots.clone()));
-                    (owner, self.config(host), log, snapshots, writer)
-                })
+            log.and_then(|log| {
+                SnapshotStore::open_in(Arc::new(host.snapshot_dir.clone())).map(|s| (log, s)).map_err(|e| floe_errors::chain(&e))
+            })
+            .map(|((log, writer), snapshots)| {
+                let owner = self.executor.owner(host.disk_ms);
+                (host.owner, host.log, host.snapshots) = (Some(owner), Some(log.clone()), Some(snapshots.clone()));
+                (owner, self.config(host), log, snapshots, writer)
+            })
         };
         match opened {
             Ok((owner, config, log, snapshots, writer)) => {
-                self.trace.say(format_args!("{name} starts"));
-                self.executor.spawn(owner, drive(writer, owner));
-                let era = self.era(name);
-                self.reopened(name, &log, era);
+                self.trace.log(format_args!("{name} starts"));
+                self.executor.spawn(owner, drive_writer(writer, owner));
+                let generation = self.generation_of(name);
+                self.on_log_opened(name, &log, generation);
                 Some((owner, config, log, snapshots))
             }
             Err(reason) => {
-                self.could_not_open(name, &reason);
+                self.on_open_failed(name, &reason);
                 None
             }
         }
@@ -237,73 +239,73 @@ impl World {
 
     /// Simulates a power loss: drops the server's tasks and randomly decides which unsynced data survives.
     pub(crate) fn crash(self: &Rc<Self>, name: &str) {
-        let (owner, gone) = {
+        let (owner, handles) = {
             let mut hosts = self.hosts.borrow_mut();
             let Some(host) = hosts.get_mut(name) else { return };
-            let mut chance = self.executor.fork();
-            let ((log, left), files) = (host.disk.left_after_crash(&mut chance), host.folder.after_crash(&mut chance));
-            let decided = [("unsynced kept", left.kept), ("unsynced lost", left.lost), ("unsynced torn", left.torn)];
-            decided.into_iter().filter(|(_, times)| *times > 0).for_each(|(what, _)| self.trace.count(what));
-            self.trace.count(if host.is_out() { "crash on disk" } else { "crash" });
-            self.trace.say(format_args!("{name} crashes; {} bytes of log and {} snapshots are left", log.len(), files.len()));
+            let mut rng = self.executor.fork();
+            let ((log, unsynced), files) = (host.disk.after_crash_with_stats(&mut rng), host.snapshot_dir.after_crash(&mut rng));
+            let outcomes = [("unsynced kept", unsynced.kept), ("unsynced lost", unsynced.lost), ("unsynced torn", unsynced.torn)];
+            outcomes.into_iter().filter(|(_, times)| *times > 0).for_each(|(what, _)| self.trace.count(what));
+            self.trace.count(if host.is_powered_off() { "crash on disk" } else { "crash" });
+            self.trace.log(format_args!("{name} crashes; {} bytes of log and {} snapshots are left", log.len(), files.len()));
             host.set_fault(|_| Fault::PowerCut { at: 0 });
             host.is_settled = host.log.as_ref().is_none_or(LogStore::is_settled);
-            host.disk = Disk::with(log, Fault::None);
-            host.folder = Folder::with(files, Fault::None);
+            host.disk = Disk::with_content(log, Fault::None);
+            host.snapshot_dir = Dir::with_content(files, Fault::None);
             (host.is_disk_faulty, host.steps_left) = (false, None);
             (host.owner.take(), (host.server.take(), host.agent.take(), host.log.take(), host.snapshots.take()))
         };
-        drop(gone);
+        drop(handles);
         if let Some(owner) = owner {
-            self.net.forget(owner);
+            self.net.unlisten(owner);
             self.executor.kill(owner);
         }
     }
 
     /// Flips a bit on a stopped server's disk. A log that was unsettled at the power loss is opened once first, because damage to its last
     /// commit would be indistinguishable from a torn write.
-    pub(crate) fn flip(&self, name: &str) {
+    pub(crate) fn corrupt_bit(&self, name: &str) {
         let mut hosts = self.hosts.borrow_mut();
         let Some(host) = hosts.get_mut(name).filter(|host| host.owner.is_none()) else { return };
-        let mut chance = self.executor.fork();
+        let mut rng = self.executor.fork();
         if !host.is_settled {
             let Ok(opened) = LogStore::open_driven(host.disk.clone(), 0) else { return };
-            host.disk = Disk::with(host.disk.after_crash(&mut chance), Fault::None);
+            host.disk = Disk::with_content(host.disk.after_crash(&mut rng), Fault::None);
             drop(opened);
         }
-        let mut files = host.folder.after_crash(&mut chance);
-        let file = files.values_mut().next_back().filter(|_| chance.below(2) == 0);
+        let mut files = host.snapshot_dir.after_crash(&mut rng);
+        let file = files.values_mut().next_back().filter(|_| rng.below(2) == 0);
         let (what, at) = match file {
-            Some(file) => ("snapshot", flip_bit(file, &mut chance)),
+            Some(file) => ("snapshot", flip_bit(file, &mut rng)),
             None => {
                 let mut log = host.disk.content();
-                let at = flip_bit(&mut log, &mut chance);
-                host.disk = Disk::with(log, Fault::None);
+                let at = flip_bit(&mut log, &mut rng);
+                host.disk = Disk::with_content(log, Fault::None);
                 ("log", at)
             }
         };
-        host.folder = Folder::with(files, Fault::None);
-        host.fate = Fate::Flipped;
-        self.trace.say(format_args!("a bit flips in the {what} of {name} at {at:?}"));
+        host.snapshot_dir = Dir::with_content(files, Fault::None);
+        host.health = DiskHealth::BitFlipped;
+        self.trace.log(format_args!("a bit flips in the {what} of {name} at {at:?}"));
     }
 
     /// Replaces a stopped server's disk with an empty one.
     pub(crate) fn wipe(&self, name: &str) {
         let mut hosts = self.hosts.borrow_mut();
         let Some(host) = hosts.get_mut(name).filter(|host| host.owner.is_none()) else { return };
-        host.empty();
-        host.fate = Fate::LostLog;
-        self.trace.say(format_args!("{name} loses its log"));
+        host.reset_disk();
+        host.health = DiskHealth::LostLog;
+        self.trace.log(format_args!("{name} loses its log"));
     }
 }
 
 /// Drives a server's log writer at the speed of its disk.
-pub(crate) async fn drive(mut writer: LogWriter, owner: Owner) {
+pub(crate) async fn drive_writer(mut writer: LogWriter, owner: Owner) {
     while let Some(first) = writer.next().await {
         sleep(crate::executor::current().disk_delay(owner)).await;
         let written = writer.write(first);
         sleep(crate::executor::current().disk_delay(owner)).await;
-        if !written.tell() {
+        if !written.notify() {
             break;
         }
     }

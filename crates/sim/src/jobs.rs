@@ -3,7 +3,7 @@
 use crate::{
     executor::Owner,
     invariant::Invariant,
-    nodes::{ALLOC_SHARES, FIT, node_id},
+    nodes::{ALLOC_SHARES, ALLOCS_PER_NODE, node_id},
     world::World,
 };
 use floe_consensus::Consensus;
@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 const JOBS: u64 = 3;
 /// Time allowed for the workload to settle. A silent node is marked down after up to 13 seconds, and failed allocations are rescheduled
 /// after five.
-const AT_REST: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn key(number: u64) -> JobKey {
     JobKey { namespace: Namespace::default(), id: format!("svc{number}").into() }
@@ -29,7 +29,7 @@ fn key(number: u64) -> JobKey {
 fn job(number: u64, count: u64) -> Command {
     let resources = Resources { cpu: Some(ALLOC_SHARES), memory_mb: Some(64), ..Resources::default() };
     let task = Task { name: "task".to_owned(), driver: "exec".to_owned(), resources: Some(resources), ..Task::default() };
-    let again = ReschedulePolicy {
+    let reschedule = ReschedulePolicy {
         delay: Some(Nanos::from_secs(5)),
         delay_function: Some(DelayFunction::Constant),
         unlimited: Some(true),
@@ -39,7 +39,7 @@ fn job(number: u64, count: u64) -> Command {
         name: "g".to_owned(),
         count: Some(i64::try_from(count).unwrap_or(0)),
         tasks: vec![task],
-        reschedule_policy: Some(again),
+        reschedule_policy: Some(reschedule),
         // Node outages are sometimes shorter and sometimes longer than this.
         disconnect: (number == 0).then(|| DisconnectStrategy { lost_after: Some(Nanos::from_secs(8)), ..DisconnectStrategy::default() }),
         ..TaskGroup::default()
@@ -51,34 +51,34 @@ fn job(number: u64, count: u64) -> Command {
 
 impl World {
     /// Main loop of the operator that submits jobs.
-    pub(crate) async fn operate(self: Rc<Self>) {
+    pub(crate) async fn run_operator(self: Rc<Self>) {
         self.busy.set(self.busy.get() + 1);
-        while !self.is_over.get() {
+        while !self.faults_ended.get() {
             sleep(Duration::from_millis(self.below(2500))).await;
             let number = self.below(JOBS);
             let command = match self.below(8) {
                 0 => Command::DeregisterJob { key: key(number), purge: self.below(2) == 0, no_shutdown_delay: false },
-                _ => job(number, self.below(3 * FIT)),
+                _ => job(number, self.below(3 * ALLOCS_PER_NODE)),
             };
-            self.wish(command).await;
+            self.submit(command).await;
         }
         self.busy.set(self.busy.get() - 1);
     }
 
     /// Proposes a command on a random server. Returns true if it was acknowledged.
-    pub(crate) async fn wish(self: &Rc<Self>, command: Command) -> bool {
-        const PATIENCE: Duration = Duration::from_secs(8);
-        let era = self.present_era.get();
-        let names = self.names(|host| host.server.is_some() && host.era == era);
+    pub(crate) async fn submit(self: &Rc<Self>, command: Command) -> bool {
+        const TIMEOUT: Duration = Duration::from_secs(8);
+        let era = self.generation.get();
+        let names = self.names(|host| host.server.is_some() && host.generation == era);
         let Some((owner, server)) = self.pick(&names).and_then(|name| self.server(&name)) else { return false };
-        let ask = async move { server.propose(command).await.is_ok() };
-        timeout(PATIENCE, Rc::clone(&self.executor).ask(owner, ask)).await == Ok(Some(true))
+        let request = async move { server.propose(command).await.is_ok() };
+        timeout(TIMEOUT, Rc::clone(&self.executor).run_as(owner, request)).await == Ok(Some(true))
     }
 
     /// Sets final job counts and checks that exactly those allocations are running in time.
-    pub(crate) async fn must_come_to_rest(self: &Rc<Self>) {
+    pub(crate) async fn expect_settled(self: &Rc<Self>) {
         let Some(last) = self.nodes.len().checked_sub(1) else { return };
-        self.must_be_quiet().await;
+        self.wait_until_idle().await;
         // A request that timed out may still be applied shortly afterwards.
         sleep(Duration::from_secs(2)).await;
         // If the other nodes have capacity for its allocations, one node may stay down for good.
@@ -88,71 +88,71 @@ impl World {
         // The dead machine may also have been running the leader.
         if stays_dead
             && self.below(2) == 0
-            && let Some(leader) = self.leading()
+            && let Some(leader) = self.leader_name()
         {
             self.trace.count("node dead with the leader");
             self.power_cycle(&leader);
         }
-        let counts: Vec<u64> = (0..JOBS).map(|_| self.below(1 + alive * FIT / JOBS)).collect();
-        self.trace.say(format_args!("wanted in the end: {counts:?} on {alive} nodes"));
+        let counts: Vec<u64> = (0..JOBS).map(|_| self.below(1 + alive * ALLOCS_PER_NODE / JOBS)).collect();
+        self.trace.log(format_args!("wanted in the end: {counts:?} on {alive} nodes"));
         // Regardless of earlier faults, do not drop an evaluation more often than it is retried.
-        self.lose_work_at_last();
+        self.limit_dropped_work();
         for (number, count) in (0..).zip(&counts) {
-            while !self.wish(job(number, *count)).await {
+            while !self.submit(job(number, *count)).await {
                 sleep(Duration::from_millis(100)).await;
             }
         }
         // Take the backup while some allocations are not placed yet.
-        let kept = if self.below(3) == 0 { self.back_up_the_leader().await } else { None };
-        self.comes_to_rest(&counts, "the last fault").await;
-        if let Some(backup) = kept
-            && self.put_back_at_last(backup).await
+        let midway_backup = if self.below(3) == 0 { self.back_up_leader().await } else { None };
+        self.await_settled(&counts, "the last fault").await;
+        if let Some(backup) = midway_backup
+            && self.final_restore(backup).await
         {
             self.trace.count("restored at last");
-            self.comes_to_rest(&counts, "the last restore").await;
+            self.await_settled(&counts, "the last restore").await;
         }
     }
 
-    async fn comes_to_rest(&self, counts: &[u64], after: &str) {
-        let rest = async {
-            while let Err(_why) = self.is_at_rest(counts) {
+    async fn await_settled(&self, counts: &[u64], after: &str) {
+        let settled = async {
+            while let Err(_reason) = self.check_settled(counts) {
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        if timeout(AT_REST, rest).await.is_err()
-            && let Err(why) = self.is_at_rest(counts)
+        if timeout(SETTLE_TIMEOUT, settled).await.is_err()
+            && let Err(reason) = self.check_settled(counts)
         {
-            self.violated(Invariant::WorkIsPlaced, format!("{AT_REST:?} after {after}: {why}"));
+            self.violated(Invariant::WorkIsPlaced, format!("{SETTLE_TIMEOUT:?} after {after}: {reason}"));
         }
         self.trace.count("at rest");
     }
 
     /// Waits until no job change, membership change or restore is in progress.
-    pub(crate) async fn must_be_quiet(&self) {
+    pub(crate) async fn wait_until_idle(&self) {
         while self.busy.get() > 0 {
             sleep(Duration::from_millis(100)).await;
         }
     }
 
-    pub(crate) fn newest(&self) -> Option<State> {
-        let era = self.present_era.get();
+    pub(crate) fn newest_state(&self) -> Option<State> {
+        let era = self.generation.get();
         let hosts = self.hosts.borrow();
-        let views = hosts.values().filter(|host| host.era == era).filter_map(|host| host.server.as_ref()).map(Consensus::view);
+        let views = hosts.values().filter(|host| host.generation == era).filter_map(|host| host.server.as_ref()).map(Consensus::view);
         views.max_by_key(State::log_index)
     }
 
-    fn is_at_rest(&self, counts: &[u64]) -> Result<(), String> {
-        let state = self.newest().ok_or("no server is open")?;
+    fn check_settled(&self, counts: &[u64]) -> Result<(), String> {
+        let state = self.newest_state().ok_or("no server is open")?;
         crate::rollouts::unsettled(&state).map_or(Ok(()), Err)?;
         if let Some(eval) = state.evals().find(|eval| !eval.is_terminal()) {
-            let of = if eval.status == EvalStatus::Blocked { " though there is room" } else { "" };
-            return Err(format!("evaluation {} of {} ({}) is {}{of}", eval.id, eval.job_id, eval.triggered_by, eval.status));
+            let other = if eval.status == EvalStatus::Blocked { " despite free capacity" } else { "" };
+            return Err(format!("evaluation {} of {} ({}) is {}{other}", eval.id, eval.job_id, eval.triggered_by, eval.status));
         }
         for (number, count) in (0..).zip(counts) {
             let key = key(number);
-            let wanted = state.allocs_of_job(&key).filter(|a| !a.is_terminal());
-            let is_there = |id: &NodeId| (0..).map(node_id).zip(&self.nodes).any(|(of, node)| of == *id && node.is_alive.get());
-            let placed: Vec<_> = wanted.filter(|a| is_there(&a.node_id)).collect();
+            let desired = state.allocs_of_job(&key).filter(|a| !a.is_terminal());
+            let is_alive = |id: &NodeId| (0..).map(node_id).zip(&self.nodes).any(|(other, node)| other == *id && node.is_alive.get());
+            let placed: Vec<_> = desired.filter(|a| is_alive(&a.node_id)).collect();
             let running = placed.iter().filter(|a| a.client_status == AllocClientStatus::Running).count();
             if (placed.len() as u64, running as u64) != (*count, *count) {
                 return Err(format!("of svc{number} {count} are wanted, {} are placed, {running} run", placed.len()));
@@ -170,22 +170,22 @@ impl World {
             if !node.is_alive.get() {
                 continue;
             }
-            let of_node = state.allocs_of_node(&id).filter(|a| a.desired_status == AllocDesiredStatus::Run);
-            let wanted: BTreeSet<_> = of_node.filter(|a| !a.client_status.is_terminal()).map(|a| a.id.clone()).collect();
-            if node.running() != wanted {
-                return Err(format!("{} runs {:?}, wanted are {wanted:?}", node_id(number), node.running()));
+            let assigned = state.allocs_of_node(&id).filter(|a| a.desired_status == AllocDesiredStatus::Run);
+            let desired: BTreeSet<_> = assigned.filter(|a| !a.client_status.is_terminal()).map(|a| a.id.clone()).collect();
+            if node.running() != desired {
+                return Err(format!("{} runs {:?}, wanted are {desired:?}", node_id(number), node.running()));
             }
         }
         Ok(())
     }
 
     /// Starts the nodes and the operator.
-    pub(crate) fn begin_work(self: &Rc<Self>) {
+    pub(crate) fn start_workload(self: &Rc<Self>) {
         for number in 0..self.nodes.len() {
-            self.executor.spawn(Owner::WORLD, Rc::clone(self).node(number));
+            self.executor.spawn(Owner::WORLD, Rc::clone(self).run_node(number));
         }
         if !self.nodes.is_empty() {
-            self.executor.spawn(Owner::WORLD, Rc::clone(self).operate());
+            self.executor.spawn(Owner::WORLD, Rc::clone(self).run_operator());
         }
     }
 }

@@ -28,7 +28,6 @@
 //! poll.
 #![forbid(unsafe_code)]
 
-mod aimed;
 mod backups;
 mod clients;
 mod executor;
@@ -44,6 +43,7 @@ mod periodic;
 mod plan;
 mod recovery;
 mod rollouts;
+mod targeted;
 mod trace;
 mod wire;
 mod world;
@@ -52,7 +52,7 @@ pub use invariant::{Invariant, Violation};
 pub use periodic::FIRST_PERIODIC_SEED;
 pub use rollouts::FIRST_ROLLOUT_SEED;
 
-use floe_consensus::DataFolder;
+use floe_consensus::DataDir;
 use std::{collections::BTreeMap, fmt};
 
 /// The result of running one seed.
@@ -67,11 +67,11 @@ pub struct Report {
     /// Number of logged trace events.
     pub events: u64,
     /// Number of client operations that got a response.
-    pub answered: u64,
+    pub responses: u64,
     /// Coverage counters for notable events.
     pub counts: BTreeMap<&'static str, u64>,
     /// The most recent trace events.
-    pub last: Vec<String>,
+    pub recent_events: Vec<String>,
 }
 
 impl fmt::Display for Report {
@@ -80,17 +80,17 @@ impl fmt::Display for Report {
             return write!(
                 f,
                 "seed {}: well; {} events, {} answers, trace {:016x}",
-                self.seed, self.events, self.answered, self.trace_hash
+                self.seed, self.events, self.responses, self.trace_hash
             );
         };
         writeln!(f, "seed {}: {violation}", self.seed)?;
-        self.last.iter().rev().take(60).rev().try_for_each(|line| writeln!(f, "  {line}"))?;
+        self.recent_events.iter().rev().take(60).rev().try_for_each(|line| writeln!(f, "  {line}"))?;
         write!(f, "run it again: cargo run -p floe-sim --profile sim --example sim -- {}", self.seed)
     }
 }
 
 /// The keys in [`Report::counts`] for all fault kinds. A fault is counted when it takes effect.
-pub fn kinds_of_faults() -> Vec<&'static str> {
+pub fn fault_names() -> Vec<&'static str> {
     plan::Fault::names()
 }
 
@@ -98,18 +98,18 @@ pub fn kinds_of_faults() -> Vec<&'static str> {
 ///
 /// # Panics
 /// If a temporary directory or a runtime cannot be created.
-pub fn run(seed: u64, prints: bool) -> Report {
-    let folder = tempfile::tempdir().expect("make a temporary folder");
-    let data = DataFolder::open(folder.path()).expect("lock a new folder");
+pub fn run(seed: u64, verbose: bool) -> Report {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let data = DataDir::open(dir.path()).expect("lock a new directory");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().expect("build a runtime");
-    let (world, violation) = runtime.block_on(world::World::run(seed, prints, data));
+    let (world, violation) = runtime.block_on(world::World::run(seed, verbose, data));
     Report {
         seed,
         violation,
         trace_hash: world.trace.hash(),
         events: world.trace.events(),
-        answered: world.clients.answered.get(),
+        responses: world.clients.responses.get(),
         counts: world.trace.counts(),
-        last: world.trace.last(),
+        recent_events: world.trace.recent(),
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{executor::Owner, world::World};
 use floe_consensus::{Consensus, Delivery, Rpc, ServerAddress, ServerId, Transport, TransportError};
-use floe_store::twin::Chance;
+use floe_store::fake_disk::SeededRng;
 use futures::future::BoxFuture;
 use std::{
     cell::RefCell,
@@ -16,16 +16,16 @@ use tokio::{
 };
 
 /// Maximum message latency without faults, in milliseconds.
-const CALM_MS: u64 = 4;
+const BASE_LATENCY_MS: u64 = 4;
 
 /// Network faults other than partitions. Rates are percentages of all messages.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Weather {
+pub(crate) struct NetConditions {
     /// Maximum latency of a slow message in milliseconds.
     pub(crate) slow_ms: u64,
     pub(crate) slow: u64,
     pub(crate) lost: u64,
-    pub(crate) twice: u64,
+    pub(crate) duplicated: u64,
     /// Rate of connections that break while the receiver is handling the request, which cancels the handler.
     pub(crate) broken: u64,
 }
@@ -41,28 +41,28 @@ pub(crate) struct Net {
     listeners: RefCell<BTreeMap<String, Listener>>,
     /// Blocked directions, as (sender, receiver) pairs.
     cuts: RefCell<BTreeSet<(String, String)>>,
-    pub(crate) weather: RefCell<Weather>,
-    chance: RefCell<Chance>,
+    pub(crate) conditions: RefCell<NetConditions>,
+    rng: RefCell<SeededRng>,
     /// Per direction, the number of messages sent and the highest sequence number delivered.
     order: RefCell<BTreeMap<(String, String), (u64, u64)>>,
 }
 
 /// What happens to one message.
-enum Way {
+enum Transit {
     Lost,
     Arrives(Duration),
 }
 
-type Answered = Result<Vec<u8>, (Delivery, String)>;
+type RpcResult = Result<Vec<u8>, (Delivery, String)>;
 
 /// The caller awaiting a response. Only the first response is delivered.
 #[derive(Clone)]
-struct Caller(Rc<RefCell<Option<oneshot::Sender<Answered>>>>);
+struct Caller(Rc<RefCell<Option<oneshot::Sender<RpcResult>>>>);
 
 impl Caller {
-    fn tell(&self, answer: Answered) {
-        if let Some(tell) = self.0.borrow_mut().take() {
-            drop(tell.send(answer));
+    fn respond(&self, response: RpcResult) {
+        if let Some(respond) = self.0.borrow_mut().take() {
+            drop(respond.send(response));
         }
     }
 }
@@ -72,9 +72,9 @@ impl Caller {
 struct Message {
     from: String,
     /// The sender's generation at send time. It may have changed when the response arrives.
-    era: u32,
+    generation: u32,
     to: String,
-    at: String,
+    address: String,
     target: ServerId,
     rpc: Rpc,
     body: Rc<Vec<u8>>,
@@ -82,27 +82,27 @@ struct Message {
 }
 
 impl Net {
-    pub(crate) fn new(chance: Chance) -> Self {
+    pub(crate) fn new(rng: SeededRng) -> Self {
         Self {
             listeners: RefCell::default(),
             cuts: RefCell::default(),
-            weather: RefCell::default(),
-            chance: RefCell::new(chance),
+            conditions: RefCell::default(),
+            rng: RefCell::new(rng),
             order: RefCell::default(),
         }
     }
 
-    pub(crate) fn listen(&self, at: &str, owner: Owner, host: &str, server: Consensus) {
-        self.listeners.borrow_mut().insert(at.to_owned(), Listener { owner, host: host.to_owned(), server });
+    pub(crate) fn listen(&self, address: &str, owner: Owner, host: &str, server: Consensus) {
+        self.listeners.borrow_mut().insert(address.to_owned(), Listener { owner, host: host.to_owned(), server });
     }
 
-    pub(crate) fn forget(&self, owner: Owner) {
-        let gone = {
+    pub(crate) fn unlisten(&self, owner: Owner) {
+        let removed = {
             let mut listeners = self.listeners.borrow_mut();
-            let at: Vec<String> = listeners.iter().filter(|(_, l)| l.owner == owner).map(|(at, _)| at.clone()).collect();
-            at.iter().filter_map(|at| listeners.remove(at)).collect::<Vec<_>>()
+            let address: Vec<String> = listeners.iter().filter(|(_, l)| l.owner == owner).map(|(address, _)| address.clone()).collect();
+            address.iter().filter_map(|address| listeners.remove(address)).collect::<Vec<_>>()
         };
-        drop(gone);
+        drop(removed);
     }
 
     pub(crate) fn cut(&self, from: &str, to: &str) {
@@ -118,19 +118,19 @@ impl Net {
     }
 
     fn below(&self, limit: u64) -> u64 {
-        self.chance.borrow_mut().below(limit)
+        self.rng.borrow_mut().below(limit)
     }
 
-    fn happens(&self, hundredths: u64) -> bool {
-        self.below(100) < hundredths
+    fn happens(&self, percent: u64) -> bool {
+        self.below(100) < percent
     }
 
     /// Assigns a sequence number to an outgoing message.
-    fn leaves(&self, from: &str, to: &str) -> u64 {
+    fn next_sequence(&self, from: &str, to: &str) -> u64 {
         let mut order = self.order.borrow_mut();
-        let (left, _) = order.entry((from.to_owned(), to.to_owned())).or_default();
-        *left += 1;
-        *left
+        let (sent, _) = order.entry((from.to_owned(), to.to_owned())).or_default();
+        *sent += 1;
+        *sent
     }
 
     /// Records a delivery and returns whether a later message arrived first.
@@ -146,21 +146,21 @@ impl Net {
         self.cuts.borrow().contains(&(from.to_owned(), to.to_owned()))
     }
 
-    fn way(&self, from: &str, to: &str) -> Way {
-        let weather = self.weather.borrow().clone();
-        if self.is_cut_between(from, to) || self.happens(weather.lost) {
-            return Way::Lost;
+    fn transit(&self, from: &str, to: &str) -> Transit {
+        let conditions = self.conditions.borrow().clone();
+        if self.is_cut_between(from, to) || self.happens(conditions.lost) {
+            return Transit::Lost;
         }
-        let most = if self.happens(weather.slow) { weather.slow_ms } else { CALM_MS };
-        Way::Arrives(Duration::from_millis(1 + self.below(most)))
+        let max_ms = if self.happens(conditions.slow) { conditions.slow_ms } else { BASE_LATENCY_MS };
+        Transit::Arrives(Duration::from_millis(1 + self.below(max_ms)))
     }
 }
 
 impl World {
-    fn send(self: &Rc<Self>, message: Message) -> oneshot::Receiver<Answered> {
-        let (tell, told) = oneshot::channel();
-        let caller = Caller(Rc::new(RefCell::new(Some(tell))));
-        let copies = if self.net.happens(self.net.weather.borrow().twice) { 2 } else { 1 };
+    fn send(self: &Rc<Self>, message: Message) -> oneshot::Receiver<RpcResult> {
+        let (sender, receiver) = oneshot::channel();
+        let caller = Caller(Rc::new(RefCell::new(Some(sender))));
+        let copies = if self.net.happens(self.net.conditions.borrow().duplicated) { 2 } else { 1 };
         self.trace.mix(format!("{}>{} {} {}", message.from, message.to, message.rpc.name(), message.body.len()).as_bytes());
         self.trace.mix(&message.body);
         if copies == 2 {
@@ -170,15 +170,15 @@ impl World {
             let (world, message, caller) = (Rc::clone(self), message.clone(), caller.clone());
             self.executor.spawn(Owner::WORLD, async move { world.deliver(message, caller, copies == 1).await });
         }
-        told
+        receiver
     }
 
-    async fn deliver(self: Rc<Self>, message: Message, caller: Caller, is_only: bool) {
-        let number = self.net.leaves(&message.from, &message.to);
-        match self.net.way(&message.from, &message.to) {
-            Way::Arrives(delay) => {
+    async fn deliver(self: Rc<Self>, message: Message, caller: Caller, is_single: bool) {
+        let number = self.net.next_sequence(&message.from, &message.to);
+        match self.net.transit(&message.from, &message.to) {
+            Transit::Arrives(delay) => {
                 sleep(delay).await;
-                if delay > Duration::from_millis(2 * CALM_MS) {
+                if delay > Duration::from_millis(2 * BASE_LATENCY_MS) {
                     self.trace.count("message late");
                 }
                 if self.net.is_overtaken(&message.from, &message.to, number) {
@@ -187,44 +187,44 @@ impl World {
                 if self.net.is_cut_between(&message.from, &message.to) {
                     self.trace.count("message cut off");
                     sleep(message.deadline).await;
-                    return caller.tell(Err((Delivery::Unknown, "no answer".to_owned())));
+                    return caller.respond(Err((Delivery::Unknown, "no answer".to_owned())));
                 }
             }
             // Some networks report an unreachable host immediately.
-            Way::Lost if is_only && self.net.happens(50) => {
-                sleep(Duration::from_millis(1 + self.net.below(CALM_MS))).await;
-                return caller.tell(Err((Delivery::Refused, "unreachable".to_owned())));
+            Transit::Lost if is_single && self.net.happens(50) => {
+                sleep(Duration::from_millis(1 + self.net.below(BASE_LATENCY_MS))).await;
+                return caller.respond(Err((Delivery::Refused, "unreachable".to_owned())));
             }
-            Way::Lost => {
+            Transit::Lost => {
                 self.trace.count("message lost");
                 sleep(message.deadline).await;
-                return caller.tell(Err((Delivery::Unknown, "no answer".to_owned())));
+                return caller.respond(Err((Delivery::Unknown, "no answer".to_owned())));
             }
         }
-        let answer = self.arrive(&message).await;
-        let answer = match answer {
+        let response = self.dispatch(&message).await;
+        let response = match response {
             // The duplicate may have been handled.
-            Err((Delivery::Refused | Delivery::Absent, reason)) if !is_only => Err((Delivery::Unknown, reason)),
+            Err((Delivery::Refused | Delivery::Absent, reason)) if !is_single => Err((Delivery::Unknown, reason)),
             other => other,
         };
-        match self.net.way(&message.to, &message.from) {
-            Way::Arrives(delay) => sleep(delay).await,
-            Way::Lost => {
+        match self.net.transit(&message.to, &message.from) {
+            Transit::Arrives(delay) => sleep(delay).await,
+            Transit::Lost => {
                 self.trace.count("answer lost");
-                sleep(if self.net.happens(50) { message.deadline } else { Duration::from_millis(CALM_MS) }).await;
-                return caller.tell(Err((Delivery::Unknown, "the answer was lost".to_owned())));
+                sleep(if self.net.happens(50) { message.deadline } else { Duration::from_millis(BASE_LATENCY_MS) }).await;
+                return caller.respond(Err((Delivery::Unknown, "the answer was lost".to_owned())));
             }
         }
-        caller.tell(answer);
+        caller.respond(response);
     }
 
-    async fn arrive(self: &Rc<Self>, message: &Message) -> Answered {
-        let found = self.net.listeners.borrow().get(&message.at).map(|l| (l.owner, l.host.clone(), l.server.clone()));
+    async fn dispatch(self: &Rc<Self>, message: &Message) -> RpcResult {
+        let found = self.net.listeners.borrow().get(&message.address).map(|l| (l.owner, l.host.clone(), l.server.clone()));
         let Some((owner, host, server)) = found else { return Err((Delivery::Absent, "connection refused".to_owned())) };
-        let limit = if self.net.happens(self.net.weather.borrow().broken) { self.net.below(20) } else { 600_000 };
+        let limit = if self.net.happens(self.net.conditions.borrow().broken) { self.net.below(20) } else { 600_000 };
         if message.rpc == Rpc::Snapshot {
             self.trace.count("piece of a snapshot");
-            self.piece_arrived(&host);
+            self.on_snapshot_chunk(&host);
         }
         let (world, message) = (Rc::clone(self), message.clone());
         let handle = async move {
@@ -235,23 +235,23 @@ impl World {
                     Err((Delivery::Unknown, "the connection broke".to_owned()))
                 }
                 Ok(Err(error)) => Err((Delivery::Refused, error.to_string())),
-                Ok(Ok(answer)) => {
-                    world.answered((&message.from, message.era), &host, message.rpc, (&message.body, &answer));
-                    Ok(answer)
+                Ok(Ok(response)) => {
+                    world.responded((&message.from, message.generation), &host, message.rpc, (&message.body, &response));
+                    Ok(response)
                 }
             }
         };
-        let answer = Rc::clone(&self.executor).ask(owner, handle).await;
-        answer.unwrap_or_else(|| Err((Delivery::Unknown, "the connection broke".to_owned())))
+        let response = Rc::clone(&self.executor).run_as(owner, handle).await;
+        response.unwrap_or_else(|| Err((Delivery::Unknown, "the connection broke".to_owned())))
     }
 }
 
 /// One server's transport.
-pub(crate) struct Wire {
+pub(crate) struct SimTransport {
     pub(crate) from: String,
 }
 
-impl Transport for Wire {
+impl Transport for SimTransport {
     fn call<'a>(
         &'a self,
         target: &'a ServerId,
@@ -262,20 +262,20 @@ impl Transport for Wire {
     ) -> BoxFuture<'a, Result<Vec<u8>, TransportError>> {
         let world = crate::world::current();
         let message = Message {
-            era: world.era(&self.from),
+            generation: world.generation_of(&self.from),
             from: self.from.clone(),
             to: address.name.clone(),
-            at: address.rpc.clone(),
+            address: address.rpc.clone(),
             target: target.clone(),
             rpc,
             body: Rc::new(body),
             deadline,
         };
-        let told = world.send(message);
+        let receiver = world.send(message);
         Box::pin(async move {
             let fail = |delivery, reason| TransportError { target: target.clone(), reason, delivery };
-            match told.await {
-                Ok(answer) => answer.map_err(|(delivery, reason)| fail(delivery, reason)),
+            match receiver.await {
+                Ok(response) => response.map_err(|(delivery, reason)| fail(delivery, reason)),
                 Err(_) => Err(fail(Delivery::Unknown, "the network is gone".to_owned())),
             }
         })

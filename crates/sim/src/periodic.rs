@@ -17,14 +17,14 @@ fn register() -> Command {
 impl World {
     /// Keeps the job registered and purges its children.
     pub(crate) async fn run_periodic_job(self: Rc<Self>) {
-        while !self.is_over.get() {
+        while !self.faults_ended.get() {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            let Some(state) = self.newest() else { continue };
+            let Some(state) = self.newest_state() else { continue };
             if state.job(&JobKey::new("default", "cron")).is_none() {
-                self.wish(register()).await;
+                self.submit(register()).await;
             }
             for child in state.jobs().filter(|job| !job.parent_id.is_empty()) {
-                self.wish(Command::DeregisterJob { key: child.key(), purge: true, no_shutdown_delay: false }).await;
+                self.submit(Command::DeregisterJob { key: child.key(), purge: true, no_shutdown_delay: false }).await;
             }
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Each seed enables only some fault kinds, because a cluster in which everything fails constantly makes little progress.
 
-use floe_store::twin::Chance;
+use floe_store::fake_disk::SeededRng;
 use std::time::Duration;
 
 /// The kinds of injected fault.
@@ -33,7 +33,7 @@ pub(crate) enum Fault {
     /// The wall clock jumps.
     ClockJump,
     /// Messages are delayed, dropped or duplicated, and connections break.
-    Weather,
+    FlakyNetwork,
     /// One server is partitioned from all others.
     Isolation,
     /// One server can only send or only receive.
@@ -82,7 +82,7 @@ const FAULTS: &[(Fault, u64)] = &[
     (Fault::LostLog, 1),
     (Fault::Pause, 3),
     (Fault::ClockJump, 1),
-    (Fault::Weather, 4),
+    (Fault::FlakyNetwork, 4),
     (Fault::Isolation, 4),
     (Fault::OneWay, 3),
     (Fault::Bridge, 2),
@@ -117,7 +117,7 @@ impl Fault {
             Self::LostLog => "fault: lost log",
             Self::Pause => "fault: pause",
             Self::ClockJump => "fault: clock jump",
-            Self::Weather => "fault: weather",
+            Self::FlakyNetwork => "fault: weather",
             Self::Isolation => "fault: isolation",
             Self::OneWay => "fault: one way",
             Self::Bridge => "fault: bridge",
@@ -151,7 +151,7 @@ pub(crate) struct Plan {
     pub(crate) nodes: usize,
     pub(crate) snapshot_entries: u64,
     /// Snapshot bytes per message.
-    pub(crate) piece_bytes: usize,
+    pub(crate) chunk_bytes: usize,
     /// Whether the log caches written entries in memory.
     pub(crate) keeps_tail: bool,
     pub(crate) faults: Vec<(Fault, u64)>,
@@ -160,9 +160,9 @@ pub(crate) struct Plan {
     /// Whether the run ends with a permanent loss of quorum and a recovery.
     pub(crate) loses_quorum: bool,
     /// Duration of the fault phase.
-    pub(crate) lasts: Duration,
+    pub(crate) duration: Duration,
     /// Maximum time between two faults, in milliseconds.
-    pub(crate) pace_ms: u64,
+    pub(crate) fault_interval_ms: u64,
     /// Maximum time between two operations of a client, in milliseconds.
     pub(crate) think_ms: u64,
     pub(crate) keys: u64,
@@ -170,37 +170,37 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn draw(chance: &mut Chance) -> Self {
+    pub(crate) fn generate(rng: &mut SeededRng) -> Self {
         const SERVERS: [usize; 10] = [1, 2, 3, 3, 3, 3, 3, 4, 5, 5];
-        let pick = |chance: &mut Chance, limit: usize| usize::try_from(chance.below(limit as u64)).unwrap_or(0);
-        let servers = SERVERS.get(pick(chance, SERVERS.len())).copied().unwrap_or(3);
-        let faults = FAULTS.iter().filter(|_| chance.below(5) < 2).copied().collect::<Vec<_>>();
+        let pick = |rng: &mut SeededRng, limit: usize| usize::try_from(rng.below(limit as u64)).unwrap_or(0);
+        let servers = SERVERS.get(pick(rng, SERVERS.len())).copied().unwrap_or(3);
+        let faults = FAULTS.iter().filter(|_| rng.below(5) < 2).copied().collect::<Vec<_>>();
         Self {
             servers,
-            nodes: if chance.below(2) == 0 { 0 } else { 2 + pick(chance, 3) },
-            snapshot_entries: 5 + chance.below(40),
-            piece_bytes: 256 << pick(chance, 12),
-            keeps_tail: chance.below(2) == 0,
+            nodes: if rng.below(2) == 0 { 0 } else { 2 + pick(rng, 3) },
+            snapshot_entries: 5 + rng.below(40),
+            chunk_bytes: 256 << pick(rng, 12),
+            keeps_tail: rng.below(2) == 0,
             faults: if faults.is_empty() { FAULTS.iter().take(2).copied().collect() } else { faults },
-            crashes_after_events: chance.below(3) == 0,
-            loses_quorum: servers > 1 && chance.below(4) == 0,
-            lasts: Duration::from_secs(6 + chance.below(10)),
-            pace_ms: 200 + chance.below(2000),
-            think_ms: 20 + chance.below(300),
-            keys: 1 + chance.below(5),
-            disk_ms: 1 + chance.below(8),
+            crashes_after_events: rng.below(3) == 0,
+            loses_quorum: servers > 1 && rng.below(4) == 0,
+            duration: Duration::from_secs(6 + rng.below(10)),
+            fault_interval_ms: 200 + rng.below(2000),
+            think_ms: 20 + rng.below(300),
+            keys: 1 + rng.below(5),
+            disk_ms: 1 + rng.below(8),
         }
     }
 
     /// Whether this fault kind is enabled.
     pub(crate) fn has(&self, fault: Fault) -> bool {
-        self.faults.iter().any(|(of, _)| *of == fault)
+        self.faults.iter().any(|(kind, _)| *kind == fault)
     }
 
     /// Picks an enabled fault kind by weight.
-    pub(crate) fn fault(&self, chance: &mut Chance) -> Option<Fault> {
+    pub(crate) fn fault(&self, rng: &mut SeededRng) -> Option<Fault> {
         let total = self.faults.iter().map(|(_, weight)| weight).sum();
-        let mut at = chance.below(total);
+        let mut at = rng.below(total);
         for (fault, weight) in &self.faults {
             if at < *weight {
                 return Some(*fault);

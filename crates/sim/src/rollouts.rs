@@ -57,23 +57,24 @@ impl World {
         while !self.is_done.get() && !self.nodes.is_empty() {
             for id in JOBS {
                 tokio::time::sleep(Duration::from_millis(150)).await;
-                if let Some(command) = self.newest().and_then(|state| self.next_rollout_step(&state, id)) {
-                    self.wish(command).await;
+                if let Some(command) = self.newest_state().and_then(|state| self.next_rollout_step(&state, id)) {
+                    self.submit(command).await;
                 }
             }
         }
     }
 
     fn next_rollout_step(&self, state: &State, id: &str) -> Option<Command> {
-        let (key, misbehaves) = (key(id), !self.is_over.get() && self.below(5) == 0);
+        let (key, misbehaves) = (key(id), !self.faults_ended.get() && self.below(5) == 0);
         let Some(job) = state.job(&key) else { return Some(register(id, 0)) };
         let deployment = state.latest_deployment(&key).filter(|d| d.job_version == job.version)?;
         if !deployment.is_active() {
             let is_degraded = state.allocs_of_job(&key).filter(|a| a.is_available()).count() < 2;
             return (misbehaves || is_degraded).then(|| register(id, self.below(1_000_000)));
         }
-        let is_open = |a: &Allocation| a.client_status == floe_model::AllocClientStatus::Running && !a.is_terminal() && !a.is_healthy();
-        let alloc = state.allocs_of_job(&key).find(|a| a.deployment_id == deployment.id && is_open(a))?;
+        let awaits_health =
+            |a: &Allocation| a.client_status == floe_model::AllocClientStatus::Running && !a.is_terminal() && !a.is_healthy();
+        let alloc = state.allocs_of_job(&key).find(|a| a.deployment_id == deployment.id && awaits_health(a))?;
         let action = DeploymentAction::SetHealth(vec![(alloc.id.clone(), !misbehaves)]);
         Some(Command::Rollout(Box::new(RolloutChange::Deployment(deployment.id.clone(), action))))
     }
@@ -88,7 +89,7 @@ pub(crate) fn check(world: &World, (before, state): (&State, &State), outcome: &
         let mut names = std::collections::BTreeSet::new();
         for alloc in state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal()) {
             if !names.insert((&alloc.name, alloc.job_version(), alloc.is_canary())) {
-                world.violated(Invariant::OneAllocationAName, format!("{} is wanted twice in version {}", alloc.name, alloc.job_version()));
+                world.violated(Invariant::UniqueAllocNames, format!("{} is wanted twice in version {}", alloc.name, alloc.job_version()));
             }
             match before.alloc(&alloc.id) {
                 Some(old) if old.is_canary() && !alloc.is_canary() => world.trace.count("rollout promoted"),

@@ -8,12 +8,12 @@ use std::{
 use tokio::time::Instant;
 
 /// Number of recent events to retain.
-const KEPT: usize = 400;
+const MAX_RECENT: usize = 400;
 
 /// The event trace of one run.
 pub(crate) struct Trace {
-    begun: Instant,
-    prints: bool,
+    start: Instant,
+    verbose: bool,
     inner: RefCell<Inner>,
 }
 
@@ -21,31 +21,31 @@ pub(crate) struct Trace {
 struct Inner {
     hash: u64,
     events: u64,
-    last: VecDeque<String>,
+    recent: VecDeque<String>,
     counts: BTreeMap<&'static str, u64>,
 }
 
 impl Trace {
-    pub(crate) fn new(prints: bool) -> Self {
-        Self { begun: Instant::now(), prints, inner: RefCell::new(Inner { hash: 0xcbf2_9ce4_8422_2325, ..Inner::default() }) }
+    pub(crate) fn new(verbose: bool) -> Self {
+        Self { start: Instant::now(), verbose, inner: RefCell::new(Inner { hash: 0xcbf2_9ce4_8422_2325, ..Inner::default() }) }
     }
 
     /// Logs a human-readable event.
-    pub(crate) fn say(&self, text: fmt::Arguments<'_>) {
-        let line = format!("{:>9.3} {text}", self.begun.elapsed().as_secs_f64());
+    pub(crate) fn log(&self, text: fmt::Arguments<'_>) {
+        let line = format!("{:>9.3} {text}", self.start.elapsed().as_secs_f64());
         self.mix(line.as_bytes());
-        if self.prints {
-            #[allow(clippy::print_stdout, reason = "who runs one seed wants to see it")]
+        if self.verbose {
+            #[allow(clippy::print_stdout, reason = "prints the trace when a single seed is run")]
             {
                 println!("{line}");
             }
         }
         let mut inner = self.inner.borrow_mut();
         inner.events += 1;
-        if inner.last.len() == KEPT {
-            inner.last.pop_front();
+        if inner.recent.len() == MAX_RECENT {
+            inner.recent.pop_front();
         }
-        inner.last.push_back(line);
+        inner.recent.push_back(line);
     }
 
     /// Adds data to the hash without logging it.
@@ -56,8 +56,8 @@ impl Trace {
     }
 
     /// Increments a coverage counter.
-    pub(crate) fn count(&self, what: &'static str) {
-        *self.inner.borrow_mut().counts.entry(what).or_default() += 1;
+    pub(crate) fn count(&self, event: &'static str) {
+        *self.inner.borrow_mut().counts.entry(event).or_default() += 1;
     }
 
     pub(crate) fn counts(&self) -> BTreeMap<&'static str, u64> {
@@ -73,8 +73,8 @@ impl Trace {
     }
 
     /// The most recent events, oldest first.
-    pub(crate) fn last(&self) -> Vec<String> {
-        self.inner.borrow().last.iter().cloned().collect()
+    pub(crate) fn recent(&self) -> Vec<String> {
+        self.inner.borrow().recent.iter().cloned().collect()
     }
 }
 

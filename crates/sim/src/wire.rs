@@ -26,7 +26,7 @@ struct Call<Q> {
 }
 
 #[derive(Deserialize)]
-enum Answer<A> {
+enum Response<A> {
     Done(A),
     Removed,
 }
@@ -103,10 +103,10 @@ pub(crate) fn vote(bytes: &[u8]) -> Option<Vote> {
 }
 
 /// The vote that a server granted, if any.
-pub(crate) fn granted(request: &[u8], answer: &[u8]) -> Option<Vote> {
-    match rmp_serde::from_slice::<Answer<VoteResponse>>(answer).ok()? {
-        Answer::Done(VoteResponse { vote_granted: true }) => {}
-        Answer::Done(_) | Answer::Removed => return None,
+pub(crate) fn granted(request: &[u8], response: &[u8]) -> Option<Vote> {
+    match rmp_serde::from_slice::<Response<VoteResponse>>(response).ok()? {
+        Response::Done(VoteResponse { vote_granted: true }) => {}
+        Response::Done(_) | Response::Removed => return None,
     }
     rmp_serde::from_slice::<Call<VoteRequest>>(request).ok().map(|call| call.request.vote)
 }
@@ -125,10 +125,10 @@ pub(crate) fn proposed(rpc: Rpc, request: &[u8]) -> Option<&'static str> {
 }
 
 /// The last index that a follower acknowledged, if the append succeeded.
-pub(crate) fn acknowledged(request: &[u8], answer: &[u8]) -> Option<u64> {
-    match rmp_serde::from_slice::<Answer<AppendResponse>>(answer).ok()? {
-        Answer::Done(AppendResponse::Success) => {}
-        Answer::Done(AppendResponse::Other) | Answer::Removed => return None,
+pub(crate) fn acknowledged(request: &[u8], response: &[u8]) -> Option<u64> {
+    match rmp_serde::from_slice::<Response<AppendResponse>>(response).ok()? {
+        Response::Done(AppendResponse::Success) => {}
+        Response::Done(AppendResponse::Other) | Response::Removed => return None,
     }
     let request = rmp_serde::from_slice::<Call<AppendRequest>>(request).ok()?.request;
     let entries = request.entries.len() as u64;

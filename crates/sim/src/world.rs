@@ -1,21 +1,21 @@
 //! The state of one simulation run and its main loop.
 
 use crate::{
-    aimed::Aims,
     backups::Backup,
     clients::{CLIENTS, Clients},
-    executor::{Executor, Owner, Watch},
+    executor::{Executor, Hooks, Owner},
     host::{Host, bootstrap},
     invariant::{Invariant, Violation},
     net::Net,
     nodes::SimNode,
     observer::Observer,
     plan::Plan,
+    targeted::ArmedFaults,
     trace::Trace,
     wire,
 };
-use floe_consensus::{DataFolder, Rpc, StopReason};
-use floe_store::twin::Chance;
+use floe_consensus::{DataDir, Rpc, StopReason};
+use floe_store::fake_disk::SeededRng;
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
@@ -35,26 +35,26 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Rc<SimNode>>,
     pub(crate) backups: RefCell<Vec<Backup>>,
     pub(crate) observer: RefCell<Observer>,
-    pub(crate) aims: Aims,
+    pub(crate) armed: ArmedFaults,
     /// Servers whose tasks have run since the last check.
     touched: RefCell<BTreeSet<Owner>>,
     violation: RefCell<Option<Violation>>,
     /// The fault phase has ended.
-    pub(crate) is_over: Cell<bool>,
+    pub(crate) faults_ended: Cell<bool>,
     pub(crate) is_done: Cell<bool>,
     /// Number of running tasks that change jobs or members or restore a backup.
     pub(crate) busy: Cell<u32>,
     /// Number of member replacements in progress.
     pub(crate) replacing: Cell<usize>,
     /// The generation of the observed cluster. See [`Host::generation`].
-    pub(crate) present_era: Cell<u32>,
-    pub(crate) begun: Instant,
+    pub(crate) generation: Cell<u32>,
+    pub(crate) start_time: Instant,
     /// Used only to hold its lock.
-    pub(crate) data: DataFolder,
+    pub(crate) data: DataDir,
 }
 
 /// Commands that only the leader control loop or its workers propose in the simulation.
-const DECIDED: &[&str] = &["plan", "update-node-status", "update-evals", "update-deployment", "collect"];
+const LEADER_COMMANDS: &[&str] = &["plan", "update-node-status", "update-evals", "update-deployment", "collect"];
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<World>>> = const { RefCell::new(None) };
@@ -62,41 +62,41 @@ thread_local! {
 
 /// The simulation running on this thread.
 pub(crate) fn current() -> Rc<World> {
-    CURRENT.with_borrow(Clone::clone).expect("invariant: this is called by servers of a simulation alone")
+    CURRENT.with_borrow(Clone::clone).expect("invariant: only simulated servers call this")
 }
 
 impl World {
-    fn new(seed: u64, prints: bool, data: DataFolder) -> Rc<Self> {
-        let mut chance = Chance::new(seed);
-        let plan = Plan::draw(&mut chance);
-        let executor = Executor::new(chance.draw());
+    fn new(seed: u64, verbose: bool, data: DataDir) -> Rc<Self> {
+        let mut rng = SeededRng::new(seed);
+        let plan = Plan::generate(&mut rng);
+        let executor = Executor::new(rng.next_u64());
         Rc::new(Self {
-            net: Net::new(Chance::new(chance.draw())),
+            net: Net::new(SeededRng::new(rng.next_u64())),
             nodes: (0..plan.nodes).map(|_| Rc::new(SimNode::new())).collect(),
             plan,
             executor,
-            trace: Trace::new(prints),
+            trace: Trace::new(verbose),
             hosts: RefCell::default(),
             clients: Clients::default(),
             backups: RefCell::default(),
             observer: RefCell::default(),
-            aims: Aims::default(),
+            armed: ArmedFaults::default(),
             touched: RefCell::default(),
             violation: RefCell::default(),
-            is_over: Cell::new(false),
+            faults_ended: Cell::new(false),
             is_done: Cell::new(false),
             busy: Cell::new(0),
             replacing: Cell::new(0),
-            present_era: Cell::new(0),
-            begun: Instant::now(),
+            generation: Cell::new(0),
+            start_time: Instant::now(),
             data,
         })
     }
 
     /// Runs the whole simulation on a paused clock.
-    pub(crate) async fn run(seed: u64, prints: bool, data: DataFolder) -> (Rc<Self>, Option<Violation>) {
-        let world = Self::new(seed, prints, data);
-        world.trace.say(format_args!("seed {seed}: {:?}", world.plan));
+    pub(crate) async fn run(seed: u64, verbose: bool, data: DataDir) -> (Rc<Self>, Option<Violation>) {
+        let world = Self::new(seed, verbose, data);
+        world.trace.log(format_args!("seed {seed}: {:?}", world.plan));
         if seed >= crate::FIRST_ROLLOUT_SEED {
             world.executor.spawn(Owner::WORLD, Rc::clone(&world).run_rollouts());
         } else if seed >= crate::FIRST_PERIODIC_SEED {
@@ -109,7 +109,7 @@ impl World {
         if world.violation.borrow().is_none() {
             world.check_history();
         }
-        world.end();
+        world.tear_down();
         CURRENT.set(None);
         drop(entered);
         let violation = world.violation.borrow_mut().take();
@@ -117,11 +117,11 @@ impl World {
     }
 
     /// Breaks the reference cycle between the world and its tasks.
-    fn end(&self) {
+    fn tear_down(&self) {
         let hosts = std::mem::take(&mut *self.hosts.borrow_mut());
         for host in hosts.values() {
             if let Some(owner) = host.owner {
-                self.net.forget(owner);
+                self.net.unlisten(owner);
                 self.executor.kill(owner);
             }
         }
@@ -136,17 +136,17 @@ impl World {
             self.executor.spawn(Owner::WORLD, Rc::clone(&self).start(name.clone()));
         }
         for number in 0..CLIENTS {
-            self.executor.spawn(Owner::WORLD, Rc::clone(&self).client(number));
+            self.executor.spawn(Owner::WORLD, Rc::clone(&self).run_client(number));
         }
-        self.begin_work();
+        self.start_workload();
         // Let most clusters bootstrap before the faults start.
         if self.executor.below(4) > 0 {
             sleep(Duration::from_secs(3)).await;
         }
-        Rc::clone(&self).break_things().await;
-        self.is_over.set(true);
+        Rc::clone(&self).inject_faults().await;
+        self.faults_ended.set(true);
         if self.plan.loses_quorum && self.lose_quorum().await {
-            self.go_on().await;
+            self.run_recovered().await;
         } else {
             self.heal().await;
         }
@@ -155,61 +155,61 @@ impl World {
 
     /// Records an invariant violation. Only the first one is kept.
     pub(crate) fn violated(&self, invariant: Invariant, text: String) {
-        let mut present = self.violation.borrow_mut();
-        if present.is_none() {
-            self.trace.say(format_args!("VIOLATION {invariant:?}: {text}"));
-            *present = Some(Violation { invariant, text });
+        let mut first = self.violation.borrow_mut();
+        if first.is_none() {
+            self.trace.log(format_args!("VIOLATION {invariant:?}: {text}"));
+            *first = Some(Violation { invariant, text });
         }
     }
 
     /// Called when a server responds to an RPC.
-    pub(crate) fn answered(&self, (from, asked): (&str, u32), host: &str, rpc: Rpc, body: (&[u8], &[u8])) {
-        let (request, answer) = body;
-        self.trace.mix(answer);
-        if let Some(name) = wire::proposed(rpc, body.0).filter(|name| DECIDED.contains(name)) {
-            self.violated(Invariant::OneDeskActs, format!("{from} passed on a {name} of its desk to {host}"));
+    pub(crate) fn responded(&self, (from, requested): (&str, u32), host: &str, rpc: Rpc, body: (&[u8], &[u8])) {
+        let (request, response) = body;
+        self.trace.mix(response);
+        if let Some(name) = wire::proposed(rpc, body.0).filter(|name| LEADER_COMMANDS.contains(name)) {
+            self.violated(Invariant::DecisionsNotForwarded, format!("{from} forwarded its leader-only {name} command to {host}"));
         }
-        let answered = self.era(host);
-        if asked != answered {
-            let text = format!("{host} of era {answered} answered {} of {from} of era {asked}", rpc.name());
-            return self.violated(Invariant::RecoveredShareNoCall, text);
+        let responded = self.generation_of(host);
+        if requested != responded {
+            let text = format!("{host} of era {responded} answered {} of {from} of era {requested}", rpc.name());
+            return self.violated(Invariant::RecoveredClusterIsolated, text);
         }
-        if answered < self.present_era.get() {
+        if responded < self.generation.get() {
             return;
         }
-        self.observer.borrow_mut().answered(self, host, rpc, request, answer);
+        self.observer.borrow_mut().on_response(self, host, rpc, request, response);
     }
 
-    pub(crate) fn era(&self, name: &str) -> u32 {
-        self.hosts.borrow().get(name).map_or(0, |host| host.era)
+    pub(crate) fn generation_of(&self, name: &str) -> u32 {
+        self.hosts.borrow().get(name).map_or(0, |host| host.generation)
     }
 
     /// Called when a server has opened its log.
-    pub(crate) fn reopened(&self, name: &str, log: &floe_store::LogStore, era: u32) {
-        if era < self.present_era.get() {
+    pub(crate) fn on_log_opened(&self, name: &str, log: &floe_store::LogStore, generation: u32) {
+        if generation < self.generation.get() {
             return;
         }
-        self.observer.borrow_mut().reopened(self, name, log);
+        self.observer.borrow_mut().on_log_opened(self, name, log);
     }
 
     /// Called when a server fails to start.
-    pub(crate) fn could_not_open(self: &Rc<Self>, name: &str, reason: &str) {
-        use crate::host::Fate;
-        self.trace.say(format_args!("{name} does not start: {reason}"));
-        let (is_out, is_faulty, fate) = {
+    pub(crate) fn on_open_failed(self: &Rc<Self>, name: &str, reason: &str) {
+        use crate::host::DiskHealth;
+        self.trace.log(format_args!("{name} does not start: {reason}"));
+        let (is_powered_off, is_faulty, health) = {
             let hosts = self.hosts.borrow();
             let Some(host) = hosts.get(name) else { return };
-            (host.is_out(), host.is_disk_faulty, host.fate)
+            (host.is_powered_off(), host.is_disk_faulty, host.health)
         };
         self.crash(name);
-        match fate {
-            Fate::Flipped if !is_out => {
+        match health {
+            DiskHealth::BitFlipped if !is_powered_off => {
                 if let Some(host) = self.hosts.borrow_mut().get_mut(name) {
-                    host.fate = Fate::Refuses;
+                    host.health = DiskHealth::DamageDetected;
                 }
                 self.trace.count("damage noticed");
             }
-            _ if is_out || is_faulty => self.restart_later(name),
+            _ if is_powered_off || is_faulty => self.restart_later(name),
             _ => self.violated(Invariant::HealthyServersRun, format!("{name} does not start: {reason}")),
         }
     }
@@ -225,10 +225,10 @@ impl World {
     }
 
     /// Crashes and later restarts a server whose disk has lost power.
-    fn see_to_disks(self: &Rc<Self>, owner: Owner) {
+    fn handle_power_loss(self: &Rc<Self>, owner: Owner) {
         let found = {
             let hosts = self.hosts.borrow();
-            hosts.values().find(|host| host.owner == Some(owner)).filter(|host| host.is_out()).map(|host| host.name.clone())
+            hosts.values().find(|host| host.owner == Some(owner)).filter(|host| host.is_powered_off()).map(|host| host.name.clone())
         };
         if let Some(name) = found {
             self.crash(&name);
@@ -236,25 +236,25 @@ impl World {
         }
     }
 
-    fn see_to_stops(self: &Rc<Self>, owner: Owner) {
+    fn handle_stop(self: &Rc<Self>, owner: Owner) {
         let found = {
             let hosts = self.hosts.borrow();
             hosts.values().find(|host| host.owner == Some(owner)).and_then(|host| {
                 let reason = host.server.as_ref()?.status().stopped?;
-                Some((host.name.clone(), host.is_disk_faulty, host.fate, reason))
+                Some((host.name.clone(), host.is_disk_faulty, host.health, reason))
             })
         };
-        let Some((name, is_faulty, fate, StopReason::Failed(reason))) = found else { return };
-        self.trace.say(format_args!("{name} stopped: {reason}"));
-        match fate {
+        let Some((name, is_faulty, health, StopReason::Failed(reason))) = found else { return };
+        self.trace.log(format_args!("{name} stopped: {reason}"));
+        match health {
             _ if is_faulty => {
                 self.crash(&name);
                 self.restart_later(&name);
             }
-            crate::host::Fate::Flipped => {
+            crate::host::DiskHealth::BitFlipped => {
                 self.crash(&name);
                 if let Some(host) = self.hosts.borrow_mut().get_mut(&name) {
-                    host.fate = crate::host::Fate::Refuses;
+                    host.health = crate::host::DiskHealth::DamageDetected;
                 }
             }
             _ => self.violated(Invariant::HealthyServersRun, format!("{name} stopped: {reason}")),
@@ -263,13 +263,13 @@ impl World {
 }
 
 /// Implemented on `Rc<World>` because crashing a server needs an owned handle.
-impl Watch for Rc<World> {
-    fn polled(&self, owner: Owner, task: u64) -> bool {
+impl Hooks for Rc<World> {
+    fn on_poll(&self, owner: Owner, task: u64) -> bool {
         self.trace.mix(&task.to_be_bytes());
         if owner != Owner::WORLD {
             self.touched.borrow_mut().insert(owner);
-            self.see_to_disks(owner);
-            if let Some((name, fault)) = self.is_last_step(owner).filter(|_| !self.is_over.get()) {
+            self.handle_power_loss(owner);
+            if let Some((name, fault)) = self.count_down_crash(owner).filter(|_| !self.faults_ended.get()) {
                 self.trace.count(fault.name());
                 self.power_cycle(&name);
             }
@@ -280,12 +280,12 @@ impl Watch for Rc<World> {
         self.violation.borrow().is_none()
     }
 
-    fn settled(&self) -> bool {
+    fn on_idle(&self) -> bool {
         let touched = std::mem::take(&mut *self.touched.borrow_mut());
         for owner in &touched {
-            self.see_to_stops(*owner);
+            self.handle_stop(*owner);
         }
-        self.observer.borrow_mut().look(self, &touched);
+        self.observer.borrow_mut().observe(self, &touched);
         self.violation.borrow().is_none() && !self.is_done.get()
     }
 }

@@ -4,27 +4,27 @@
 #![allow(clippy::panic)]
 
 use floe_sim::Invariant;
-use floe_store::planted::{Bug, Planted};
+use floe_store::injected::{Bug, InjectedBug};
 
 /// Number of seeds within which a bug must be caught.
-const SEEDS: u64 = 40;
+const MAX_SEEDS: u64 = 40;
 
 /// A seed known to catch the bug, where the search starts. If code changes alter that run, the search continues and this number should be
 /// updated.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
-        Bug::FailedEvaluationIsDone | Bug::NewDeskForgetsEvaluations => 2,
+        Bug::FailedEvaluationIsDone | Bug::NewLeaderDropsEvaluations => 2,
         Bug::TwoVotersLeaveAtOnce | Bug::WholeLogIsCommitted => 3,
         Bug::MissingReadIndex => 4,
         Bug::ForwardRepeatedInDoubt | Bug::LearnerIsVoter | Bug::PromotionUnchecked => 5,
-        Bug::DeskMissesRestore | Bug::RecoveryKeepsCluster => 9,
+        Bug::LeaderMissesRestore | Bug::RecoveryKeepsCluster => 9,
         Bug::FailedSyncIgnored | Bug::SnapshotStateNotInstalled => 11,
         Bug::InterruptedIsRefused | Bug::LostLogVotes => 14,
-        Bug::NewDeskExpectsNobody => 15,
-        Bug::ChangeOfOldMembership => 76,
+        Bug::NewLeaderExpectsNoNodes => 15,
+        Bug::ChangeUsesStaleMembership => 76,
         Bug::DuplicateProposalTaken => 20,
         Bug::LostRestoreIsDone => 35,
-        Bug::DeskPassesOn => 307,
+        Bug::LeaderDecisionForwarded => 307,
         Bug::TruncationNotWritten => 1_122,
         _ => 1,
     }
@@ -32,19 +32,19 @@ fn first_seed(bug: Bug) -> u64 {
 
 /// Runs seeds until one detects the bug, and returns that seed and its violation.
 fn caught_by(bug: Bug) -> Option<(u64, Invariant, String)> {
-    let _planted = Planted::on(bug);
-    let wanted = std::env::var("FLOE_PLANTED_FIRST").ok().and_then(|first| first.parse().ok());
-    let seeds = if wanted.is_some() { u64::MAX } else { SEEDS };
-    (wanted.unwrap_or_else(|| first_seed(bug))..).take(usize::try_from(seeds).unwrap_or(usize::MAX)).find_map(|seed| {
+    let _injected = InjectedBug::enable(bug);
+    let start_override = std::env::var("FLOE_PLANTED_FIRST").ok().and_then(|first| first.parse().ok());
+    let seeds = if start_override.is_some() { u64::MAX } else { MAX_SEEDS };
+    (start_override.unwrap_or_else(|| first_seed(bug))..).take(usize::try_from(seeds).unwrap_or(usize::MAX)).find_map(|seed| {
         let violation = floe_sim::run(seed, false).violation?;
         Some((seed, violation.invariant, violation.text))
     })
 }
 
-fn must_be_caught(bug: Bug) {
+fn assert_caught(bug: Bug) {
     match caught_by(bug) {
         Some((seed, invariant, text)) => eprintln!("{bug:?}: seed {seed}, {invariant:?}: {text}"),
-        None => panic!("{bug:?} went unnoticed in {SEEDS} seeds from {}: a hole in the net", first_seed(bug)),
+        None => panic!("{bug:?} went unnoticed in {MAX_SEEDS} seeds from {}: a gap in the simulation's coverage", first_seed(bug)),
     }
 }
 
@@ -52,7 +52,7 @@ macro_rules! each_is_caught {
     ($($test:ident: $bug:ident,)*) => {
         $(#[test]
         fn $test() {
-            must_be_caught(Bug::$bug);
+            assert_caught(Bug::$bug);
         })*
 
         #[test]
@@ -78,7 +78,7 @@ each_is_caught! {
     entry_after_snapshot_skipped: EntryAfterSnapshotSkipped,
     forward_repeated_in_doubt: ForwardRepeatedInDoubt,
     duplicate_proposal_taken: DuplicateProposalTaken,
-    lost_answer_is_success: LostAnswerIsSuccess,
+    lost_response_is_success: LostResponseIsSuccess,
     quorum_off_by_one: QuorumOffByOne,
     lost_log_votes: LostLogVotes,
     short_log_gets_votes: ShortLogGetsVotes,
@@ -87,13 +87,13 @@ each_is_caught! {
     learner_is_voter: LearnerIsVoter,
     promotion_unchecked: PromotionUnchecked,
     two_voters_leave_at_once: TwoVotersLeaveAtOnce,
-    change_of_old_membership: ChangeOfOldMembership,
+    change_of_old_membership: ChangeUsesStaleMembership,
     unconfirmed_leader_acts: UnconfirmedLeaderActs,
     recovery_keeps_cluster: RecoveryKeepsCluster,
     lost_restore_is_done: LostRestoreIsDone,
-    desk_misses_restore: DeskMissesRestore,
-    desk_passes_on: DeskPassesOn,
-    new_desk_expects_nobody: NewDeskExpectsNobody,
+    leader_misses_restore: LeaderMissesRestore,
+    leader_forwards_decision: LeaderDecisionForwarded,
+    new_leader_expects_no_heartbeats: NewLeaderExpectsNoNodes,
     failed_evaluation_is_done: FailedEvaluationIsDone,
-    new_desk_forgets_evaluations: NewDeskForgetsEvaluations,
+    new_leader_forgets_evaluations: NewLeaderDropsEvaluations,
 }

@@ -25,7 +25,7 @@ const PER_JOB: usize = 500;
 /// Updates or placements per command.
 const BATCH: usize = 100;
 /// The minimum duration of each measurement.
-const MEASURE: Duration = Duration::from_millis(500);
+const MIN_DURATION: Duration = Duration::from_millis(500);
 /// A stride that visits all allocations in an order unrelated to the state's.
 const STRIDE: usize = 7919;
 
@@ -55,9 +55,9 @@ impl Bench {
     /// Adds `count` allocations, `per_job` to a job. Each job runs on one node, to keep setup fast.
     fn fill(&mut self, count: usize, per_job: usize, job_type: JobType) {
         for first in (0..count).step_by(per_job) {
-            let at = self.allocs.len();
-            let job = self.register(&format!("job-{at}"), job_type);
-            let node = self.nodes.get(at / per_job % NODES).unwrap().clone();
+            let offset = self.allocs.len();
+            let job = self.register(&format!("job-{offset}"), job_type);
+            let node = self.nodes.get(offset / per_job % NODES).unwrap().clone();
             for start in (0..per_job.min(count - first)).step_by(PER_JOB) {
                 let n = PER_JOB.min(per_job.min(count - first) - start);
                 let placements: Vec<_> = (0..n).map(|i| self.alloc(&job, &node, start + i)).collect();
@@ -72,7 +72,7 @@ impl Bench {
         let key = job.key();
         self.run(Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None }));
         // Complete the job's evaluations, so that none is open.
-        let evals = self.state.evals_of_job(&key).map(|e| done(e)).collect();
+        let evals = self.state.evals_of_job(&key).map(|e| completed(e)).collect();
         self.run(Command::UpdateEvals { evals });
         (**self.state.job(&key).unwrap()).clone()
     }
@@ -82,8 +82,8 @@ impl Bench {
     }
 
     /// Samples `count` existing allocations from across the state.
-    fn some(&self, turn: usize, count: usize) -> Vec<&(AllocId, NodeId)> {
-        (0..count).filter_map(|i| self.allocs.get((turn * count + i) * STRIDE % self.allocs.len())).collect()
+    fn sample(&self, round: usize, count: usize) -> Vec<&(AllocId, NodeId)> {
+        (0..count).filter_map(|i| self.allocs.get((round * count + i) * STRIDE % self.allocs.len())).collect()
     }
 
     /// The average CPU seconds per command, each applied to a clone of the state.
@@ -91,7 +91,7 @@ impl Bench {
         let entries: Vec<Entry> = commands.iter().map(|c| entry(self.state.index(), c.clone())).collect();
         let start = cpu_time();
         let mut runs = 0;
-        while cpu_time() - start < MEASURE {
+        while cpu_time() - start < MIN_DURATION {
             for entry in &entries {
                 let mut state = self.state.clone();
                 std::hint::black_box(state.apply(self.state.index() + 1, entry));
@@ -102,25 +102,25 @@ impl Bench {
     }
 
     fn reports(&self, batch: usize, status: AllocClientStatus, healthy: Option<bool>) -> Vec<Command> {
-        let of = |turn| self.some(turn, batch).into_iter().map(|(id, node)| report(id, node, status, healthy)).collect();
-        (0..64).map(|turn| Command::UpdateAllocs { updates: of(turn) }).collect()
+        let updates_for = |round| self.sample(round, batch).into_iter().map(|(id, node)| report(id, node, status, healthy)).collect();
+        (0..64).map(|round| Command::UpdateAllocs { updates: updates_for(round) }).collect()
     }
 
     /// Plans that each place [`BATCH`] allocations of a new job on different nodes.
     fn placements(&mut self) -> Vec<Command> {
         let job = self.register(&format!("next-{}", self.allocs.len()), JobType::Service);
-        let plan = |this: &mut Self, turn: usize| {
-            let nodes: Vec<_> = (0..BATCH).map(|i| this.nodes.get((turn * BATCH + i) * 31 % NODES).unwrap().clone()).collect();
+        let plan = |this: &mut Self, round: usize| {
+            let nodes: Vec<_> = (0..BATCH).map(|i| this.nodes.get((round * BATCH + i) * 31 % NODES).unwrap().clone()).collect();
             let placements = nodes.iter().enumerate().map(|(i, node)| this.alloc(&job, node, i)).collect();
             Command::Plan(Box::new(Plan { job: Some(Box::new(job.clone())), placements, ..Plan::default() }))
         };
-        (0..16).map(|turn| plan(self, turn)).collect()
+        (0..16).map(|round| plan(self, round)).collect()
     }
 
     fn stops(&self) -> Vec<Command> {
         let stop = |id: &AllocId| Stop { id: id.clone(), description: "stopped".to_owned(), ..Stop::default() };
-        let plan = |turn| Plan { stops: self.some(turn, BATCH).into_iter().map(|(id, _)| stop(id)).collect(), ..Plan::default() };
-        (0..16).map(|turn| Command::Plan(Box::new(plan(turn)))).collect()
+        let plan = |round| Plan { stops: self.sample(round, BATCH).into_iter().map(|(id, _)| stop(id)).collect(), ..Plan::default() };
+        (0..16).map(|round| Command::Plan(Box::new(plan(round)))).collect()
     }
 
     fn begin_deployment(&mut self) {
@@ -139,8 +139,8 @@ impl Bench {
             .map(|a| Allocation { job: None, deployment_id: deployment.id.clone(), ..(**a).clone() })
             .collect::<Vec<_>>();
         self.run(Command::Plan(Box::new(Plan { deployment: Some(deployment), ..Plan::default() })));
-        for part in placements.chunks(PER_JOB) {
-            self.run(Command::Plan(Box::new(Plan { placements: part.to_vec(), ..Plan::default() })));
+        for chunk in placements.chunks(PER_JOB) {
+            self.run(Command::Plan(Box::new(Plan { placements: chunk.to_vec(), ..Plan::default() })));
         }
     }
 }
@@ -149,7 +149,7 @@ fn entry(index: u64, command: Command) -> Entry {
     Entry { stamp: Stamp { now: Timestamp(1_700_000_000_000_000_000), seed: (index, 7) }, command }
 }
 
-fn done(eval: &Evaluation) -> Evaluation {
+fn completed(eval: &Evaluation) -> Evaluation {
     Evaluation { status: floe_model::EvalStatus::Complete, ..eval.clone() }
 }
 
@@ -169,9 +169,9 @@ fn job(id: &str, job_type: JobType) -> Job {
 
 /// An allocation with one host port.
 fn alloc(job: &Job, node: &NodeId, index: usize) -> Allocation {
-    let mut held = AllocatedTaskResources::default();
-    (held.cpu.cpu_shares, held.memory.memory_mb) = (1, 1);
-    let mut resources = AllocatedResources { tasks: [("task".to_owned(), held)].into(), ..AllocatedResources::default() };
+    let mut task_resources = AllocatedTaskResources::default();
+    (task_resources.cpu.cpu_shares, task_resources.memory.memory_mb) = (1, 1);
+    let mut resources = AllocatedResources { tasks: [("task".to_owned(), task_resources)].into(), ..AllocatedResources::default() };
     // Each port has its own address, to avoid collisions.
     let host_ip = format!("{}:{index}", job.id);
     resources.shared.ports =
@@ -253,8 +253,8 @@ fn main() {
     });
     series("a report alone, all of one batch job, the others ended", &one_job, 1, |n| {
         let mut bench = single(n, JobType::Batch);
-        for part in bench.allocs.clone().chunks(PER_JOB) {
-            let ended = part.iter().map(|(id, node)| report(id, node, AllocClientStatus::Complete, None)).collect();
+        for chunk in bench.allocs.clone().chunks(PER_JOB) {
+            let ended = chunk.iter().map(|(id, node)| report(id, node, AllocClientStatus::Complete, None)).collect();
             bench.run(Command::UpdateAllocs { updates: ended });
         }
         // Add one allocation with the greatest possible ID.
@@ -275,7 +275,7 @@ fn main() {
         let key = bench.state.jobs().next().unwrap().key();
         let start = cpu_time();
         let mut runs = 0;
-        while cpu_time() - start < MEASURE {
+        while cpu_time() - start < MIN_DURATION {
             std::hint::black_box(bench.state.job_summary(&key));
             runs += 1;
         }

@@ -18,32 +18,32 @@ const PER_JOB: usize = 500;
 /// Allocations per node.
 const PER_NODE: usize = 100;
 const NOW: i64 = 1_700_000_000_000_000_000;
-const TIMES: u32 = 3;
+const RUNS: u32 = 3;
 
 fn main() {
     let count = std::env::args().nth(1).map_or(200_000, |n| n.parse().unwrap());
     println!("| {count} allocations | MB | write | its processor time | read | its processor time |");
     println!("|---|---|---|---|---|---|");
     measure("placed", &filled(count, |_, _| {}));
-    measure("running", &filled(count, run));
+    measure("running", &filled(count, mark_running));
 }
 
-fn measure(what: &str, state: &State) {
-    let (bytes, write) = least(|| state.encode());
-    let (read, reading) = least(|| State::decode(&bytes).unwrap());
+fn measure(label: &str, state: &State) {
+    let (bytes, write) = best_of(|| state.encode());
+    let (read, reading) = best_of(|| State::decode(&bytes).unwrap());
     assert_eq!(read.digest(), state.digest());
     let (write, reading) = (write.map(|t| format!("{t:.2?}")).join(" | "), reading.map(|t| format!("{t:.2?}")).join(" | "));
-    println!("| {what} | {:.1} | {write} | {reading} |", bytes.len() as f64 / 1e6);
+    println!("| {label} | {:.1} | {write} | {reading} |", bytes.len() as f64 / 1e6);
 }
 
 /// Runs `work` several times. Returns its result, and the minimum wall-clock and CPU times.
-fn least<T>(work: impl Fn() -> T) -> (T, [Duration; 2]) {
+fn best_of<T>(work: impl Fn() -> T) -> (T, [Duration; 2]) {
     let once = || {
-        let (began, used) = (Instant::now(), cpu_time());
-        (work(), [began.elapsed(), cpu_time() - used])
+        let (start, cpu_start) = (Instant::now(), cpu_time());
+        (work(), [start.elapsed(), cpu_time() - cpu_start])
     };
     let (mut last, mut times) = once();
-    for _ in 1..TIMES {
+    for _ in 1..RUNS {
         drop(last);
         let (next, took) = once();
         last = next;
@@ -98,10 +98,10 @@ fn job(i: usize) -> Job {
 }
 
 /// Fills in the fields that the scheduler and the client set on a running allocation.
-fn run(alloc: &mut Allocation, i: usize) {
-    let mut held = AllocatedTaskResources::default();
-    (held.cpu.cpu_shares, held.memory.memory_mb) = (100, 300);
-    alloc.allocated_resources.tasks.insert("server".to_owned(), held);
+fn mark_running(alloc: &mut Allocation, i: usize) {
+    let mut resources = AllocatedTaskResources::default();
+    (resources.cpu.cpu_shares, resources.memory.memory_mb) = (100, 300);
+    alloc.allocated_resources.tasks.insert("server".to_owned(), resources);
     alloc.allocated_resources.shared.disk_mb = 300;
     let value = i64::try_from(20_000 + i / (PER_NODE * 100) % 10_000).unwrap();
     alloc.allocated_resources.shared.ports = vec![PortMapping { label: "http".to_owned(), value, to: 80, host_ip: format!("10.0.0.{i}") }];

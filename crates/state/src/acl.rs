@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The cluster version that introduces ACL policies and tokens.
 pub const ACL: u32 = 11;
 /// From this cluster version on, a token may name a policy that does not exist yet.
-pub const POLICIES_MAY_FOLLOW: u32 = 13;
+pub const DANGLING_POLICIES: u32 = 13;
 /// The maximum number of policies.
 pub const MAX_POLICIES: usize = 4_096;
 /// The maximum number of tokens.
@@ -115,7 +115,7 @@ impl State {
     }
 
     /// Whether an unexpired management token exists.
-    pub(crate) fn has_management(&self, now: Timestamp) -> bool {
+    pub(crate) fn has_management_token(&self, now: Timestamp) -> bool {
         self.acl_tokens.values().any(|token| token.kind == floe_model::acl::TokenKind::Management && !token.is_expired(now))
     }
 }

@@ -99,8 +99,8 @@ impl State {
 
     /// The names of a token's own policies and of those of its roles.
     pub fn policy_names(&self, token: &Token) -> Vec<String> {
-        let of_roles = token.roles.iter().filter_map(|id| self.role(id)).flat_map(|role| &role.policies);
-        token.policies.iter().chain(of_roles.map(|link| &link.name)).cloned().collect()
+        let role_policies = token.roles.iter().filter_map(|id| self.role(id)).flat_map(|role| &role.policies);
+        token.policies.iter().chain(role_policies.map(|link| &link.name)).cloned().collect()
     }
 
     /// All auth methods, in order of name.

@@ -11,7 +11,7 @@ use crate::{
     requests::RequestId,
     restore::{Restore, RestoreRefusal, Restored, StageRestore},
     scaling::{SCALING, ScaleJob, ScalingRefusal},
-    tokens::{FOUNDING_TIME, JoinRole, MAX_FOUNDERS, MAX_JOIN_TOKENS, MAX_REFUSED_AGENTS},
+    tokens::{BOOTSTRAP_WINDOW, JoinRole, MAX_INITIAL_SERVERS, MAX_JOIN_TOKENS, MAX_REVOKED_AGENTS},
     variables::{VariableChange, VariableRefusal},
 };
 pub use floe_model::alloc::AllocUpdate;
@@ -43,7 +43,7 @@ pub const CLUSTER_VERSION: u32 = 14;
 
 /// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
 /// while the group's main tasks are active.
-pub const TASKS_IN_ORDER: u32 = 5;
+pub const TASK_ORDERING: u32 = 5;
 
 /// The time and randomness that the leader adds to an entry, so that applying it is deterministic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -309,7 +309,7 @@ impl Command {
             command if crate::auth::is_needed_by(command) => crate::auth::AUTH,
             Command::Lock(_) => crate::locks::LOCKS,
             Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
-            Command::RegisterJob(r) if disconnect::is_asked_for(&r.job) => DISCONNECTS,
+            Command::RegisterJob(r) if disconnect::is_needed_by_job(&r.job) => DISCONNECTS,
             Command::Acl(_) => ACL,
             Command::ScaleJob(_) => SCALING,
             Command::Machine(_) => crate::machines::POOL_SCALING,
@@ -330,8 +330,8 @@ impl Command {
             | Command::Restore(_) => 2,
             Command::Once { command, .. } => command.since().max(2),
             Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| g.scaling.is_some()) => SCALING,
-            Command::RegisterJob(r) if host_volumes::is_asked_for(&r.job) => HOST_VOLUMES,
-            Command::RegisterJob(r) if r.job.task_groups.iter().flat_map(|g| &g.tasks).any(|t| !t.after.is_empty()) => TASKS_IN_ORDER,
+            Command::RegisterJob(r) if host_volumes::is_needed_by_job(&r.job) => HOST_VOLUMES,
+            Command::RegisterJob(r) if r.job.task_groups.iter().flat_map(|g| &g.tasks).any(|t| !t.after.is_empty()) => TASK_ORDERING,
             Command::SetClusterVersion { .. }
             | Command::RegisterJob(_)
             | Command::DeregisterJob { .. }
@@ -543,19 +543,19 @@ pub enum Refusal {
     )]
     AgentRefused(String),
     /// The revocation list is full.
-    #[error("the revocation list is full ({MAX_REFUSED_AGENTS} machines)")]
+    #[error("the revocation list is full ({MAX_REVOKED_AGENTS} machines)")]
     TooManyRefusedAgents,
     /// The server is not one of the cluster's initial servers.
     #[error("{0} is not one of this cluster's initial servers: join it with a token (floe server token -server, set as join_token_file)")]
     NotFounder(String),
     /// The bootstrap window has closed.
     #[error(
-        "the bootstrap secret expired {FOUNDING_TIME} after the cluster was bootstrapped: join this server with a token (floe server token \
+        "the bootstrap secret expired {BOOTSTRAP_WINDOW} after the cluster was bootstrapped: join this server with a token (floe server token \
          -server, set as join_token_file)"
     )]
     FoundingOver,
     /// Too many initial servers.
-    #[error("{0} servers cannot bootstrap a cluster together: the limit is {MAX_FOUNDERS}")]
+    #[error("{0} servers cannot bootstrap a cluster together: the limit is {MAX_INITIAL_SERVERS}")]
     TooManyFounders(usize),
     /// A restore was refused.
     #[error(transparent)]

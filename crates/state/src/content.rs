@@ -35,7 +35,7 @@ impl State {
     }
 
     /// The highest modify index of any row.
-    pub(crate) fn newest_row(&self) -> u64 {
+    pub(crate) fn max_modify_index(&self) -> u64 {
         let jobs = self.jobs.values().chain(self.job_versions.values()).map(|j| j.modify_index);
         let nodes = self.nodes.values().map(|n| n.modify_index);
         let allocs = self.allocs.values().map(|a| a.modify_index.max(a.alloc_modify_index));
@@ -45,8 +45,8 @@ impl State {
         let variables = self.variables.values().map(|v| v.modify_index);
         let keys = self.root_keys.values().map(|k| k.modify_index);
         let declared = DECLARATIONS.iter().map(|table| (table.newest)(self));
-        let of_jobs = jobs.chain(allocs).chain(evals).chain(deployments).chain(services);
-        of_jobs.chain(nodes).chain(variables).chain(keys).chain(declared).max().unwrap_or(0)
+        let workload = jobs.chain(allocs).chain(evals).chain(deployments).chain(services);
+        workload.chain(nodes).chain(variables).chain(keys).chain(declared).max().unwrap_or(0)
     }
 
     /// The content digest. It covers the non-empty tables by name, so a table added in a later version has no effect while it is empty.
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_table_is_content_but_what_belongs_to_the_cluster() {
+    fn only_cluster_tables_are_excluded_from_content() {
         let state = State::default();
         let content = state.counts();
         let rest: Vec<&str> = state.table_digests().into_iter().map(|(name, _)| name).filter(|name| !content.contains_key(*name)).collect();

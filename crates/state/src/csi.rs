@@ -3,7 +3,7 @@
 //! An attachment is recorded before the storage provider is called, and removed after the provider has detached the volume. A claim is
 //! granted only if it conflicts with no recorded attachment, which keeps a single-node volume on one node.
 
-use crate::{State, host_volumes::Seeker};
+use crate::{State, host_volumes::PendingAlloc};
 use floe_model::{
     AllocId, Allocation, Node, NodeId, Sealed, StringMap, VariableKey,
     csi::{AttachmentState, CsiAttachment, CsiKey, CsiUse, CsiVolume},
@@ -104,7 +104,7 @@ impl State {
         self.allocs().find(|alloc| alloc.holds_resources() && uses(alloc).iter().any(|used| used.key == *key))
     }
 
-    fn is_silent(&self, node: &NodeId) -> bool {
+    fn is_node_unreachable(&self, node: &NodeId) -> bool {
         self.node(node).is_none_or(|node| node.status.is_unreachable())
     }
 
@@ -112,7 +112,7 @@ impl State {
     pub fn can_fence(&self, node: &NodeId, attachment: &CsiAttachment) -> bool {
         attachment.by_controller
             && attachment.state != AttachmentState::Detaching
-            && self.is_silent(node)
+            && self.is_node_unreachable(node)
             && attachment.claims.keys().all(|id| self.alloc(id).is_none_or(|alloc| !alloc.holds_resources()))
     }
 
@@ -120,8 +120,8 @@ impl State {
     pub fn csi_holder<'v>(&self, volume: &'v CsiVolume, wanted: &CsiUse, node: &NodeId) -> Option<(&'v NodeId, String)> {
         let (holder, attachment) = volume.attachments.iter().find(|entry| excludes(*entry, wanted, node))?;
         let name = self.node(holder).map_or(holder.as_str(), |node| node.name.as_str());
-        let why = match attachment.claims.keys().next() {
-            Some(_) if self.is_silent(holder) && !attachment.by_controller => {
+        let reason = match attachment.claims.keys().next() {
+            Some(_) if self.is_node_unreachable(holder) && !attachment.by_controller => {
                 format!(
                     "is held by unreachable node {name}, and its plugin cannot detach it: power that node off, then run floe volume detach"
                 )
@@ -130,46 +130,53 @@ impl State {
             None if attachment.error.is_empty() => format!("is being detached from node {name}"),
             None => format!("is being detached from node {name}: {}", attachment.error),
         };
-        Some((holder, why))
+        Some((holder, reason))
     }
 
     /// Why a new allocation cannot have its CSI volumes on `node`, given a plan's placements and stops.
     pub fn csi_obstacle(
         &self,
-        who: Seeker<'_>,
+        pending: PendingAlloc<'_>,
         node: &Node,
         placed: &[Allocation],
         is_stopped: &dyn Fn(&AllocId) -> bool,
     ) -> Option<String> {
-        let wanted: Vec<CsiUse> = who.group.volumes.values().filter_map(|v| CsiUse::of(v, &who.job.namespace, who.name)).collect();
+        let wanted: Vec<CsiUse> =
+            pending.group.volumes.values().filter_map(|v| CsiUse::of(v, &pending.job.namespace, pending.name)).collect();
         if wanted.is_empty() {
             return None;
         }
         // Another job's allocation on another node is seen once it has claimed. If two race, the later claim waits.
         let attachments = wanted.iter().filter_map(|used| self.csi_volume(&used.key)).flat_map(|volume| volume.attachments.values());
         let claimants = attachments.flat_map(|attachment| attachment.claims.keys()).filter_map(|id| self.alloc(id));
-        let job = who.job.key();
+        let job = pending.job.key();
         let live = claimants.chain(self.allocs_of_job(&job)).chain(self.allocs_of_node(&node.id));
         let live = live.filter(|alloc| !alloc.is_terminal() && !is_stopped(&alloc.id)).map(|alloc| (&alloc.node_id, uses(alloc)));
-        let placed = placed.iter().map(|alloc| (&alloc.node_id, CsiUse::all(alloc.job.as_deref().unwrap_or(who.job), alloc)));
+        let placed = placed.iter().map(|alloc| (&alloc.node_id, CsiUse::all(alloc.job.as_deref().unwrap_or(pending.job), alloc)));
         let others: Vec<(bool, CsiUse)> =
             live.chain(placed).flat_map(|(at, uses)| uses.into_iter().map(move |used| (*at == node.id, used))).collect();
-        let here: BTreeSet<&CsiKey> =
-            others.iter().filter(|(is_here, _)| *is_here).map(|(_, used)| used).chain(&wanted).map(|u| &u.key).collect();
+        let node_volumes: BTreeSet<&CsiKey> =
+            others.iter().filter(|(is_local, _)| *is_local).map(|(_, used)| used).chain(&wanted).map(|u| &u.key).collect();
         wanted.iter().find_map(|used| {
-            let why = self.csi_volume_obstacle(used, node, &others, &here)?;
-            Some(format!("CSI volume {:?} {why}", used.key.1))
+            let reason = self.csi_volume_obstacle(used, node, &others, &node_volumes)?;
+            Some(format!("CSI volume {:?} {reason}", used.key.1))
         })
     }
 
     /// Whether `node_volumes` includes more volumes of `wanted`'s plugin than the node can attach.
-    pub(crate) fn exceeds_csi_limit(&self, node: &Node, wanted: &CsiKey, here: &BTreeSet<&CsiKey>) -> bool {
+    pub(crate) fn exceeds_csi_limit(&self, node: &Node, wanted: &CsiKey, node_volumes: &BTreeSet<&CsiKey>) -> bool {
         let Some(plugin) = self.csi_volume(wanted).map(|volume| &volume.plugin_id) else { return false };
         let max = node.healthy_csi_plugin(plugin).and_then(|info| usize::try_from(info.max_volumes).ok()).unwrap_or(0);
-        max > 0 && here.iter().filter_map(|key| self.csi_volume(key)).filter(|other| other.plugin_id == *plugin).count() > max
+        max > 0 && node_volumes.iter().filter_map(|key| self.csi_volume(key)).filter(|other| other.plugin_id == *plugin).count() > max
     }
 
-    fn csi_volume_obstacle(&self, wanted: &CsiUse, node: &Node, others: &[(bool, CsiUse)], here: &BTreeSet<&CsiKey>) -> Option<String> {
+    fn csi_volume_obstacle(
+        &self,
+        wanted: &CsiUse,
+        node: &Node,
+        others: &[(bool, CsiUse)],
+        node_volumes: &BTreeSet<&CsiKey>,
+    ) -> Option<String> {
         let Some(volume) = self.csi_volume(&wanted.key).filter(|volume| volume.is_ready()) else {
             return Some("is not created or registered".to_owned());
         };
@@ -182,15 +189,16 @@ impl State {
         if !volume.is_accessible_from(plugin) {
             return Some("is not accessible from the node's topology".to_owned());
         }
-        if self.exceeds_csi_limit(node, &wanted.key, here) {
+        if self.exceeds_csi_limit(node, &wanted.key, node_volumes) {
             return Some(format!("would exceed the plugin's limit of {} volumes per node", plugin.max_volumes));
         }
-        if others.iter().any(|(is_here, other)| other.key == wanted.key && wanted.conflicts(other.capability, other.writes, *is_here)) {
+        if others.iter().any(|(is_local, other)| other.key == wanted.key && wanted.conflicts(other.capability, other.writes, *is_local)) {
             return Some(format!("is in use, and {} does not allow sharing it", wanted.capability.access_mode));
         }
         // Without a replacement, the lost allocation runs on when its node returns.
-        let is_stuck =
-            |entry: (&NodeId, &CsiAttachment)| !entry.1.by_controller && self.is_silent(entry.0) && excludes(entry, wanted, &node.id);
+        let is_stuck = |entry: (&NodeId, &CsiAttachment)| {
+            !entry.1.by_controller && self.is_node_unreachable(entry.0) && excludes(entry, wanted, &node.id)
+        };
         volume.attachments.iter().any(is_stuck).then(|| "is held by an unreachable node (see floe volume detach)".to_owned())
     }
 

@@ -3,7 +3,7 @@
 use crate::{
     Change, Digest, State,
     encode::DecodeError,
-    pack::{pack, pack_list},
+    pack::{pack, pack_array_header},
     table::{Row, Rows},
     unpack::Fields,
 };
@@ -82,7 +82,7 @@ impl<K: Ord, R: Serialize> AnyTable for Rows<K, Arc<R>> {
         self.digest()
     }
     fn encode(&self, into: &mut Vec<u8>) {
-        pack_list(self.len(), into);
+        pack_array_header(self.len(), into);
         self.values().for_each(|row| pack(&**row, into));
     }
     fn bytes(&self) -> u64 {
@@ -104,7 +104,7 @@ impl AnyTable for Rows<String, ()> {
         self.digest()
     }
     fn encode(&self, into: &mut Vec<u8>) {
-        pack_list(self.len(), into);
+        pack_array_header(self.len(), into);
         self.keys().for_each(|key| pack(key, into));
     }
 }

@@ -1,6 +1,6 @@
 //! Whether the `depends_on` blocks of a group are met.
 
-use crate::{State, rollout::PRESENT_OUTCOMES};
+use crate::{State, rollout::CURRENT_OUTCOMES};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Allocation, Evaluation, Job, JobKey, JobStatus, TaskGroup,
     alloc::BatchOutcome,
@@ -28,7 +28,7 @@ impl State {
         if group.depends_on.is_empty() || !self.has_yet_to_start(job, group) {
             return None;
         }
-        group.depends_on.iter().find(|dependency| self.why_unmet(job, dependency).is_some())
+        group.depends_on.iter().find(|dependency| self.unmet_reason(job, dependency).is_some())
     }
 
     /// The state of every dependency of a job.
@@ -37,14 +37,14 @@ impl State {
         for group in job.task_groups.iter().filter(|group| !group.depends_on.is_empty()) {
             let has_yet_to_start = self.has_yet_to_start(job, group);
             for dependency in &group.depends_on {
-                let why = self.why_unmet(job, dependency);
+                let reason = self.unmet_reason(job, dependency);
                 let condition = self.dependency_target(job, dependency).map(|target| dependency.condition_for(target));
                 all.push(DependencyStatus {
                     task_group: group.name.clone(),
                     depends_on: Dependency { condition: condition.or(dependency.condition), ..dependency.clone() },
-                    met: why.is_none(),
-                    blocking: why.is_some() && has_yet_to_start,
-                    description: why.unwrap_or_default(),
+                    met: reason.is_none(),
+                    blocking: reason.is_some() && has_yet_to_start,
+                    description: reason.unwrap_or_default(),
                 });
             }
         }
@@ -74,7 +74,7 @@ impl State {
         !job.stop && group.count() > 0 && !self.allocs_of_job(&job.key()).any(|a| a.task_group == group.name && runs_version(a, job))
     }
 
-    fn why_unmet(&self, job: &Job, dependency: &Dependency) -> Option<String> {
+    fn unmet_reason(&self, job: &Job, dependency: &Dependency) -> Option<String> {
         let Some(target) = self.dependency_target(job, dependency) else { return Some("the job is not registered".to_owned()) };
         if target.stop {
             return Some("the job is stopped".to_owned());
@@ -88,31 +88,33 @@ impl State {
     }
 
     fn shortfall(&self, job: &Job, group: &TaskGroup, condition: Condition, any_version: bool) -> Option<String> {
-        let (mut present, mut reached, mut failed, mut timed_out) = (0, 0, 0, 0);
-        let is_present = self.cluster_version() >= PRESENT_OUTCOMES;
+        let (mut total, mut reached, mut failed, mut timed_out) = (0, 0, 0, 0);
+        let uses_current_outcomes = self.cluster_version() >= CURRENT_OUTCOMES;
         for alloc in self.allocs_of_job(&job.key()).filter(|a| a.task_group == group.name && a.next_allocation.is_empty()) {
             let counts = (any_version || runs_version(alloc, job)) && !alloc.is_canary();
-            let outcome = if is_present { alloc.batch_outcome() } else { alloc.ran_successfully().then_some(BatchOutcome::Succeeded) };
+            let outcome =
+                if uses_current_outcomes { alloc.batch_outcome() } else { alloc.ran_successfully().then_some(BatchOutcome::Succeeded) };
             // It ended before the stop reached it, so the scheduler does not run it again.
-            let ended_first = is_present && alloc.desired_status == AllocDesiredStatus::Stop && outcome == Some(BatchOutcome::Succeeded);
+            let ended_first =
+                uses_current_outcomes && alloc.desired_status == AllocDesiredStatus::Stop && outcome == Some(BatchOutcome::Succeeded);
             if (alloc.is_server_terminal() && !ended_first) || (alloc.is_terminal() && !counts) {
                 continue;
             }
             let is_running = alloc.client_status == AllocClientStatus::Running;
             let has_reached = match condition {
                 Condition::Started => is_running || (job.job_type.is_batch() && outcome.is_some_and(|o| o != BatchOutcome::Interrupted)),
-                Condition::Healthy if is_present => alloc.is_healthy_now(),
+                Condition::Healthy if uses_current_outcomes => alloc.is_healthy_now(),
                 // System allocations report no health outside a deployment.
                 Condition::Healthy => is_running && (alloc.is_healthy() || (job.job_type.is_system() && alloc.deployment_id.is_empty())),
                 Condition::Complete => outcome == Some(BatchOutcome::Succeeded),
             };
-            present += 1;
+            total += 1;
             reached += u32::from(counts && has_reached);
             failed += u32::from(alloc.client_status == AllocClientStatus::Failed);
             timed_out += u32::from(outcome == Some(BatchOutcome::TimedOut));
         }
-        let wanted = if job.job_type.is_system() { group.count().max(present) } else { group.count() };
-        let note = |count: u32, what: &str| if count > 0 { format!(", {count} {what}") } else { String::new() };
+        let wanted = if job.job_type.is_system() { group.count().max(total) } else { group.count() };
+        let note = |count: u32, label: &str| if count > 0 { format!(", {count} {label}") } else { String::new() };
         let failures = note(failed, "failed") + &note(timed_out, "exceeded max_run_duration");
         (reached < wanted).then(|| format!("group {:?}: {reached} of {wanted} {condition}{failures}", group.name))
     }

@@ -10,7 +10,7 @@ use twox_hash::XxHash3_128;
 
 /// Identifies how rows are hashed. Digests are comparable only if their versions match: another release may encode a row differently, for
 /// example with an additional field.
-pub const FORM: &str = concat!(env!("CARGO_PKG_VERSION"), "/5");
+pub const DIGEST_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/5");
 
 /// The initial buffer size. Most rows are smaller, and malloc serves this size quickly.
 const ROW_BYTES: usize = 1024;
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_is_read_as_it_was_written() {
+    fn digest_round_trips() {
         let digest = Digest::of(&("a", 1));
         assert_ne!(digest, Digest::of(&("a", 2)));
         let bytes = rmp_serde::to_vec(&digest).expect("encode");

@@ -17,20 +17,20 @@ use std::sync::Arc;
 pub const DISCONNECTS: u32 = 13;
 
 /// Whether a job has `disconnect` settings that servers before [`DISCONNECTS`] would ignore.
-pub(crate) fn is_asked_for(job: &Job) -> bool {
+pub(crate) fn is_needed_by_job(job: &Job) -> bool {
     let mut blocks = job.task_groups.iter().filter_map(|g| g.disconnect.as_ref());
     blocks.any(|d| d.lost_after.is_some() || d.replace == Some(false) || !matches!(d.reconcile.as_str(), "" | "best_score"))
 }
 
 /// How long an unreachable node has had its status. The node records whole seconds, so this may be up to a second less, never more.
-pub fn absence(node: &Node, now: Timestamp) -> Nanos {
+pub fn downtime(node: &Node, now: Timestamp) -> Nanos {
     now.since(Timestamp(node.status_updated_at.saturating_add(1).saturating_mul(1_000_000_000))).max(Nanos::ZERO)
 }
 
 impl State {
     /// The status of a node that has been unreachable for `downtime`.
-    pub fn status_after(&self, node: &NodeId, absence: Nanos) -> NodeStatus {
-        let waits = |a: &Arc<Allocation>| !a.is_terminal() && absence < Policy::of(a).lost_after;
+    pub fn status_after(&self, node: &NodeId, downtime: Nanos) -> NodeStatus {
+        let waits = |a: &Arc<Allocation>| !a.is_terminal() && downtime < Policy::of(a).lost_after;
         if self.cluster_version() >= DISCONNECTS && self.allocs_of_node(node).any(waits) {
             NodeStatus::Disconnected
         } else {
@@ -39,9 +39,9 @@ impl State {
     }
 
     /// The `unknown` allocations of a node that are lost after `downtime`.
-    pub fn expired_allocs(&self, node: &NodeId, absence: Nanos) -> Vec<Arc<Allocation>> {
+    pub fn expired_allocs(&self, node: &NodeId, downtime: Nanos) -> Vec<Arc<Allocation>> {
         let unknown = self.allocs_of_node(node).filter(|a| a.client_status == AllocClientStatus::Unknown && !a.is_server_terminal());
-        unknown.filter(|a| !Policy::of(a).keeps(absence)).cloned().collect()
+        unknown.filter(|a| !Policy::of(a).keeps(downtime)).cloned().collect()
     }
 
     /// Whether a node is down, disconnected or purged.

@@ -7,24 +7,24 @@
 use crate::{
     command::CLUSTER_VERSION,
     declare::AnyTable,
-    pack::{pack, pack_lean, pack_list},
+    pack::{pack, pack_array_header, pack_compact},
     state::{State, TABLES},
     table::Row,
     tables::DECLARATIONS,
-    unpack::{Fields, in_turn},
+    unpack::{Fields, run_serially},
 };
 use floe_model::{Allocation, Job, JobKey, job::JobSubmission};
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use crate::unpack::{Spread, Work};
+pub use crate::unpack::{Executor, WorkItem};
 
 /// The first bytes of every snapshot.
 const MAGIC: &[u8; 8] = b"floesnap";
 /// The snapshot format version.
 const FORMAT: u32 = 1;
 /// How many tables there were before cluster version 5.
-const FIRST_TABLES: usize = 6;
+const INITIAL_TABLES: usize = 6;
 
 /// A failure to decode a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -50,36 +50,36 @@ pub enum DecodeError {
 #[derive(Default)]
 struct JobPool<'a> {
     /// Caches pool indexes by address: most jobs are looked up repeatedly, and comparing whole jobs is slow.
-    seen: BTreeMap<*const Job, u32>,
-    places: BTreeMap<(JobKey, u64, u64), Vec<u32>>,
+    by_address: BTreeMap<*const Job, u32>,
+    slots: BTreeMap<(JobKey, u64, u64), Vec<u32>>,
     jobs: Vec<&'a Job>,
 }
 
 impl<'a> JobPool<'a> {
-    fn place(&mut self, job: &'a Job) -> u32 {
-        if let Some(place) = self.seen.get(&std::ptr::from_ref(job)) {
-            return *place;
+    fn slot(&mut self, job: &'a Job) -> u32 {
+        if let Some(slot) = self.by_address.get(&std::ptr::from_ref(job)) {
+            return *slot;
         }
-        let places = self.places.entry((job.key(), job.version, job.modify_index)).or_default();
-        let found = places.iter().copied().find(|p| self.jobs.get(*p as usize) == Some(&job));
-        let place = found.unwrap_or_else(|| {
-            let place = u32::try_from(self.jobs.len()).expect("invariant: fewer than 2^32 jobs fit in memory");
+        let slots = self.slots.entry((job.key(), job.version, job.modify_index)).or_default();
+        let found = slots.iter().copied().find(|p| self.jobs.get(*p as usize) == Some(&job));
+        let slot = found.unwrap_or_else(|| {
+            let slot = u32::try_from(self.jobs.len()).expect("invariant: fewer than 2^32 jobs fit in memory");
             self.jobs.push(job);
-            places.push(place);
-            place
+            slots.push(slot);
+            slot
         });
-        self.seen.insert(job, place);
-        place
+        self.by_address.insert(job, slot);
+        slot
     }
 }
 
 /// Writes the fields of a snapshot body in sequence.
-struct Body {
+struct BodyWriter {
     bytes: Vec<u8>,
     fields: Vec<&'static str>,
 }
 
-impl Body {
+impl BodyWriter {
     /// The position of the field count, after the map marker.
     const COUNT_AT: std::ops::Range<usize> = 13..15;
 
@@ -100,7 +100,7 @@ impl Body {
     /// Writes an array field, encoding each row with `write`.
     fn rows<T>(&mut self, name: &'static str, rows: impl ExactSizeIterator<Item = T>, mut write: impl FnMut(T, &mut Vec<u8>)) {
         self.name(name);
-        pack_list(rows.len(), &mut self.bytes);
+        pack_array_header(rows.len(), &mut self.bytes);
         rows.for_each(|row| write(row, &mut self.bytes));
     }
 
@@ -120,24 +120,24 @@ impl State {
     /// Encodes the state as a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut pool = JobPool::default();
-        let mut body = Body::new();
-        let (first, later) = self.stored_table_indexes().split_at(FIRST_TABLES);
+        let mut body = BodyWriter::new();
+        let (first, later) = self.stored_table_indexes().split_at(INITIAL_TABLES);
         body.field("index", &self.log_index);
         body.field("offset", &self.offset);
         body.field("cluster_version", &self.cluster_version);
         body.field("table_index", &first);
         body.field("later_table_index", &later);
-        body.rows("present", self.jobs.values(), |job, into| pack(&pool.place(job), into));
-        body.rows("versions", self.job_versions.values(), |job, into| pack(&pool.place(job), into));
-        body.rows("allocs", self.allocs.values(), |alloc, into| {
-            pack_list(2, into);
-            pack_lean(&**alloc, "Job", into);
-            pack(&alloc.job.as_deref().map(|job| pool.place(job)), into);
+        body.rows("present", self.jobs.values(), |job, out| pack(&pool.slot(job), out));
+        body.rows("versions", self.job_versions.values(), |job, out| pack(&pool.slot(job), out));
+        body.rows("allocs", self.allocs.values(), |alloc, out| {
+            pack_array_header(2, out);
+            pack_compact(&**alloc, "Job", out);
+            pack(&alloc.job.as_deref().map(|job| pool.slot(job)), out);
         });
         body.field("jobs", &pool.jobs);
-        body.rows("submissions", self.submissions.iter(), |((job, version), text), into| pack(&(job, version, &**text), into));
+        body.rows("submissions", self.submissions.iter(), |((job, version), submission), out| pack(&(job, version, &**submission), out));
         body.table("nodes", &self.nodes);
-        body.rows("evals", self.evals.values(), |eval, into| pack_lean(&**eval, "", into));
+        body.rows("evals", self.evals.values(), |eval, out| pack_compact(&**eval, "", out));
         for (table, rows) in self.listed_tables() {
             // Job versions were written above, as "versions".
             if table.name != "job_versions" && !body.fields.contains(&table.name) {
@@ -158,14 +158,14 @@ impl State {
     /// # Errors
     /// If the input is not a snapshot, is from a newer build, or is damaged. No partial state is returned.
     pub fn decode(bytes: &[u8]) -> Result<State, DecodeError> {
-        Self::decode_by(bytes, in_turn)
+        Self::decode_with(bytes, run_serially)
     }
 
     /// Like [`State::decode`], but runs parallelizable work on `executor`.
     ///
     /// # Errors
     /// As [`State::decode`].
-    pub fn decode_by(bytes: &[u8], spread: Spread) -> Result<State, DecodeError> {
+    pub fn decode_with(bytes: &[u8], executor: Executor) -> Result<State, DecodeError> {
         let rest = bytes.strip_prefix(MAGIC.as_slice()).ok_or(DecodeError::NotASnapshot)?;
         let (format, rest) = rest.split_first_chunk::<4>().ok_or(DecodeError::NotASnapshot)?;
         let format = u32::from_be_bytes(*format);
@@ -177,7 +177,7 @@ impl State {
         if version > CLUSTER_VERSION {
             return Err(DecodeError::FutureVersion(version));
         }
-        build(&body, spread)
+        build(&body, executor)
     }
 }
 
@@ -190,8 +190,8 @@ fn table_index(first: &[u64], later: &[u64]) -> [u64; TABLES] {
     all
 }
 
-fn build(body: &Fields<'_>, spread: Spread) -> Result<State, DecodeError> {
-    let first: [u64; FIRST_TABLES] = body.get("table_index")?;
+fn build(body: &Fields<'_>, executor: Executor) -> Result<State, DecodeError> {
+    let first: [u64; INITIAL_TABLES] = body.get("table_index")?;
     let later: Vec<u64> = body.get("later_table_index")?;
     let mut state = State {
         log_index: body.get("index")?,
@@ -202,48 +202,48 @@ fn build(body: &Fields<'_>, spread: Spread) -> Result<State, DecodeError> {
         staging: body.get::<Option<_>>("staging")?.map(Arc::new),
         ..State::default()
     };
-    fill_workload(&mut state, body, spread)?;
-    fill_rest(&mut state, body)?;
+    load_workload(&mut state, body, executor)?;
+    load_other_tables(&mut state, body)?;
     Ok(state)
 }
 
 /// Loads jobs and the tables that follow from them, which make up nearly all of the state.
-fn fill_workload(state: &mut State, body: &Fields<'_>, spread: Spread) -> Result<(), DecodeError> {
-    let jobs = body.rows("jobs", spread, |job: Job| Ok(Arc::new(job)))?;
-    let job_at = |place: u32, who: &str| jobs.get(place as usize).cloned().ok_or_else(|| DecodeError::MissingJob(who.to_owned()));
-    for place in body.get::<Vec<_>>("present")? {
-        let job = job_at(place, "jobs")?;
+fn load_workload(state: &mut State, body: &Fields<'_>, executor: Executor) -> Result<(), DecodeError> {
+    let jobs = body.rows("jobs", executor, |job: Job| Ok(Arc::new(job)))?;
+    let job_at = |slot: u32, referrer: &str| jobs.get(slot as usize).cloned().ok_or_else(|| DecodeError::MissingJob(referrer.to_owned()));
+    for slot in body.get::<Vec<_>>("present")? {
+        let job = job_at(slot, "jobs")?;
         state.set_job(job);
     }
-    for place in body.get::<Vec<_>>("versions")? {
-        let job = job_at(place, "versions")?;
+    for slot in body.get::<Vec<_>>("versions")? {
+        let job = job_at(slot, "versions")?;
         state.job_versions.insert((job.key(), job.version), job);
     }
     for (key, version, submission) in body.get::<Vec<(JobKey, u64, JobSubmission)>>("submissions")? {
         state.submissions.insert((key, version), Arc::new(submission));
     }
-    for node in body.rows("nodes", spread, |node| Ok(Arc::new(node)))? {
+    for node in body.rows("nodes", executor, |node| Ok(Arc::new(node)))? {
         state.set_node(node);
     }
-    let allocs = body.rows("allocs", spread, |(mut alloc, place): (Allocation, Option<u32>)| {
-        alloc.job = place.map(|p| job_at(p, alloc.id.as_str())).transpose()?;
+    let allocs = body.rows("allocs", executor, |(mut alloc, slot): (Allocation, Option<u32>)| {
+        alloc.job = slot.map(|p| job_at(p, alloc.id.as_str())).transpose()?;
         let digest = alloc.digest(&alloc.id);
         Ok((Arc::new(alloc), digest))
     })?;
-    state.set_allocs(allocs, spread);
-    for eval in body.rows("evals", spread, |eval| Ok(Arc::new(eval)))? {
+    state.set_allocs(allocs, executor);
+    for eval in body.rows("evals", executor, |eval| Ok(Arc::new(eval)))? {
         state.set_eval(eval);
     }
-    for deployment in body.rows("deployments", spread, |deployment| Ok(Arc::new(deployment)))? {
+    for deployment in body.rows("deployments", executor, |deployment| Ok(Arc::new(deployment)))? {
         state.set_deployment(deployment);
     }
-    for service in body.rows("services", spread, |service| Ok(Arc::new(service)))? {
+    for service in body.rows("services", executor, |service| Ok(Arc::new(service)))? {
         state.set_service(service);
     }
     Ok(())
 }
 
-fn fill_rest(state: &mut State, body: &Fields<'_>) -> Result<(), DecodeError> {
+fn load_other_tables(state: &mut State, body: &Fields<'_>) -> Result<(), DecodeError> {
     for variable in body.get::<Vec<_>>("variables")? {
         state.set_variable(Arc::new(variable));
     }

@@ -3,19 +3,19 @@
 mod devices;
 mod usage;
 
-pub(crate) use devices::are_there;
-pub use devices::held_of;
+pub use devices::empty_assignment;
+pub(crate) use devices::has_assigned_devices;
 pub use usage::Usage;
 
 /// The cluster version from which jobs can request devices. Older servers would apply a plan without checking who holds them.
-pub const DEVICES_ARE_HELD: u32 = 5;
+pub const EXCLUSIVE_DEVICES: u32 = 5;
 
 /// The cluster version from which tasks can reserve CPU cores, for the same reason.
-pub const CORES_ARE_HELD: u32 = 10;
+pub const EXCLUSIVE_CORES: u32 = 10;
 
 /// Why a set of allocations does not fit on a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Misfit {
+pub enum FitError {
     /// A resource is exhausted: `cpu`, `memory` or `disk`.
     #[error("{0} exhausted")]
     Resource(&'static str),
@@ -62,7 +62,7 @@ mod tests {
         resources::{AllocatedResources, AllocatedTaskResources},
     };
 
-    fn check<'a>(node: &Node, allocs: impl IntoIterator<Item = &'a Allocation>) -> Result<(), Misfit> {
+    fn check<'a>(node: &Node, allocs: impl IntoIterator<Item = &'a Allocation>) -> Result<(), FitError> {
         let mut usage = Usage::of_node(node);
         allocs.into_iter().for_each(|a| usage.add(a));
         usage.check(node)
@@ -80,19 +80,19 @@ mod tests {
         let mut task = AllocatedTaskResources::default();
         task.cpu.cpu_shares = cpu;
         task.memory.memory_mb = memory;
-        let mut held = AllocatedResources { tasks: [("t".to_owned(), task)].into(), ..AllocatedResources::default() };
-        held.shared.disk_mb = 100;
-        held.shared.ports =
+        let mut resources = AllocatedResources { tasks: [("t".to_owned(), task)].into(), ..AllocatedResources::default() };
+        resources.shared.disk_mb = 100;
+        resources.shared.ports =
             ports.iter().map(|(p, ip)| PortMapping { value: *p, host_ip: (*ip).to_owned(), ..PortMapping::default() }).collect();
-        Allocation { id: id.into(), allocated_resources: held, ..Allocation::default() }
+        Allocation { id: id.into(), allocated_resources: resources, ..Allocation::default() }
     }
 
     #[test]
     fn exactly_full_fits_and_one_more_does_not() {
         let (a, b) = (alloc("a", 60, 50, &[]), alloc("b", 40, 50, &[]));
         assert_eq!(check(&node(100, 100), [&a, &b]), Ok(()));
-        assert_eq!(check(&node(99, 100), [&a, &b]), Err(Misfit::Resource("cpu")));
-        assert_eq!(check(&node(100, 99), [&a, &b]), Err(Misfit::Resource("memory")));
+        assert_eq!(check(&node(99, 100), [&a, &b]), Err(FitError::Resource("cpu")));
+        assert_eq!(check(&node(100, 99), [&a, &b]), Err(FitError::Resource("memory")));
     }
 
     #[test]
@@ -100,8 +100,8 @@ mod tests {
         let n = node(1000, 1000);
         let a = alloc("a", 1, 1, &[(80, "10.0.0.1")]);
         assert_eq!(check(&n, [&a, &alloc("b", 1, 1, &[(80, "10.0.0.2")])]), Ok(()));
-        let clash = check(&n, [&a, &alloc("b", 1, 1, &[(80, "10.0.0.1")])]).unwrap_err();
-        assert_eq!(clash.to_string(), "port 80 on 10.0.0.1 is already taken by allocation a");
+        let conflict = check(&n, [&a, &alloc("b", 1, 1, &[(80, "10.0.0.1")])]).unwrap_err();
+        assert_eq!(conflict.to_string(), "port 80 on 10.0.0.1 is already taken by allocation a");
         assert!(check(&n, [&a, &alloc("b", 1, 1, &[(80, "")])]).is_err());
     }
 
@@ -114,10 +114,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_bound_its_allocations() {
+    fn node_max_allocs_is_enforced() {
         let mut n = node(1000, 1000);
         n.node_max_allocs = 1;
         assert!(check(&n, [&alloc("a", 1, 1, &[])]).is_ok());
-        assert_eq!(check(&n, [&alloc("a", 1, 1, &[]), &alloc("b", 1, 1, &[])]), Err(Misfit::MaxAllocs(1)));
+        assert_eq!(check(&n, [&alloc("a", 1, 1, &[]), &alloc("b", 1, 1, &[])]), Err(FitError::MaxAllocs(1)));
     }
 }

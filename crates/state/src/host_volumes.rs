@@ -21,7 +21,7 @@ pub const MAX_HOST_VOLUMES: usize = 16_384;
 /// The maximum number of volumes per node. A node reports all of them in each registration.
 pub const MAX_NODE_VOLUMES: usize = 1_024;
 /// The maximum number of allocations listed in a refusal.
-const NAMED: usize = 5;
+const MAX_LISTED_USERS: usize = 5;
 
 /// See [`crate::Command::HostVolume`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ pub enum HostVolumeRefusal {
     #[error("volume claim {0:?} not found")]
     ClaimNotFound(String),
     /// The node already has a volume with this name.
-    #[error("node {node} has a host volume {name:?} already{}: choose another name or node", by_id(.id))]
+    #[error("node {node} has a host volume {name:?} already{}: choose another name or node", describe_id(.id))]
     NameTaken {
         /// The node.
         node: NodeId,
@@ -108,7 +108,7 @@ pub enum HostVolumeRefusal {
     TooManyOnNode(NodeId),
 }
 
-fn by_id(id: &VolumeId) -> String {
+fn describe_id(id: &VolumeId) -> String {
     if id.is_empty() { " (in its configuration)".to_owned() } else { format!(" ({id})") }
 }
 
@@ -133,20 +133,20 @@ impl ClaimKey {
 }
 
 /// Whether a job has host volume settings that servers before [`HOST_VOLUMES`] would ignore.
-pub(crate) fn is_asked_for(job: &Job) -> bool {
+pub(crate) fn is_needed_by_job(job: &Job) -> bool {
     let mut requests = job.task_groups.iter().flat_map(|group| group.volumes.values());
     requests.any(|v| v.sticky || !v.access_mode.is_empty() || !v.attachment_mode.is_empty())
 }
 
 /// Whether replacements must return to the requested volume. System jobs are exempt, since their allocations are tied to their nodes
 /// anyway.
-pub(crate) fn keeps(job: &Job, request: &VolumeRequest) -> bool {
+pub(crate) fn is_sticky(job: &Job, request: &VolumeRequest) -> bool {
     request.sticky && request.volume_type == HOST_VOLUME && !job.job_type.is_system()
 }
 
 /// An allocation that is yet to be placed.
 #[derive(Clone, Copy, Debug)]
-pub struct Seeker<'a> {
+pub struct PendingAlloc<'a> {
     /// Its job.
     pub job: &'a Job,
     /// Its group.
@@ -172,52 +172,57 @@ impl State {
     }
 
     /// The volume's effective state: a ready volume is unavailable unless its node is ready and offers it.
-    pub fn standing(&self, volume: &HostVolume) -> HostVolumeState {
-        let has_it = |node: &Arc<Node>| {
+    pub fn effective_volume_state(&self, volume: &HostVolume) -> HostVolumeState {
+        let offers_volume = |node: &Arc<Node>| {
             node.status == NodeStatus::Ready && node.host_volumes.get(&volume.name).is_some_and(|info| info.id == volume.id.as_str())
         };
         match volume.state {
-            HostVolumeState::Ready if !self.node(&volume.node_id).is_some_and(has_it) => HostVolumeState::Unavailable,
+            HostVolumeState::Ready if !self.node(&volume.node_id).is_some_and(offers_volume) => HostVolumeState::Unavailable,
             state => state,
         }
     }
 
     /// The allocations that use a volume, or may still be using it.
     pub fn users_of_volume(&self, volume: &HostVolume) -> impl Iterator<Item = &Arc<Allocation>> {
-        let has_it = |a: &&Arc<Allocation>| {
+        let uses_volume = |a: &&Arc<Allocation>| {
             let used = a.job.as_deref().map(|job| used_by(job, a)).unwrap_or_default();
             a.holds_resources() && used.iter().any(|(name, _)| *name == volume.name)
         };
-        self.allocs_of_node(&volume.node_id).filter(has_it)
+        self.allocs_of_node(&volume.node_id).filter(uses_volume)
     }
 
     /// Describes the allocations that prevent a volume's deletion; `None` if it is unused.
-    pub(crate) fn users_in_words(&self, volume: &HostVolume) -> Option<String> {
+    pub(crate) fn describe_users(&self, volume: &HostVolume) -> Option<String> {
         let users: Vec<String> =
             self.users_of_volume(volume).map(|a| format!("allocation {} ({})", short(a.id.as_str()), a.name)).collect();
-        let more = users.len().saturating_sub(NAMED);
-        let named = users.get(..NAMED).unwrap_or(&users).join(", ");
+        let more = users.len().saturating_sub(MAX_LISTED_USERS);
+        let listed = users.get(..MAX_LISTED_USERS).unwrap_or(&users).join(", ");
         match (users.is_empty(), more) {
             (true, _) => None,
-            (false, 0) => Some(named),
-            (false, more) => Some(format!("{named} and {more} more")),
+            (false, 0) => Some(listed),
+            (false, more) => Some(format!("{listed} and {more} more")),
         }
     }
 
     /// Why an allocation cannot use its volumes on a node that offers volumes with those names. `others` returns the volumes used by the
     /// node's other allocations.
-    pub fn volume_obstacle(&self, who: Seeker<'_>, node: &Node, others: impl Fn() -> Vec<(String, AccessMode)>) -> Option<String> {
-        let requests = who.group.volumes.values().filter(|v| v.volume_type == HOST_VOLUME);
+    pub fn volume_obstacle(
+        &self,
+        pending: PendingAlloc<'_>,
+        node: &Node,
+        others: impl Fn() -> Vec<(String, AccessMode)>,
+    ) -> Option<String> {
+        let requests = pending.group.volumes.values().filter(|v| v.volume_type == HOST_VOLUME);
         requests.into_iter().find_map(|request| {
-            let name = request.source_of(alloc_index(who.name));
-            let why = self.obstacle_of(who, request, &name, node, &others)?;
-            Some(format!("missing host volume {name:?}{why}"))
+            let name = request.source_of(alloc_index(pending.name));
+            let reason = self.request_obstacle(pending, request, &name, node, &others)?;
+            Some(format!("missing host volume {name:?}{reason}"))
         })
     }
 
-    fn obstacle_of(
+    fn request_obstacle(
         &self,
-        who: Seeker<'_>,
+        pending: PendingAlloc<'_>,
         request: &VolumeRequest,
         name: &str,
         node: &Node,
@@ -226,25 +231,27 @@ impl State {
         // A volume that the node does not offer at all is reported by another check, which does not depend on the allocation.
         let offered = node.host_volumes.get(name)?;
         let mode = AccessMode::of(request);
-        let keeps = keeps(who.job, request);
+        let is_sticky = is_sticky(pending.job, request);
         if offered.id.is_empty() {
             // The use of static volumes is not tracked.
-            let needs_account = keeps || mode == AccessMode::SingleWriter;
-            return needs_account.then(|| " that was made or registered through the API".to_owned());
+            let needs_tracking = is_sticky || mode == AccessMode::SingleWriter;
+            return needs_tracking.then(|| " that was made or registered through the API".to_owned());
         }
-        let known = self.host_volume(&offered.id.as_str().into());
-        let Some(volume) = known.filter(|v| v.state == HostVolumeState::Ready && v.node_id == node.id && v.namespace == who.job.namespace)
+        let stored = self.host_volume(&offered.id.as_str().into());
+        let Some(volume) =
+            stored.filter(|v| v.state == HostVolumeState::Ready && v.node_id == node.id && v.namespace == pending.job.namespace)
         else {
             return Some(String::new());
         };
         if !volume.allows(mode) {
             return Some(format!(" with access mode {mode}"));
         }
-        let claim = self.volume_claims.get(&ClaimKey::new(&who.job.key(), who.name, name)).filter(|claim| keeps && !claim.released);
+        let claim =
+            self.volume_claims.get(&ClaimKey::new(&pending.job.key(), pending.name, name)).filter(|claim| is_sticky && !claim.released);
         if let Some(claim) = claim.filter(|claim| claim.volume_id != volume.id) {
             return Some(format!(" of claim {}", short(&claim.id)));
         }
-        let clashes = |(other, has): &(String, AccessMode)| *other == name && has.clashes_with(mode);
-        (mode != AccessMode::Reader && others().iter().any(clashes)).then(|| " that nobody else writes".to_owned())
+        let conflicts = |(other, other_mode): &(String, AccessMode)| *other == name && other_mode.conflicts_with(mode);
+        (mode != AccessMode::Reader && others().iter().any(conflicts)).then(|| " that nobody else writes".to_owned())
     }
 }

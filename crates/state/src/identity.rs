@@ -7,7 +7,7 @@ use crate::{
 };
 use floe_model::{
     Allocation, Task,
-    acl::{Rights, Workload},
+    acl::{Permissions, Workload},
 };
 
 /// Whether a command stores something that only servers with workload identity act on.
@@ -22,8 +22,8 @@ pub(crate) fn is_needed_by(command: &Command) -> bool {
 
 impl State {
     /// The permissions of a task.
-    pub fn workload_rights(&self, workload: &Workload) -> Rights {
-        workload.rights(self.policies().map(|policy| &**policy))
+    pub fn workload_permissions(&self, workload: &Workload) -> Permissions {
+        workload.permissions(self.policies().map(|policy| &**policy))
     }
 
     /// An allocation that may hold a token signed by this retired key. Tokens are not recorded, so it is any that ran while the key could sign.

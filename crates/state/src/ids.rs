@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_draws_the_same_ids_and_no_id_twice() {
+    fn ids_are_deterministic_and_unique() {
         let (mut a, mut b) = (IdSource::new((1, 2)), IdSource::new((1, 2)));
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..10_000 {

@@ -6,39 +6,39 @@
 mod children;
 mod job;
 mod node;
-mod sealed;
+mod variables;
 
-use crate::{digest::Digest, encode::Work, state::ServiceKey};
+use crate::{digest::Digest, encode::WorkItem, state::ServiceKey};
 use floe_model::{AllocId, Allocation, Deployment, Evaluation, JobKey, KeyId, Node, NodeId, ServiceRegistration, Variable};
 use imbl::{OrdMap, OrdSet};
-pub(crate) use job::OfJob;
-pub(crate) use node::OfNode;
-use sealed::Sealing;
+pub(crate) use job::JobIndex;
+pub(crate) use node::NodeIndex;
 use std::sync::Arc;
+use variables::VariableTotals;
 
 /// All data that is derived from the tables.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Index {
-    nodes: OrdMap<NodeId, Arc<OfNode>>,
-    jobs: OrdMap<JobKey, Arc<OfJob>>,
+    nodes: OrdMap<NodeId, Arc<NodeIndex>>,
+    jobs: OrdMap<JobKey, Arc<JobIndex>>,
     services_by_alloc: OrdMap<AllocId, OrdSet<ServiceKey>>,
-    variables: Sealing,
+    variables: VariableTotals,
     children: OrdMap<JobKey, Arc<children::Children>>,
 }
 
 /// The index entry of one node or job. Empty entries are removed.
-trait Derived: Clone + Default {
+trait IndexEntry: Clone + Default {
     fn is_empty(&self) -> bool;
 }
 
 impl Index {
     /// A node's entry; `None` if it would be empty.
-    pub(crate) fn node(&self, id: &NodeId) -> Option<&OfNode> {
+    pub(crate) fn node(&self, id: &NodeId) -> Option<&NodeIndex> {
         self.nodes.get(id).map(|n| &**n)
     }
 
     /// A job's entry; `None` if it would be empty.
-    pub(crate) fn job(&self, key: &JobKey) -> Option<&OfJob> {
+    pub(crate) fn job(&self, key: &JobKey) -> Option<&JobIndex> {
         self.jobs.get(key).map(|j| &**j)
     }
 
@@ -49,42 +49,42 @@ impl Index {
 
     /// Records a node change. `new` is `None` for a removal.
     pub(crate) fn change_node(&mut self, id: &NodeId, new: Option<&Node>) {
-        edit(&mut self.nodes, id.clone(), |of| of.reserve(new));
+        edit(&mut self.nodes, id.clone(), |entry| entry.reserve(new));
     }
 
     /// Records an allocation change. An existing allocation may have moved to another node.
     pub(crate) fn change_alloc(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
-        shift(&mut self.jobs, Allocation::job_key, old, new, OfJob::change_alloc);
-        if !old.zip(new).is_some_and(|(old, new)| node::holds_the_same(old, new)) {
-            shift(&mut self.nodes, |a| a.node_id.clone(), old, new, OfNode::change_alloc);
+        reindex(&mut self.jobs, Allocation::job_key, old, new, JobIndex::change_alloc);
+        if !old.zip(new).is_some_and(|(old, new)| node::has_same_usage(old, new)) {
+            reindex(&mut self.nodes, |a| a.node_id.clone(), old, new, NodeIndex::change_alloc);
         }
     }
 
     /// Returns the work items that index a batch of new, distinct allocations.
-    pub(crate) fn add_allocs<'a>(&'a mut self, allocs: &'a [(Arc<Allocation>, Digest)]) -> Vec<Work<'a>> {
+    pub(crate) fn add_allocs<'a>(&'a mut self, allocs: &'a [(Arc<Allocation>, Digest)]) -> Vec<WorkItem<'a>> {
         let Index { nodes, jobs, .. } = self;
-        let add_to_jobs = || allocs.iter().for_each(|(a, _)| edit(jobs, a.job_key(), |of| of.change_alloc(None, Some(a))));
-        let add_to_nodes = || allocs.iter().for_each(|(a, _)| edit(nodes, a.node_id.clone(), |of| of.change_alloc(None, Some(a))));
+        let add_to_jobs = || allocs.iter().for_each(|(a, _)| edit(jobs, a.job_key(), |entry| entry.change_alloc(None, Some(a))));
+        let add_to_nodes = || allocs.iter().for_each(|(a, _)| edit(nodes, a.node_id.clone(), |entry| entry.change_alloc(None, Some(a))));
         vec![Box::new(add_to_jobs), Box::new(add_to_nodes)]
     }
 
     /// Records an evaluation change.
     pub(crate) fn change_eval(&mut self, old: Option<&Evaluation>, new: Option<&Evaluation>) {
-        shift(&mut self.jobs, Evaluation::job_key, old, new, OfJob::change_eval);
+        reindex(&mut self.jobs, Evaluation::job_key, old, new, JobIndex::change_eval);
     }
 
     /// Records a deployment change.
     pub(crate) fn change_deployment(&mut self, old: Option<&Deployment>, new: Option<&Deployment>) {
-        shift(&mut self.jobs, Deployment::job_key, old, new, OfJob::change_deployment);
+        reindex(&mut self.jobs, Deployment::job_key, old, new, JobIndex::change_deployment);
     }
 
     /// The number of variables encrypted with a root key.
-    pub(crate) fn variables_of(&self, key: &KeyId) -> usize {
+    pub(crate) fn variable_count(&self, key: &KeyId) -> usize {
         self.variables.count(key)
     }
 
     /// The total size of the encrypted items of all variables, in bytes.
-    pub(crate) fn sealed_bytes(&self) -> u64 {
+    pub(crate) fn encrypted_bytes(&self) -> u64 {
         self.variables.bytes()
     }
 
@@ -110,7 +110,7 @@ impl Index {
 }
 
 /// Applies a row change to the entry that the row belonged to and to the one that it belongs to now; only once if they are the same.
-fn shift<K: Ord + Clone, V: Derived, R>(
+fn reindex<K: Ord + Clone, V: IndexEntry, R>(
     map: &mut OrdMap<K, Arc<V>>,
     key: impl Fn(&R) -> K,
     old: Option<&R>,
@@ -120,29 +120,29 @@ fn shift<K: Ord + Clone, V: Derived, R>(
     let (from, to) = (old.map(&key), new.map(&key));
     if from == to {
         if let Some(key) = to {
-            edit(map, key, |of| change(of, old, new));
+            edit(map, key, |entry| change(entry, old, new));
         }
         return;
     }
     if let Some(key) = from {
-        edit(map, key, |of| change(of, old, None));
+        edit(map, key, |entry| change(entry, old, None));
     }
     if let Some(key) = to {
-        edit(map, key, |of| change(of, None, new));
+        edit(map, key, |entry| change(entry, None, new));
     }
 }
 
-fn edit<K: Ord + Clone, V: Derived>(map: &mut OrdMap<K, Arc<V>>, key: K, change: impl FnOnce(&mut V)) {
-    let Some(present) = map.get_mut(&key) else {
-        let mut made = V::default();
-        change(&mut made);
-        if !made.is_empty() {
-            map.insert(key, Arc::new(made));
+fn edit<K: Ord + Clone, V: IndexEntry>(map: &mut OrdMap<K, Arc<V>>, key: K, change: impl FnOnce(&mut V)) {
+    let Some(existing) = map.get_mut(&key) else {
+        let mut created = V::default();
+        change(&mut created);
+        if !created.is_empty() {
+            map.insert(key, Arc::new(created));
         }
         return;
     };
-    change(Arc::make_mut(present));
-    if present.is_empty() {
+    change(Arc::make_mut(existing));
+    if existing.is_empty() {
         map.remove(&key);
     }
 }

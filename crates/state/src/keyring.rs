@@ -27,9 +27,9 @@ pub const MAX_WRAPS: usize = 16;
 /// The maximum size of a wrapped copy, and of its KEK's name.
 pub const MAX_WRAP_BYTES: usize = 4096;
 /// The maximum number of encrypted CA keys, equal to the number of CAs that an agent trusts.
-pub const MAX_SEALED_AUTHORITIES: usize = 4;
+pub const MAX_ENCRYPTED_CAS: usize = 4;
 /// The maximum size of an encrypted CA key, and of its certificate.
-pub const MAX_AUTHORITY_BYTES: usize = 4096;
+pub const MAX_CA_BYTES: usize = 4096;
 
 /// The lifecycle state of a root key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +91,7 @@ impl WrappedKey {
 
 /// A cluster CA with its encrypted private key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SealedAuthority {
+pub struct EncryptedCa {
     /// The CA certificate, in DER.
     pub certificate: Vec<u8>,
     /// The private key (PKCS#8, DER), encrypted with the certificate's [`ca_key_context`].
@@ -99,7 +99,7 @@ pub struct SealedAuthority {
 }
 
 /// The associated data for encrypting a CA key, so that the ciphertext cannot be substituted for another.
-pub fn authority_context(certificate: &[u8]) -> Vec<u8> {
+pub fn ca_key_context(certificate: &[u8]) -> Vec<u8> {
     format!("floe authority key {}", fingerprint(certificate)).into_bytes()
 }
 
@@ -135,7 +135,7 @@ pub enum KeyringChange {
         force: bool,
     },
     /// Stores a CA's private key, encrypted with the active root key. Replaces any earlier copy.
-    SealAuthority(SealedAuthority),
+    SealAuthority(EncryptedCa),
     /// Gives the root key that encrypts it a signing key, unless it has one.
     AddSigningKey(SigningKey),
 }
@@ -241,23 +241,23 @@ impl State {
     }
 
     /// The CAs whose private keys are stored encrypted.
-    pub fn sealed_authorities(&self) -> impl Iterator<Item = &Arc<SealedAuthority>> {
+    pub fn encrypted_cas(&self) -> impl Iterator<Item = &Arc<EncryptedCa>> {
         self.sealed_authorities.values()
     }
 
     /// The encrypted CA with this DER certificate.
-    pub fn sealed_authority(&self, certificate: &[u8]) -> Option<&Arc<SealedAuthority>> {
+    pub fn encrypted_ca(&self, certificate: &[u8]) -> Option<&Arc<EncryptedCa>> {
         self.sealed_authorities.get(fingerprint(certificate).as_str())
     }
 
     /// The number of CA keys and variables encrypted with a root key.
-    pub fn sealed_with(&self, id: &KeyId) -> usize {
-        self.sealed_authorities().filter(|authority| authority.key.key == *id).count() + self.variables_sealed_with(id)
+    pub fn count_encrypted_with(&self, id: &KeyId) -> usize {
+        self.encrypted_cas().filter(|ca| ca.key.key == *id).count() + self.variables_encrypted_with(id)
     }
 }
 
 /// Whether the wrapped copies are within the count and size limits.
-pub(crate) fn fit(wraps: &[Wrapped]) -> bool {
+pub(crate) fn wraps_within_limits(wraps: &[Wrapped]) -> bool {
     wraps.len() <= MAX_WRAPS && wraps.iter().all(|wrap| wrap.bytes.len() <= MAX_WRAP_BYTES && wrap.kek.len() <= MAX_WRAP_BYTES)
 }
 
@@ -266,18 +266,18 @@ pub(crate) fn fit(wraps: &[Wrapped]) -> bool {
 ///
 /// # Errors
 /// If there would be too many keys, or a key exceeds the size limits.
-pub(crate) fn union(state: &State, backup: &State) -> Result<Rows<KeyId, Arc<WrappedKey>>, RestoreRefusal> {
+pub(crate) fn merge(state: &State, backup: &State) -> Result<Rows<KeyId, Arc<WrappedKey>>, RestoreRefusal> {
     let mut keys = state.root_keys.clone();
-    let mut is_active = state.active_root_key().is_some();
+    let mut has_active = state.active_root_key().is_some();
     // Active keys first, then newest first. If a backup has several active keys, only one stays active.
-    let mut come: Vec<&Arc<WrappedKey>> = backup.root_keys().filter(|key| state.root_key(&key.id).is_none()).collect();
-    come.sort_by_key(|key| std::cmp::Reverse((key.state == KeyState::Active, key.create_index)));
-    for key in come {
-        if !fit(&key.wraps) {
+    let mut incoming: Vec<&Arc<WrappedKey>> = backup.root_keys().filter(|key| state.root_key(&key.id).is_none()).collect();
+    incoming.sort_by_key(|key| std::cmp::Reverse((key.state == KeyState::Active, key.create_index)));
+    for key in incoming {
+        if !wraps_within_limits(&key.wraps) {
             return Err(RestoreRefusal::RootKeys);
         }
-        let state = if is_active { KeyState::Inactive } else { KeyState::Active };
-        is_active = true;
+        let state = if has_active { KeyState::Inactive } else { KeyState::Active };
+        has_active = true;
         keys.insert(key.id.clone(), Arc::new(WrappedKey { state, ..(**key).clone() }));
     }
     if keys.len() > MAX_ROOT_KEYS { Err(RestoreRefusal::RootKeys) } else { Ok(keys) }

@@ -46,7 +46,7 @@ pub mod acl;
 pub mod apply;
 pub mod archive;
 pub mod auth;
-pub mod authorities;
+pub mod ca;
 pub mod children;
 pub mod clock;
 pub mod command;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// A cluster that starts at this version leaves both decisions to the servers.
-const SERVERS_DECIDE: u32 = 14;
+const SERVER_CONTROLLED_NODES: u32 = 14;
 
 /// Marks a cluster that was upgraded from an older version, or restored from the snapshot of one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,12 +18,12 @@ pub(crate) struct LegacyNodeTrust {
 impl State {
     /// Whether the cluster predates the servers' control of names and ingress nodes. Its operator opts in with `server.ingress_nodes`.
     pub fn trusts_nodes_by_default(&self) -> bool {
-        self.legacy_node_trust.is_some() || (1..SERVERS_DECIDE).contains(&self.cluster_version)
+        self.legacy_node_trust.is_some() || (1..SERVER_CONTROLLED_NODES).contains(&self.cluster_version)
     }
 
     /// Keeps the behaviour of a state that was at version `before`. A new cluster is at version 0.
-    pub(crate) fn keep_trusting_nodes(&mut self, before: u32, now: Timestamp) {
-        if (1..SERVERS_DECIDE).contains(&before) && self.cluster_version >= SERVERS_DECIDE {
+    pub(crate) fn preserve_node_trust(&mut self, before: u32, now: Timestamp) {
+        if (1..SERVER_CONTROLLED_NODES).contains(&before) && self.cluster_version >= SERVER_CONTROLLED_NODES {
             self.legacy_node_trust = Some(Arc::new(LegacyNodeTrust { since: now }));
         }
     }
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
     use crate::{Command, Entry, Stamp};
 
-    fn through(versions: &[u32]) -> State {
+    fn upgraded_through(versions: &[u32]) -> State {
         let mut state = State::default();
         for version in versions {
             state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command: Command::SetClusterVersion { version: *version } });
@@ -45,9 +45,9 @@ mod tests {
 
     #[test]
     fn only_a_cluster_from_before_version_14_trusts_its_nodes() {
-        let old = through(&[12, 13]);
+        let old = upgraded_through(&[12, 13]);
         assert!(old.trusts_nodes_by_default() && old.legacy_node_trust.is_none(), "older servers must compute the same state");
-        assert!(through(&[13, 14]).trusts_nodes_by_default() && through(&[12, 14, 14]).trusts_nodes_by_default());
-        assert!(!through(&[14]).trusts_nodes_by_default() && !through(&[14, 14]).trusts_nodes_by_default());
+        assert!(upgraded_through(&[13, 14]).trusts_nodes_by_default() && upgraded_through(&[12, 14, 14]).trusts_nodes_by_default());
+        assert!(!upgraded_through(&[14]).trusts_nodes_by_default() && !upgraded_through(&[14, 14]).trusts_nodes_by_default());
     }
 }

@@ -12,17 +12,17 @@ use std::fmt::Error;
 
 /// Appends the value with all its fields.
 pub(crate) fn pack(value: &(impl Serialize + ?Sized), into: &mut Vec<u8>) {
-    write(value, Packer { into, is_lean: false, without: "" });
+    write(value, Packer { into, is_compact: false, skip_field: "" });
 }
 
 /// Appends the value, omitting empty fields and fields named `skip_field`. Only for the model's `wire!` types, in which every omitted value
 /// is the field's default.
-pub(crate) fn pack_lean(value: &(impl Serialize + ?Sized), without: &'static str, into: &mut Vec<u8>) {
-    write(value, Packer { into, is_lean: true, without });
+pub(crate) fn pack_compact(value: &(impl Serialize + ?Sized), skip_field: &'static str, into: &mut Vec<u8>) {
+    write(value, Packer { into, is_compact: true, skip_field });
 }
 
 /// Appends the header of an array with `count` elements.
-pub(crate) fn pack_list(count: usize, into: &mut Vec<u8>) {
+pub(crate) fn pack_array_header(count: usize, into: &mut Vec<u8>) {
     put_count(into, ARRAY, count);
 }
 
@@ -32,12 +32,12 @@ fn write(value: &(impl Serialize + ?Sized), mut packer: Packer<'_>) {
 
 struct Packer<'a> {
     into: &'a mut Vec<u8>,
-    is_lean: bool,
-    without: &'static str,
+    is_compact: bool,
+    skip_field: &'static str,
 }
 
 /// Whether the value is nil, zero or empty, so that a compact row can omit it.
-type IsNothing = bool;
+type IsEmpty = bool;
 
 /// The markers of a container type: the fix form (count below 16), and the forms with a 16-bit and a 32-bit count.
 type Container = (u8, u8, u8);
@@ -50,11 +50,11 @@ fn put<const N: usize>(into: &mut Vec<u8>, marker: u8, number: [u8; N]) {
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "each branch says that it fits")]
-fn put_count(into: &mut Vec<u8>, (few, some, many): Container, count: usize) {
+fn put_count(into: &mut Vec<u8>, (fix, marker16, marker32): Container, count: usize) {
     match count {
-        0..16 => into.push(few | count as u8),
-        16..0x1_0000 => put(into, some, (count as u16).to_be_bytes()),
-        _ => put(into, many, (count as u32).to_be_bytes()),
+        0..16 => into.push(fix | count as u8),
+        16..0x1_0000 => put(into, marker16, (count as u16).to_be_bytes()),
+        _ => put(into, marker32, (count as u32).to_be_bytes()),
     }
 }
 
@@ -82,7 +82,7 @@ fn put_signed(into: &mut Vec<u8>, n: i64) {
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "each branch says that it fits")]
-fn put_text(into: &mut Vec<u8>, text: &str) {
+fn put_str(into: &mut Vec<u8>, text: &str) {
     match text.len() {
         length @ 0..32 => into.push(0xa0 | length as u8),
         length @ 32..0x100 => put(into, 0xd9, [length as u8]),
@@ -103,27 +103,27 @@ fn put_bytes(into: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Serializes the elements of an array, map or struct.
-struct Inside<'a, 'b> {
+struct Compound<'a, 'b> {
     packer: &'a mut Packer<'b>,
     /// Where to insert the header, if the count is only known at the end.
-    counted_at: Option<(usize, Container)>,
+    deferred_header: Option<(usize, Container)>,
     count: usize,
 }
 
-impl Inside<'_, '_> {
+impl Compound<'_, '_> {
     fn value(&mut self, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
         self.count += 1;
         value.serialize(&mut *self.packer).map(drop)
     }
 
     fn field(&mut self, name: &'static str, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        let is_lean = self.packer.is_lean;
-        if is_lean && name == self.packer.without {
+        let is_compact = self.packer.is_compact;
+        if is_compact && name == self.packer.skip_field {
             return Ok(());
         }
         let before = self.packer.into.len();
-        put_text(self.packer.into, name);
-        if value.serialize(&mut *self.packer)? && is_lean {
+        put_str(self.packer.into, name);
+        if value.serialize(&mut *self.packer)? && is_compact {
             self.packer.into.truncate(before);
         } else {
             self.count += 1;
@@ -131,46 +131,46 @@ impl Inside<'_, '_> {
         Ok(())
     }
 
-    fn close(self) -> Result<IsNothing, Error> {
-        if let Some((at, container)) = self.counted_at {
+    fn close(self) -> Result<IsEmpty, Error> {
+        if let Some((at, container)) = self.deferred_header {
             let end = self.packer.into.len();
             put_count(self.packer.into, container, self.count);
-            let taken = self.packer.into.len() - end;
-            self.packer.into.get_mut(at..).unwrap_or_default().rotate_right(taken);
+            let header_len = self.packer.into.len() - end;
+            self.packer.into.get_mut(at..).unwrap_or_default().rotate_right(header_len);
         }
         Ok(self.count == 0)
     }
 }
 
 /// Serializes the fields of a tuple or struct variant. None are omitted.
-struct Variant<'a, 'b>(Inside<'a, 'b>);
+struct Variant<'a, 'b>(Compound<'a, 'b>);
 
-macro_rules! inside {
+macro_rules! impl_compound {
     ($($kind:ident for $of:ident: $method:ident($($name:ident)?) => $does:ident),*) => {$(
         impl $kind for $of<'_, '_> {
-            type Ok = IsNothing;
+            type Ok = IsEmpty;
             type Error = Error;
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Result<(), Error> {
                 self.$does($($name,)? value)
             }
-            fn end(self) -> Result<IsNothing, Error> {
+            fn end(self) -> Result<IsEmpty, Error> {
                 self.close()
             }
         }
     )*};
 }
 
-inside!(
-    SerializeSeq for Inside: serialize_element() => value,
-    SerializeTuple for Inside: serialize_element() => value,
-    SerializeTupleStruct for Inside: serialize_field() => value,
-    SerializeStruct for Inside: serialize_field(name) => field,
+impl_compound!(
+    SerializeSeq for Compound: serialize_element() => value,
+    SerializeTuple for Compound: serialize_element() => value,
+    SerializeTupleStruct for Compound: serialize_field() => value,
+    SerializeStruct for Compound: serialize_field(name) => field,
     SerializeTupleVariant for Variant: serialize_field() => value,
     SerializeStructVariant for Variant: serialize_field(name) => field
 );
 
-impl SerializeMap for Inside<'_, '_> {
-    type Ok = IsNothing;
+impl SerializeMap for Compound<'_, '_> {
+    type Ok = IsEmpty;
     type Error = Error;
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         key.serialize(&mut *self.packer).map(drop)
@@ -178,7 +178,7 @@ impl SerializeMap for Inside<'_, '_> {
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         self.value(value)
     }
-    fn end(self) -> Result<IsNothing, Error> {
+    fn end(self) -> Result<IsEmpty, Error> {
         self.close()
     }
 }
@@ -188,34 +188,34 @@ impl Variant<'_, '_> {
         self.0.value(value)
     }
     fn field(&mut self, name: &'static str, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        put_text(self.0.packer.into, name);
+        put_str(self.0.packer.into, name);
         self.0.value(value)
     }
-    fn close(self) -> Result<IsNothing, Error> {
+    fn close(self) -> Result<IsEmpty, Error> {
         self.0.close().map(|_| false)
     }
 }
 
 impl<'a, 'b> Packer<'b> {
     /// Starts an array or map. `count` is its length, if known.
-    fn open(&'a mut self, container: Container, count: Option<usize>) -> Inside<'a, 'b> {
-        let counted_at = count.is_none().then_some((self.into.len(), container));
+    fn open(&'a mut self, container: Container, count: Option<usize>) -> Compound<'a, 'b> {
+        let deferred_header = count.is_none().then_some((self.into.len(), container));
         if let Some(count) = count {
             put_count(self.into, container, count);
         }
-        Inside { packer: self, counted_at, count: 0 }
+        Compound { packer: self, deferred_header, count: 0 }
     }
 
     /// Starts an enum variant, which is encoded as a map with one entry.
     fn variant(&mut self, variant: &str) {
         put_count(self.into, MAP, 1);
-        put_text(self.into, variant);
+        put_str(self.into, variant);
     }
 }
 
 macro_rules! numbers {
     ($($method:ident $from:ty => $put:ident),*) => {$(
-        fn $method(self, n: $from) -> Result<IsNothing, Error> {
+        fn $method(self, n: $from) -> Result<IsEmpty, Error> {
             $put(self.into, n.into());
             Ok(n == 0)
         }
@@ -223,14 +223,14 @@ macro_rules! numbers {
 }
 
 impl<'a, 'b> Serializer for &'a mut Packer<'b> {
-    type Ok = IsNothing;
+    type Ok = IsEmpty;
     type Error = Error;
-    type SerializeSeq = Inside<'a, 'b>;
-    type SerializeTuple = Inside<'a, 'b>;
-    type SerializeTupleStruct = Inside<'a, 'b>;
+    type SerializeSeq = Compound<'a, 'b>;
+    type SerializeTuple = Compound<'a, 'b>;
+    type SerializeTupleStruct = Compound<'a, 'b>;
     type SerializeTupleVariant = Variant<'a, 'b>;
-    type SerializeMap = Inside<'a, 'b>;
-    type SerializeStruct = Inside<'a, 'b>;
+    type SerializeMap = Compound<'a, 'b>;
+    type SerializeStruct = Compound<'a, 'b>;
     type SerializeStructVariant = Variant<'a, 'b>;
 
     numbers!(
@@ -241,57 +241,57 @@ impl<'a, 'b> Serializer for &'a mut Packer<'b> {
     fn is_human_readable(&self) -> bool {
         false
     }
-    fn serialize_bool(self, v: bool) -> Result<IsNothing, Error> {
+    fn serialize_bool(self, v: bool) -> Result<IsEmpty, Error> {
         self.into.push(if v { 0xc3 } else { 0xc2 });
         Ok(!v)
     }
-    fn serialize_i128(self, n: i128) -> Result<IsNothing, Error> {
+    fn serialize_i128(self, n: i128) -> Result<IsEmpty, Error> {
         self.serialize_bytes(&n.to_be_bytes())
     }
-    fn serialize_u128(self, n: u128) -> Result<IsNothing, Error> {
+    fn serialize_u128(self, n: u128) -> Result<IsEmpty, Error> {
         self.serialize_bytes(&n.to_be_bytes())
     }
-    fn serialize_f32(self, n: f32) -> Result<IsNothing, Error> {
+    fn serialize_f32(self, n: f32) -> Result<IsEmpty, Error> {
         put(self.into, 0xca, n.to_be_bytes());
         Ok(n.to_bits() == 0)
     }
-    fn serialize_f64(self, n: f64) -> Result<IsNothing, Error> {
+    fn serialize_f64(self, n: f64) -> Result<IsEmpty, Error> {
         put(self.into, 0xcb, n.to_be_bytes());
         Ok(n.to_bits() == 0)
     }
-    fn serialize_char(self, c: char) -> Result<IsNothing, Error> {
-        put_text(self.into, c.encode_utf8(&mut [0; 4]));
+    fn serialize_char(self, c: char) -> Result<IsEmpty, Error> {
+        put_str(self.into, c.encode_utf8(&mut [0; 4]));
         Ok(false)
     }
-    fn serialize_str(self, text: &str) -> Result<IsNothing, Error> {
-        put_text(self.into, text);
+    fn serialize_str(self, text: &str) -> Result<IsEmpty, Error> {
+        put_str(self.into, text);
         Ok(text.is_empty())
     }
-    fn serialize_bytes(self, bytes: &[u8]) -> Result<IsNothing, Error> {
+    fn serialize_bytes(self, bytes: &[u8]) -> Result<IsEmpty, Error> {
         put_bytes(self.into, bytes);
         Ok(false)
     }
-    fn serialize_none(self) -> Result<IsNothing, Error> {
+    fn serialize_none(self) -> Result<IsEmpty, Error> {
         self.serialize_unit()
     }
     /// Never empty: `Some(0)` differs from `None`.
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<IsNothing, Error> {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<IsEmpty, Error> {
         value.serialize(self).map(|_| false)
     }
-    fn serialize_unit(self) -> Result<IsNothing, Error> {
+    fn serialize_unit(self) -> Result<IsEmpty, Error> {
         self.into.push(0xc0);
         Ok(true)
     }
-    fn serialize_unit_struct(self, _name: &'static str) -> Result<IsNothing, Error> {
+    fn serialize_unit_struct(self, _name: &'static str) -> Result<IsEmpty, Error> {
         put_count(self.into, ARRAY, 0);
         Ok(false)
     }
     /// A unit variant is encoded as its name. It is never omitted, because the default variant is not known here.
-    fn serialize_unit_variant(self, _name: &'static str, _index: u32, variant: &'static str) -> Result<IsNothing, Error> {
-        put_text(self.into, variant);
+    fn serialize_unit_variant(self, _name: &'static str, _index: u32, variant: &'static str) -> Result<IsEmpty, Error> {
+        put_str(self.into, variant);
         Ok(false)
     }
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _name: &'static str, value: &T) -> Result<IsNothing, Error> {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _name: &'static str, value: &T) -> Result<IsEmpty, Error> {
         value.serialize(self)
     }
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -300,17 +300,17 @@ impl<'a, 'b> Serializer for &'a mut Packer<'b> {
         _index: u32,
         variant: &'static str,
         value: &T,
-    ) -> Result<IsNothing, Error> {
+    ) -> Result<IsEmpty, Error> {
         self.variant(variant);
         value.serialize(self).map(|_| false)
     }
-    fn serialize_seq(self, count: Option<usize>) -> Result<Inside<'a, 'b>, Error> {
+    fn serialize_seq(self, count: Option<usize>) -> Result<Compound<'a, 'b>, Error> {
         Ok(self.open(ARRAY, count))
     }
-    fn serialize_tuple(self, count: usize) -> Result<Inside<'a, 'b>, Error> {
+    fn serialize_tuple(self, count: usize) -> Result<Compound<'a, 'b>, Error> {
         Ok(self.open(ARRAY, Some(count)))
     }
-    fn serialize_tuple_struct(self, _name: &'static str, count: usize) -> Result<Inside<'a, 'b>, Error> {
+    fn serialize_tuple_struct(self, _name: &'static str, count: usize) -> Result<Compound<'a, 'b>, Error> {
         Ok(self.open(ARRAY, Some(count)))
     }
     fn serialize_tuple_variant(
@@ -323,11 +323,11 @@ impl<'a, 'b> Serializer for &'a mut Packer<'b> {
         self.variant(variant);
         Ok(Variant(self.open(ARRAY, Some(count))))
     }
-    fn serialize_map(self, count: Option<usize>) -> Result<Inside<'a, 'b>, Error> {
+    fn serialize_map(self, count: Option<usize>) -> Result<Compound<'a, 'b>, Error> {
         Ok(self.open(MAP, count))
     }
-    fn serialize_struct(self, _name: &'static str, count: usize) -> Result<Inside<'a, 'b>, Error> {
-        let is_known = !self.is_lean;
+    fn serialize_struct(self, _name: &'static str, count: usize) -> Result<Compound<'a, 'b>, Error> {
+        let is_known = !self.is_compact;
         Ok(self.open(MAP, is_known.then_some(count)))
     }
     fn serialize_struct_variant(
@@ -353,7 +353,7 @@ mod tests {
     /// Covers the types of serde's data model.
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
     #[serde(default)]
-    struct All {
+    struct AllTypes {
         truth: bool,
         small: (i8, i16, i32, u8, u16, u32),
         signed: i64,
@@ -365,10 +365,10 @@ mod tests {
         text: String,
         maybe: Option<u64>,
         unit: (),
-        list: Vec<All>,
+        list: Vec<AllTypes>,
         map: BTreeMap<String, i64>,
         kinds: Vec<Kind>,
-        inner: Option<Box<All>>,
+        inner: Option<Box<AllTypes>>,
         left: String,
     }
 
@@ -380,20 +380,20 @@ mod tests {
         Named { zero: u8, text: String },
     }
 
-    fn whole(value: &impl Serialize) -> Vec<u8> {
+    fn packed(value: &impl Serialize) -> Vec<u8> {
         let mut bytes = Vec::new();
         pack(value, &mut bytes);
         bytes
     }
 
-    fn theirs(value: &impl Serialize) -> Vec<u8> {
+    fn packed_by_rmp(value: &impl Serialize) -> Vec<u8> {
         rmp_serde::to_vec_named(value).unwrap()
     }
 
-    fn all(n: i64, text: &str, depth: u8) -> All {
+    fn all(n: i64, text: &str, depth: u8) -> AllTypes {
         let kinds = || vec![Kind::Unit, Kind::New(0), Kind::Pair(0, text.to_owned()), Kind::Named { zero: 0, text: String::new() }];
         let times = usize::try_from(n.rem_euclid(20)).unwrap();
-        All {
+        AllTypes {
             truth: n % 2 == 0,
             small: (n.rem_euclid(127) as i8, 0, -1, 200, 300, 70_000),
             signed: n,
@@ -403,43 +403,43 @@ mod tests {
             letter: 'ä',
             text: text.repeat(times),
             maybe: (n % 3 == 0).then_some(0),
-            list: if depth > 0 { vec![all(n / 2, text, depth - 1), All::default()] } else { Vec::new() },
+            list: if depth > 0 { vec![all(n / 2, text, depth - 1), AllTypes::default()] } else { Vec::new() },
             map: (0..n.rem_euclid(20)).map(|i| (format!("{text}{i}"), i)).collect(),
             kinds: kinds(),
             inner: (depth > 0).then(Box::default),
-            ..All::default()
+            ..AllTypes::default()
         }
     }
 
     proptest! {
         #[test]
-        fn the_bytes_are_those_of_rmp_serde(n in any::<i64>(), shift in 0..64u32, text in ".{0,20}") {
+        fn output_matches_rmp_serde(n in any::<i64>(), shift in 0..64u32, text in ".{0,20}") {
             let value = all(n >> shift, &text, 2);
-            prop_assert_eq!(whole(&value), theirs(&value));
+            prop_assert_eq!(packed(&value), packed_by_rmp(&value));
         }
 
         #[test]
-        fn a_lean_value_is_read_as_the_whole(n in any::<i64>(), shift in 0..64u32, text in ".{0,20}") {
+        fn compact_value_round_trips(n in any::<i64>(), shift in 0..64u32, text in ".{0,20}") {
             let mut value = all(n >> shift, &text, 2);
             let mut bytes = Vec::new();
             value.left = "behind".to_owned();
-            pack_lean(&value, "left", &mut bytes);
+            pack_compact(&value, "left", &mut bytes);
             value.left.clear();
-            prop_assert!(bytes.len() < whole(&value).len());
-            prop_assert_eq!(rmp_serde::from_slice::<All>(&bytes).unwrap(), value);
+            prop_assert!(bytes.len() < packed(&value).len());
+            prop_assert_eq!(rmp_serde::from_slice::<AllTypes>(&bytes).unwrap(), value);
         }
     }
 
     #[test]
-    fn counts_and_lengths_are_written_as_rmp_serde_does() {
+    fn length_headers_match_rmp_serde() {
         for length in [0, 1, 15, 16, 31, 32, 255, 256, 65_535, 65_536] {
             let text = "x".repeat(length);
-            assert_eq!(whole(&text), theirs(&text));
-            assert_eq!(whole(&vec![(); length]), theirs(&vec![(); length]));
+            assert_eq!(packed(&text), packed_by_rmp(&text));
+            assert_eq!(packed(&vec![(); length]), packed_by_rmp(&vec![(); length]));
             let map: BTreeMap<usize, ()> = (0..length).map(|i| (i, ())).collect();
-            assert_eq!(whole(&map), theirs(&map));
-            let bytes = crate::restore::Piece::from(text.as_bytes());
-            assert_eq!(whole(&bytes), theirs(&bytes));
+            assert_eq!(packed(&map), packed_by_rmp(&map));
+            let bytes = crate::restore::ArchiveChunk::from(text.as_bytes());
+            assert_eq!(packed(&bytes), packed_by_rmp(&bytes));
         }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The maximum number of recorded writes.
 pub const MAX_REQUESTS: usize = 10_000;
 /// How long a write stays recorded.
-pub const REQUEST_KEPT: Nanos = Nanos::from_mins(60);
+pub const REQUEST_TTL: Nanos = Nanos::from_mins(60);
 /// The maximum size of a request ID.
 pub const MAX_REQUEST_ID_BYTES: usize = 128;
 
@@ -52,10 +52,10 @@ impl State {
     }
 
     /// Removes expired requests, then the oldest ones until there is capacity for one more.
-    pub(crate) fn forget_requests(&mut self, now: Timestamp) {
+    pub(crate) fn prune_requests(&mut self, now: Timestamp) {
         while let Some((index, id)) = self.request_order.get_min().cloned() {
-            let is_over = self.requests.get(&id).is_none_or(|r| r.at.plus(REQUEST_KEPT) <= now);
-            if !is_over && self.requests.len() < MAX_REQUESTS {
+            let is_expired = self.requests.get(&id).is_none_or(|r| r.at.plus(REQUEST_TTL) <= now);
+            if !is_expired && self.requests.len() < MAX_REQUESTS {
                 return;
             }
             self.request_order.remove(&index);

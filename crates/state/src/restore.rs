@@ -24,22 +24,22 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::{fmt, sync::Arc};
 
 /// The maximum chunk size. Several chunks fit into one replication RPC, between heartbeats.
-pub const PIECE_BYTES: usize = 512 << 10;
+pub const MAX_CHUNK_BYTES: usize = 512 << 10;
 /// How long staged chunks are kept after the last one arrived.
-pub const STAGING_KEPT: Nanos = Nanos::from_mins(10);
+pub const STAGING_TTL: Nanos = Nanos::from_mins(10);
 /// How far the index jumps in a restore. Clients of the source cluster have seen indexes beyond the backup's, for changes that are now
 /// lost. The gap covers hours at a thousand changes per second.
 pub const INDEX_GAP: u64 = 10_000_000;
 
 /// The cluster version from which a job is evaluated when one of its restored allocations turns out to be terminal, even if a later plan
 /// has updated that allocation in place.
-pub const ENDED_AFTER_A_PLAN: u32 = 4;
+pub const RESTORED_ALLOC_EVALS: u32 = 4;
 
 /// A chunk of an archive. Clones share the bytes.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Piece(Arc<[u8]>);
+pub struct ArchiveChunk(Arc<[u8]>);
 
-impl Piece {
+impl ArchiveChunk {
     /// The chunk's bytes.
     pub fn as_slice(&self) -> &[u8] {
         &self.0
@@ -49,34 +49,34 @@ impl Piece {
     }
 }
 
-impl From<&[u8]> for Piece {
+impl From<&[u8]> for ArchiveChunk {
     fn from(bytes: &[u8]) -> Self {
         Self(bytes.into())
     }
 }
 
-impl fmt::Debug for Piece {
+impl fmt::Debug for ArchiveChunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.0.len())
     }
 }
 
-impl Serialize for Piece {
+impl Serialize for ArchiveChunk {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         s.serialize_bytes(&self.0)
     }
 }
 
-impl<'de> Deserialize<'de> for Piece {
+impl<'de> Deserialize<'de> for ArchiveChunk {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         struct Bytes;
         impl de::Visitor<'_> for Bytes {
-            type Value = Piece;
+            type Value = ArchiveChunk;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("bytes")
             }
-            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Piece, E> {
-                Ok(Piece(bytes.into()))
+            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<ArchiveChunk, E> {
+                Ok(ArchiveChunk(bytes.into()))
             }
         }
         d.deserialize_bytes(Bytes)
@@ -93,7 +93,7 @@ pub struct StageRestore {
     /// The chunk's offset in the archive.
     pub at: u64,
     /// The chunk.
-    pub bytes: Piece,
+    pub bytes: ArchiveChunk,
 }
 
 /// See [`crate::Command::Restore`].
@@ -128,7 +128,7 @@ pub struct Restored {
 pub enum RestoreRefusal {
     /// The staged chunks have expired or were replaced by another restore.
     #[error(
-        "restore the snapshot: another restore began, or this one paused for longer than {STAGING_KEPT}; nothing was changed, start it again"
+        "restore the snapshot: another restore began, or this one paused for longer than {STAGING_TTL}; nothing was changed, start it again"
     )]
     Superseded,
     /// A chunk is missing or overlaps another.
@@ -220,7 +220,7 @@ pub(crate) struct Staging {
     pub(crate) total: u64,
     /// When the last chunk arrived.
     pub(crate) touched: Timestamp,
-    pieces: Vec<Piece>,
+    pieces: Vec<ArchiveChunk>,
 }
 
 impl Staging {
@@ -230,46 +230,46 @@ impl Staging {
 
     /// The number of bytes received.
     pub(crate) fn staged(&self) -> u64 {
-        self.pieces.iter().map(Piece::len).sum()
+        self.pieces.iter().map(ArchiveChunk::len).sum()
     }
 
     /// Whether no chunk has arrived for [`STAGING_TTL`].
     pub(crate) fn is_abandoned(&self, now: Timestamp) -> bool {
-        self.touched.plus(STAGING_KEPT) <= now
+        self.touched.plus(STAGING_TTL) <= now
     }
 
     /// Appends the next chunk. A duplicate is accepted but not stored again, since the response to the original may have been lost.
-    pub(crate) fn put(&mut self, at: u64, piece: &Piece, now: Timestamp) -> Result<(), RestoreRefusal> {
+    pub(crate) fn put(&mut self, offset: u64, chunk: &ArchiveChunk, now: Timestamp) -> Result<(), RestoreRefusal> {
         let staged = self.staged();
-        if at == staged {
-            let bytes = staged.saturating_add(piece.len());
+        if offset == staged {
+            let bytes = staged.saturating_add(chunk.len());
             if bytes > self.total {
                 return Err(RestoreRefusal::TooLarge { bytes, limit: self.total });
             }
-            self.pieces.push(piece.clone());
-        } else if !self.holds(at, piece) {
-            return Err(RestoreRefusal::OutOfOrder { at, staged });
+            self.pieces.push(chunk.clone());
+        } else if !self.contains(offset, chunk) {
+            return Err(RestoreRefusal::OutOfOrder { at: offset, staged });
         }
         self.touched = now;
         Ok(())
     }
 
-    fn holds(&self, at: u64, piece: &Piece) -> bool {
-        let mut begin = 0;
-        self.pieces.iter().any(|own| {
-            let is_same = begin == at && own == piece;
-            begin += own.len();
+    fn contains(&self, at: u64, chunk: &ArchiveChunk) -> bool {
+        let mut offset = 0;
+        self.pieces.iter().any(|staged| {
+            let is_same = offset == at && staged == chunk;
+            offset += staged.len();
             is_same
         })
     }
 
     /// Assembles the complete archive.
-    pub(crate) fn whole(&self) -> Result<Vec<u8>, RestoreRefusal> {
+    pub(crate) fn assemble(&self) -> Result<Vec<u8>, RestoreRefusal> {
         let (staged, total) = (self.staged(), self.total);
         if staged != total || total > MAX_ARCHIVE_BYTES as u64 {
             return Err(RestoreRefusal::Incomplete { staged, total });
         }
-        Ok(self.pieces.iter().map(Piece::as_slice).collect::<Vec<_>>().concat())
+        Ok(self.pieces.iter().map(ArchiveChunk::as_slice).collect::<Vec<_>>().concat())
     }
 }
 
@@ -285,8 +285,8 @@ impl State {
     }
 
     /// This state with its content replaced by the backup's.
-    pub(crate) fn with_content_of(&self, backup: State, wish: &Restore) -> Result<State, RestoreRefusal> {
-        let root_keys = keyring::union(self, &backup)?;
+    pub(crate) fn with_content_of(&self, backup: State, request: &Restore) -> Result<State, RestoreRefusal> {
+        let root_keys = keyring::merge(self, &backup)?;
         let index = self.index().max(backup.index()).saturating_add(INDEX_GAP);
         let mut refused_agents = self.refused_agents.clone();
         for id in backup.refused_agents.keys() {
@@ -296,7 +296,7 @@ impl State {
         for id in backup.refused_clients.keys() {
             refused_clients.insert(id.clone(), ());
         }
-        let restored = Restored { id: wish.id.clone(), index, digest: wish.digest };
+        let restored = Restored { id: request.id.clone(), index, digest: request.digest };
         Ok(State {
             log_index: self.log_index,
             offset: index - self.log_index,

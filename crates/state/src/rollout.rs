@@ -13,7 +13,7 @@ pub const ROLLOUTS: u32 = 13;
 pub const DEPLOYMENT_RETRIES: u32 = 14;
 /// The cluster version from which `depends_on` uses the target's current health, and interrupted or timed-out batch work does not count as
 /// done.
-pub const PRESENT_OUTCOMES: u32 = 14;
+pub const CURRENT_OUTCOMES: u32 = 14;
 /// The maximum number of tagged versions per job.
 pub const MAX_VERSION_TAGS: usize = 1_000;
 

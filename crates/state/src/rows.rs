@@ -2,10 +2,10 @@
 
 use crate::{
     digest::Digest,
-    encode::Spread,
+    encode::Executor,
     state::{ServiceKey, State},
     table::Rows,
-    unpack::{ROWS_AT_ONCE, in_turn},
+    unpack::{BATCH_ROWS, run_serially},
 };
 use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Node, NodeId, ServiceRegistration, Variable, VariableKey,
@@ -33,11 +33,11 @@ impl State {
 
     /// Returns whether the node existed.
     pub(crate) fn unset_node(&mut self, id: &NodeId) -> bool {
-        let was_there = self.nodes.remove(id).is_some();
-        if was_there {
+        let existed = self.nodes.remove(id).is_some();
+        if existed {
             self.derived.change_node(id, None);
         }
-        was_there
+        existed
     }
 
     /// Returns the previous row.
@@ -48,17 +48,17 @@ impl State {
     }
 
     /// Bulk-loads a snapshot's allocations, with their digests, into an empty table.
-    pub(crate) fn set_allocs(&mut self, allocs: Vec<(Arc<Allocation>, Digest)>, spread: Spread) {
+    pub(crate) fn set_allocs(&mut self, allocs: Vec<(Arc<Allocation>, Digest)>, executor: Executor) {
         if !allocs.is_sorted_by(|(a, _), (b, _)| a.id < b.id) {
             // Snapshots that we wrote have no duplicates. Other input might, and a replaced row must be removed from the derived index.
             allocs.into_iter().for_each(|(alloc, _)| drop(self.set_alloc(alloc)));
             return;
         }
-        let spread = if allocs.len() > ROWS_AT_ONCE { spread } else { in_turn };
+        let executor = if allocs.len() > BATCH_ROWS { executor } else { run_serially };
         let mut rows = Rows::default();
         let mut work = self.derived.add_allocs(&allocs);
         work.push(Box::new(|| allocs.iter().for_each(|(a, digest)| drop(rows.insert_hashed(a.id.clone(), a.clone(), *digest)))));
-        spread(work);
+        executor(work);
         self.allocs = rows;
     }
 

@@ -1,9 +1,9 @@
 //! Queries on the state.
 
 use crate::{
-    authorities::Authorities,
+    ca::CaState,
     fit::Usage,
-    tokens::{Founding, JoinToken},
+    tokens::{InitialServers, JoinToken},
 };
 use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration,
@@ -159,22 +159,22 @@ impl State {
     }
 
     /// Whether the server or client with this ID was permanently removed.
-    pub fn is_agent_refused(&self, id: &str) -> bool {
+    pub fn is_agent_revoked(&self, id: &str) -> bool {
         self.refused_agents.contains_key(id) || self.refused_clients.contains_key(id)
     }
 
     /// Whether the server with this ID was permanently removed.
-    pub fn is_server_refused(&self, id: &str) -> bool {
+    pub fn is_server_revoked(&self, id: &str) -> bool {
         self.refused_agents.contains_key(id)
     }
 
     /// The servers that bootstrapped the cluster together; `None` if a single server did.
-    pub fn founding(&self) -> Option<&Arc<Founding>> {
+    pub fn initial_servers(&self) -> Option<&Arc<InitialServers>> {
         self.founding.as_ref()
     }
 
     /// The cluster's CA state; `None` until the first rotation starts.
-    pub fn authorities(&self) -> Option<&Arc<Authorities>> {
+    pub fn ca_state(&self) -> Option<&Arc<CaState>> {
         self.authorities.as_ref()
     }
 
@@ -193,9 +193,11 @@ impl State {
             summary.summary.insert(group.name.clone(), TaskGroupSummary::default());
         }
         let Some(derived) = self.derived.job(key) else { return Some(summary) };
-        summary.modify_index = summary.modify_index.max(derived.last_change());
+        summary.modify_index = summary.modify_index.max(derived.max_modify_index());
         summary.summary.extend(derived.groups.iter().map(|(group, counts)| (group.to_string(), counts.clone())));
-        for (group, queued) in derived.newest_answer().and_then(|e| self.evals.get(e)).into_iter().flat_map(|e| &e.queued_allocations) {
+        for (group, queued) in
+            derived.latest_processed_eval().and_then(|e| self.evals.get(e)).into_iter().flat_map(|e| &e.queued_allocations)
+        {
             summary.summary.entry(group.clone()).or_default().queued = i64::try_from(*queued).unwrap_or(i64::MAX);
         }
         Some(summary)

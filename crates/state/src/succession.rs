@@ -6,17 +6,17 @@
 //!
 //! There is no timeout here: the replacement's node gives up on its own, which fails the replacement and ends the wait.
 
-use crate::{State, drain::is_due};
+use crate::{State, drain::is_past_deadline};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Allocation, Timestamp,
-    node::{FETCHES_FIRST, WITH_ARTIFACTS},
+    node::{PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS},
 };
 
 /// The cluster version from which an allocation keeps running, and keeps its services, while its successor is prefetching.
-pub const FETCHED_FIRST: u32 = 7;
+pub const PREFETCH: u32 = 7;
 
 /// The cluster version from which prefetching includes artifacts.
-pub const ARTIFACTS_FIRST: u32 = 9;
+pub const ARTIFACT_PREFETCH: u32 = 9;
 
 /// The maximum length of a followed chain of successors, each of which was replaced before it ran.
 pub(crate) const MAX_SUCCESSORS: usize = 32;
@@ -25,7 +25,7 @@ impl State {
     /// Whether a stopped allocation should keep running because its replacement is still prefetching.
     pub fn awaits_successor(&self, alloc: &Allocation) -> bool {
         let is_replaced = alloc.desired_status == AllocDesiredStatus::Stop && alloc.preempted_by_allocation.is_empty();
-        if self.cluster_version() < FETCHED_FIRST || !is_replaced || alloc.client_status != AllocClientStatus::Running {
+        if self.cluster_version() < PREFETCH || !is_replaced || alloc.client_status != AllocClientStatus::Running {
             return false;
         }
         let mut newest = alloc;
@@ -39,20 +39,23 @@ impl State {
     }
 
     /// Like [`State::awaits_successor`], but a drain deadline ends the wait. Used when sending allocations to the node.
-    pub fn may_run_on(&self, alloc: &Allocation, now: Timestamp) -> bool {
+    pub fn may_keep_running(&self, alloc: &Allocation, now: Timestamp) -> bool {
         let drain = || self.node(&alloc.node_id)?.drain_strategy.as_ref();
-        self.awaits_successor(alloc) && !drain().is_some_and(|drain| is_due(drain, now))
+        self.awaits_successor(alloc) && !drain().is_some_and(|drain| is_past_deadline(drain, now))
     }
 
     /// The allocation whose data this one inherits: the nearest predecessor that did not end before it was prepared.
-    pub fn data_giver(&self, alloc: &Allocation) -> Option<&Allocation> {
-        let line = std::iter::successors(self.alloc(&alloc.previous_allocation), |later| self.alloc(&later.previous_allocation));
-        line.take(MAX_SUCCESSORS).find(|earlier| earlier.was_prepared() || !earlier.client_status.is_terminal()).map(|found| &**found)
+    pub fn data_source(&self, alloc: &Allocation) -> Option<&Allocation> {
+        let predecessors = std::iter::successors(self.alloc(&alloc.previous_allocation), |later| self.alloc(&later.previous_allocation));
+        predecessors
+            .take(MAX_SUCCESSORS)
+            .find(|earlier| earlier.was_prepared() || !earlier.client_status.is_terminal())
+            .map(|found| &**found)
     }
 
     /// Whether the allocation holds a sticky disk, or links to one, that is still needed: no successor has taken over the data, and the job
     /// is not stopped.
-    pub fn is_data_awaited(&self, alloc: &Allocation) -> bool {
+    pub fn is_data_needed(&self, alloc: &Allocation) -> bool {
         let job = self.job(&alloc.job_key()).filter(|job| !job.stop && !job.job_type.is_batch());
         let is_sticky = job.and_then(|job| job.group(&alloc.task_group)?.ephemeral_disk.as_ref()?.sticky) == Some(true);
         let later = std::iter::successors(self.alloc(&alloc.next_allocation), |earlier| self.alloc(&earlier.next_allocation));
@@ -63,9 +66,9 @@ impl State {
     }
 
     fn is_fetching(&self, alloc: &Allocation) -> bool {
-        let is_wanted = alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status == AllocClientStatus::Pending;
-        let Some(tells) = self.node(&alloc.node_id).and_then(|node| node.attributes.get(FETCHES_FIRST)) else { return false };
-        let with_artifacts = self.cluster_version() >= ARTIFACTS_FIRST && tells == WITH_ARTIFACTS;
-        is_wanted && alloc.fetches_first(with_artifacts) && !alloc.has_fetched()
+        let is_pending = alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status == AllocClientStatus::Pending;
+        let Some(support) = self.node(&alloc.node_id).and_then(|node| node.attributes.get(PREFETCH_ATTRIBUTE)) else { return false };
+        let with_artifacts = self.cluster_version() >= ARTIFACT_PREFETCH && support == PREFETCH_WITH_ARTIFACTS;
+        is_pending && alloc.needs_prefetch(with_artifacts) && !alloc.has_fetched()
     }
 }

@@ -73,12 +73,12 @@ impl Row for Allocation {
             modify_time,
         } = self;
         let job = job.as_deref().map(|j| (j.key(), j.version, j.modify_index, j.job_modify_index));
-        let who = (id, namespace, eval_id, name, node_id, node_name, job_id, job, task_group);
-        let wanted = (desired_status, desired_description, desired_transition, preempted_allocations, preempted_by_allocation);
-        let found = (client_status, client_description, task_states, network_status);
+        let identity = (id, namespace, eval_id, name, node_id, node_name, job_id, job, task_group);
+        let desired = (desired_status, desired_description, desired_transition, preempted_allocations, preempted_by_allocation);
+        let reported = (client_status, client_description, task_states, network_status);
         let rollout = (deployment_id, deployment_status, followup_eval_id, previous_allocation, next_allocation, reschedule_tracker);
-        let changed = (create_index, modify_index, alloc_modify_index, create_time, modify_time);
-        let row = (key, who, allocated_resources, metrics, wanted, found, rollout, changed);
+        let indexes = (create_index, modify_index, alloc_modify_index, create_time, modify_time);
+        let row = (key, identity, allocated_resources, metrics, desired, reported, rollout, indexes);
         // Without values and checks the digest is the one that older servers compute.
         if service_values.is_empty() && checks.is_empty() { Digest::of(&row) } else { Digest::of(&(row, service_values, checks)) }
     }
@@ -100,8 +100,8 @@ struct Hashed<V> {
 
 /// Rows are compared by their digests.
 impl<V> PartialEq for Hashed<V> {
-    fn eq(&self, other: &Self) -> bool {
-        self.digest == other.digest
+    fn eq(&self, digest_after: &Self) -> bool {
+        self.digest == digest_after.digest
     }
 }
 
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_digest_is_the_sum_of_what_is_there() {
+    fn digest_tracks_inserts_and_removals() {
         let mut rows: Rows<String, ()> = Rows::default();
         assert_eq!(rows.insert("a".to_owned(), ()), None);
         let one = rows.digest();
@@ -208,36 +208,36 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn the_digest_does_not_tell_how_the_rows_came(steps in proptest::collection::vec((0..6u8, proptest::bool::ANY, 0..3u8), 0..40)) {
+        fn digest_is_independent_of_history(steps in proptest::collection::vec((0..6u8, proptest::bool::ANY, 0..3u8), 0..40)) {
             let row = |v: u8| Evaluation { job_id: v.to_string().as_str().into(), ..Evaluation::default() };
             let mut rows: Rows<u8, Evaluation> = Rows::default();
-            for (key, comes, value) in steps {
-                if comes { drop(rows.insert(key, row(value))) } else { drop(rows.remove(&key)) }
+            for (key, is_insert, value) in steps {
+                if is_insert { drop(rows.insert(key, row(value))) } else { drop(rows.remove(&key)) }
             }
-            let mut anew: Rows<u8, Evaluation> = Rows::default();
-            let mut left: Vec<_> = rows.iter().map(|(k, r)| (*k, r.clone())).collect();
-            left.reverse();
-            left.into_iter().for_each(|(k, r)| drop(anew.insert(k, r)));
-            assert_eq!(anew.digest(), rows.digest());
+            let mut rebuilt: Rows<u8, Evaluation> = Rows::default();
+            let mut remaining: Vec<_> = rows.iter().map(|(k, r)| (*k, r.clone())).collect();
+            remaining.reverse();
+            remaining.into_iter().for_each(|(k, r)| drop(rebuilt.insert(k, r)));
+            assert_eq!(rebuilt.digest(), rows.digest());
         }
     }
 
     #[test]
-    fn every_part_of_an_allocation_counts_and_the_job_by_what_names_it() {
+    fn alloc_digest_covers_its_fields_and_job_identity() {
         let digest = |a: &Allocation| a.digest(&a.id);
         let job = Job { id: "j".into(), version: 1, modify_index: 7, ..Job::default() };
-        let plain = Allocation { id: "a".into(), job: Some(Arc::new(job.clone())), ..Allocation::default() };
-        assert_eq!(digest(&plain), digest(&plain.clone()));
-        let other = |edit: &dyn Fn(&mut Allocation)| {
-            let mut alloc = plain.clone();
+        let base = Allocation { id: "a".into(), job: Some(Arc::new(job.clone())), ..Allocation::default() };
+        assert_eq!(digest(&base), digest(&base.clone()));
+        let digest_after = |edit: &dyn Fn(&mut Allocation)| {
+            let mut alloc = base.clone();
             edit(&mut alloc);
             digest(&alloc)
         };
-        assert_ne!(other(&|a| a.job = None), digest(&plain));
-        assert_ne!(other(&|a| a.job = Some(Arc::new(Job { version: 2, ..job.clone() }))), digest(&plain));
-        assert_ne!(other(&|a| a.job = Some(Arc::new(Job { modify_index: 8, ..job.clone() }))), digest(&plain));
-        assert_ne!(other(&|a| a.client_description = "x".to_owned()), digest(&plain));
-        assert_ne!(other(&|a| a.desired_description = "x".to_owned()), digest(&plain));
-        assert_ne!(other(&|a| a.modify_time = 1), digest(&plain));
+        assert_ne!(digest_after(&|a| a.job = None), digest(&base));
+        assert_ne!(digest_after(&|a| a.job = Some(Arc::new(Job { version: 2, ..job.clone() }))), digest(&base));
+        assert_ne!(digest_after(&|a| a.job = Some(Arc::new(Job { modify_index: 8, ..job.clone() }))), digest(&base));
+        assert_ne!(digest_after(&|a| a.client_description = "x".to_owned()), digest(&base));
+        assert_ne!(digest_after(&|a| a.desired_description = "x".to_owned()), digest(&base));
+        assert_ne!(digest_after(&|a| a.modify_time = 1), digest(&base));
     }
 }

@@ -12,19 +12,19 @@
 use crate::{
     archive::redact::{self, clear, edit, keep, separately},
     auth::OneTimeToken,
-    authorities::Authorities,
+    ca::CaState,
     children::PeriodicLaunch,
     declare::tables,
     host_volumes::ClaimKey,
     index::Index,
-    keyring::{SealedAuthority, WrappedKey, fingerprint},
+    keyring::{EncryptedCa, WrappedKey, fingerprint},
     locks::Lock,
     node_trust::LegacyNodeTrust,
     requests::Request,
     restore::{Restored, Staging},
     state::ServiceKey,
     table::Rows,
-    tokens::{Founding, JoinToken},
+    tokens::{InitialServers, JoinToken},
 };
 use floe_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, JobKey, Namespace, Node, NodeId, ServiceRegistration, Variable,
@@ -136,12 +136,12 @@ tables! {
         refused_clients: Rows<String, ()>,
 
         #[table(since = 12, backup = Excluded, redact = clear)]
-        #[rows(Founding, key = |_| ())]
-        founding: Option<Arc<Founding>>,
+        #[rows(InitialServers, key = |_| ())]
+        founding: Option<Arc<InitialServers>>,
 
         #[table(since = 12, backup = Kept, redact = clear)]
-        #[rows(Authorities, key = |_| ())]
-        authorities: Option<Arc<Authorities>>,
+        #[rows(CaState, key = |_| ())]
+        authorities: Option<Arc<CaState>>,
 
         #[table(since = 12, backup = Replaced, redact = keep)]
         requests: Rows<String, Arc<Request>>,
@@ -151,8 +151,8 @@ tables! {
         root_keys: Rows<KeyId, Arc<WrappedKey>>,
 
         #[table(since = 12, backup = Kept, redact = clear)]
-        #[rows(SealedAuthority, key = |row| fingerprint(&row.certificate))]
-        sealed_authorities: Rows<String, Arc<SealedAuthority>>,
+        #[rows(EncryptedCa, key = |row| fingerprint(&row.certificate))]
+        sealed_authorities: Rows<String, Arc<EncryptedCa>>,
 
         #[table(since = 13, backup = Content, redact = keep)]
         #[topic(PeriodicLaunches, PeriodicLaunch(JobKey))]

@@ -88,9 +88,9 @@ impl State {
     /// All node pools by name: the stored ones, the built-in ones, and those that only nodes name.
     pub fn node_pools(&self) -> BTreeMap<&str, Arc<NodePool>> {
         let mut pools: BTreeMap<_, _> = self.node_pools.values().map(|pool| (pool.name.as_str(), pool.clone())).collect();
-        let of_nodes = self.nodes().map(|node| (node.node_pool.as_str(), "")).filter(|(name, _)| !name.is_empty());
+        let node_named = self.nodes().map(|node| (node.node_pool.as_str(), "")).filter(|(name, _)| !name.is_empty());
         for (name, description) in
-            [(ALL_NODE_POOL, "Every node"), (DEFAULT_NODE_POOL, "Nodes that name no pool")].into_iter().chain(of_nodes)
+            [(ALL_NODE_POOL, "Every node"), (DEFAULT_NODE_POOL, "Nodes that name no pool")].into_iter().chain(node_named)
         {
             let implicit = || Arc::new(NodePool { name: name.to_owned(), description: description.to_owned(), ..NodePool::default() });
             pools.entry(name).or_insert_with(implicit);

@@ -15,17 +15,17 @@ use std::collections::BTreeSet;
 pub const MAX_JOIN_TOKENS: usize = 1_000;
 
 /// The maximum size of the revocation list.
-pub const MAX_REFUSED_AGENTS: usize = 10_000;
+pub const MAX_REVOKED_AGENTS: usize = 10_000;
 
 /// The maximum number of servers that can bootstrap a cluster together.
-pub const MAX_FOUNDERS: usize = 7;
+pub const MAX_INITIAL_SERVERS: usize = 7;
 
 /// How long after bootstrap the initial servers can join without an operator's token.
-pub const FOUNDING_TIME: Nanos = Nanos::from_hours(24);
+pub const BOOTSTRAP_WINDOW: Nanos = Nanos::from_hours(24);
 
 /// The servers that bootstrapped the cluster together. They are admitted with their shared secret, each under its original ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founding {
+pub struct InitialServers {
     /// The server IDs, derived from their keys.
     pub founders: BTreeSet<String>,
     /// The end of the bootstrap window. A server that has not joined by then needs a token.
@@ -37,12 +37,12 @@ impl State {
     ///
     /// # Errors
     /// If it is not an initial server, the bootstrap window has closed, or it was revoked.
-    pub fn founder_until(&self, id: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
-        if self.is_agent_refused(id) {
+    pub fn bootstrap_deadline(&self, id: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
+        if self.is_agent_revoked(id) {
             return Err(Refusal::AgentRefused(id.to_owned()));
         }
-        let founding = self.founding.as_ref().filter(|founding| founding.founders.contains(id));
-        let until = founding.ok_or_else(|| Refusal::NotFounder(id.to_owned()))?.until;
+        let initial = self.founding.as_ref().filter(|initial| initial.founders.contains(id));
+        let until = initial.ok_or_else(|| Refusal::NotFounder(id.to_owned()))?.until;
         if until <= now { Err(Refusal::FoundingOver) } else { Ok(until) }
     }
 }

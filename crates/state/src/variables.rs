@@ -10,9 +10,9 @@ use std::sync::Arc;
 /// The maximum number of variables.
 pub const MAX_VARIABLES: usize = 65_536;
 /// The maximum encrypted size of one variable. It covers the worst-case JSON encoding of [`floe_model::variable::MAX_ITEMS_BYTES`].
-pub const MAX_SEALED_BYTES: usize = 512 << 10;
+pub const MAX_ENCRYPTED_BYTES: usize = 512 << 10;
 /// The maximum encrypted size of all variables together: 256 MiB. Every server holds them in memory.
-pub const MAX_ALL_SEALED_BYTES: u64 = 256 << 20;
+pub const MAX_TOTAL_ENCRYPTED_BYTES: u64 = 256 << 20;
 
 /// See [`crate::Command::Variable`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,12 +34,12 @@ pub enum VariableChange {
         check_index: Option<u64>,
     },
     /// Stores items that were re-encrypted with another root key. Variables that changed in the meantime are skipped.
-    Reseal(Vec<Resealed>),
+    Reseal(Vec<Reencrypted>),
 }
 
 /// A re-encrypted variable. See [`VariableChange::Reseal`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resealed {
+pub struct Reencrypted {
     /// The variable.
     pub key: VariableKey,
     /// The modify index that the proposer saw.
@@ -74,11 +74,11 @@ pub enum VariableRefusal {
     #[error("root key {0}, which encrypted the variable, no longer exists: try again")]
     NoSuchKey(KeyId),
     /// The variable exceeds [`MAX_ENCRYPTED_BYTES`].
-    #[error("the encrypted variable has {0} bytes, and at most {MAX_SEALED_BYTES} are allowed")]
+    #[error("the encrypted variable has {0} bytes, and at most {MAX_ENCRYPTED_BYTES} are allowed")]
     Large(usize),
     /// Variable storage is at its count or size limit.
     #[error(
-        "variable storage is full: the limits are {MAX_VARIABLES} variables and {MAX_ALL_SEALED_BYTES} bytes in total; purge some (floe \
+        "variable storage is full: the limits are {MAX_VARIABLES} variables and {MAX_TOTAL_ENCRYPTED_BYTES} bytes in total; purge some (floe \
          var purge)"
     )]
     NoRoom,
@@ -105,8 +105,8 @@ impl State {
     }
 
     /// The number of variables encrypted with a root key.
-    pub fn variables_sealed_with(&self, id: &KeyId) -> usize {
-        self.derived.variables_of(id)
+    pub fn variables_encrypted_with(&self, id: &KeyId) -> usize {
+        self.derived.variable_count(id)
     }
 
     /// All variables in order of namespace and path.

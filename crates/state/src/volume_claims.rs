@@ -5,7 +5,7 @@
 
 use crate::{
     State,
-    host_volumes::{ClaimKey, Seeker},
+    host_volumes::{ClaimKey, PendingAlloc},
 };
 use floe_model::{
     Allocation, JobKey, NodeId,
@@ -41,23 +41,25 @@ impl State {
     }
 
     /// The claimed volumes among those that `pending` writes.
-    pub fn data_locations(&self, who: Seeker<'_>) -> Vec<DataLocation<'_>> {
+    pub fn data_locations(&self, pending: PendingAlloc<'_>) -> Vec<DataLocation<'_>> {
         if self.cluster_version() < DATA_CLAIMS {
             return Vec::new();
         }
-        DataVolume::all(who.job, who.group, who.name).into_iter().filter_map(|volume| self.locate(who, volume)).collect()
+        DataVolume::all(pending.job, pending.group, pending.name).into_iter().filter_map(|volume| self.locate(pending, volume)).collect()
     }
 
-    fn locate(&self, who: Seeker<'_>, volume: DataVolume) -> Option<DataLocation<'_>> {
-        let job = who.job.key();
-        let own = self.volume_claims.get(&ClaimKey::for_volume(&job, who.name, &volume));
+    fn locate(&self, pending: PendingAlloc<'_>, volume: DataVolume) -> Option<DataLocation<'_>> {
+        let job = pending.job.key();
+        let own = self.volume_claims.get(&ClaimKey::for_volume(&job, pending.name, &volume));
         // A renamed group has new allocation names.
         let is_inherited = |claim: &&Arc<VolumeClaim>| {
-            who.job.group(&claim.task_group).is_none() && volume.matches(claim) && alloc_index(&claim.alloc_name) == alloc_index(who.name)
+            pending.job.group(&claim.task_group).is_none()
+                && volume.matches(claim)
+                && alloc_index(&claim.alloc_name) == alloc_index(pending.name)
         };
         let claim = own.or_else(|| self.claims_of_job(&job).filter(is_inherited).max_by_key(|claim| claim.modify_index))?;
         let node = self.host_volume(&claim.volume_id).map_or(&claim.node_id, |row| &row.node_id);
-        let must_stay = match volume.mobility(who.group) {
+        let must_stay = match volume.mobility(pending.group) {
             Mobility::Pinned => true,
             Mobility::OnNodeLoss => self.node(node).is_some_and(|node| !node.status.is_unreachable()),
             Mobility::Free => false,
@@ -68,7 +70,7 @@ impl State {
     /// Whether a claim keeps the replacement of `alloc` on its node.
     pub(crate) fn is_pinned(&self, alloc: &Allocation) -> bool {
         let Some(job) = self.job(&alloc.job_key()) else { return false };
-        let locations = job.group(&alloc.task_group).map(|group| self.data_locations(Seeker { job, group, name: &alloc.name }));
+        let locations = job.group(&alloc.task_group).map(|group| self.data_locations(PendingAlloc { job, group, name: &alloc.name }));
         locations.into_iter().flatten().any(|location| location.is_binding && *location.node == alloc.node_id)
     }
 }

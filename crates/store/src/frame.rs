@@ -20,7 +20,7 @@ pub(crate) fn checksum(key: &[u8], parts: &[&[u8]]) -> [u8; HEADER_BYTES] {
 }
 
 /// Prefixes the body with its checksum.
-pub(crate) fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
+pub(crate) fn encode(key: &[u8], body: &[u8]) -> Vec<u8> {
     let mut record = Vec::with_capacity(HEADER_BYTES + body.len());
     record.extend(checksum(key, &[body]));
     record.extend(body);
@@ -28,7 +28,7 @@ pub(crate) fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the body if its checksum matches.
-pub(crate) fn open<'a>(key: &[u8], record: &'a [u8]) -> Option<&'a [u8]> {
+pub(crate) fn decode<'a>(key: &[u8], record: &'a [u8]) -> Option<&'a [u8]> {
     let (sum, body) = record.split_first_chunk::<HEADER_BYTES>()?;
     (*sum == checksum(key, &[body])).then_some(body)
 }
@@ -39,17 +39,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_found() {
-        let record = seal(b"key", b"some body");
-        assert_eq!(open(b"key", &record), Some(b"some body".as_slice()));
-        assert_eq!(open(b"kez", &record), None);
+    fn bit_flips_and_truncation_are_detected() {
+        let record = encode(b"key", b"some body");
+        assert_eq!(decode(b"key", &record), Some(b"some body".as_slice()));
+        assert_eq!(decode(b"kez", &record), None);
         for bit in 0..record.len() * 8 {
             let mut bad = record.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(open(b"key", &bad), None, "bit {bit}");
+            assert_eq!(decode(b"key", &bad), None, "bit {bit}");
         }
         for end in 0..record.len() {
-            assert_eq!(open(b"key", &record[..end]), None, "cut at {end}");
+            assert_eq!(decode(b"key", &record[..end]), None, "cut at {end}");
         }
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! | module | holds | in the data directory |
 //! |---|---|---|
-//! | [`folder`] | [`DataFolder`]: the data directory, locked by one agent at a time | `lock` |
+//! | [`data_dir`] | [`DataDir`]: the data directory, locked by one agent at a time | `lock` |
 //! | [`log`] | [`LogStore`]: the Raft log, the vote, and the committed and purged positions | `server/raft.redb` |
 //! | [`snapshot`] | [`SnapshotStore`]: the two newest state snapshots | `server/snapshots/<index>-<term>.snap` |
 //! | [`local`] | [`LocalState`]: client state that persists across restarts | `client/state.redb` |
-//! | [`planted`] | injected bugs for testing the simulation | |
-//! | [`twin`] | an in-memory disk and directory with fault injection | |
+//! | [`injected`] | injected bugs for testing the simulation | |
+//! | [`fake_disk`] | an in-memory disk and directory with fault injection | |
 //!
 //! | thread | input | output |
 //! |---|---|---|
@@ -20,16 +20,16 @@
 //! - Votes, entries and snapshots are opaque to this crate.
 #![forbid(unsafe_code)]
 
-pub mod folder;
+pub mod data_dir;
+pub mod fake_disk;
 mod frame;
+pub mod injected;
 pub mod local;
 pub mod log;
 mod panics;
-pub mod planted;
 pub mod snapshot;
-pub mod twin;
 
-pub use folder::{DataFolder, FolderError};
+pub use data_dir::{DataDir, DataDirError};
 pub use local::{LocalError, LocalState};
 pub use log::{LogError, LogRecord, LogStore, Position};
 pub use snapshot::{SnapshotError, SnapshotFile, SnapshotId, SnapshotStore};
@@ -38,7 +38,7 @@ pub use snapshot::{SnapshotError, SnapshotFile, SnapshotId, SnapshotStore};
 pub type Cause = std::sync::Arc<dyn std::error::Error + Send + Sync>;
 
 /// The remedy for a corrupt server file.
-pub(crate) const SERVER_ADVICE: &str = "stop the agent and run `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to \
+pub(crate) const SERVER_RECOVERY_HINT: &str = "stop the agent and run `floe operator reset -data-dir DIR`, which keeps host volumes and shows how to \
                                         rejoin the cluster or restore a backup";
 
 /// redb's page cache size per file, in bytes. Its default of 1 GiB suits a database, but here all hot data is already in memory.

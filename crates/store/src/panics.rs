@@ -8,24 +8,24 @@ use std::{
 };
 
 thread_local! {
-    /// Whether [`caught`] will catch a panic on this thread, in which case the panic hook stays silent.
-    static CAUGHT: Cell<bool> = const { Cell::new(false) };
+    /// Whether [`catch_silently`] will catch a panic on this thread, in which case the panic hook stays silent.
+    static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs a closure on this thread. Returns `None` if it panicked.
-pub(crate) fn caught<T>(run: impl FnOnce() -> T) -> Option<T> {
+pub(crate) fn catch_silently<T>(run: impl FnOnce() -> T) -> Option<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let others = take_hook();
+        let previous_hook = take_hook();
         set_hook(Box::new(move |panic| {
-            if !CAUGHT.get() {
-                others(panic);
+            if !IS_CATCHING.get() {
+                previous_hook(panic);
             }
         }));
     });
-    let outer = CAUGHT.replace(true);
+    let outer = IS_CATCHING.replace(true);
     let result = catch_unwind(AssertUnwindSafe(run));
-    CAUGHT.set(outer);
+    IS_CATCHING.set(outer);
     result.ok()
 }
 
@@ -35,9 +35,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_is_none_and_the_next_call_works() {
-        assert_eq!(caught(|| -> u8 { panic!("this must not be printed") }), None);
-        assert_eq!(caught(|| caught(|| 7)), Some(Some(7)));
-        assert!(!CAUGHT.get());
+    fn panic_returns_none_and_later_calls_work() {
+        assert_eq!(catch_silently(|| -> u8 { panic!("this must not be printed") }), None);
+        assert_eq!(catch_silently(|| catch_silently(|| 7)), Some(Some(7)));
+        assert!(!IS_CATCHING.get());
     }
 }

@@ -40,24 +40,24 @@
 //! task is running, the group's `shutdown_delay` passes before the first stage. The allocation becomes failed or complete only when its
 //! last task is dead.
 
-mod end;
 mod health;
 mod order;
 mod recover;
+mod shutdown;
 
 use crate::{
     checks::{Check, CheckResult, Checks},
     events,
-    task::{Exit, RestartScope, TaskMachine, TaskStep},
+    task::{Exit, RestartScope, TaskAction, TaskMachine},
 };
-use end::{Cause, End};
 use floe_model::{
     AllocClientStatus, Allocation, Nanos, TaskEvent, TaskState, Timestamp,
     alloc::{AllocDeploymentStatus, INTERRUPTED, TIMED_OUT, TaskPhase, event},
     service::CheckStates,
 };
-use health::{Sight, Watch};
+use health::{HealthState, HealthTracker};
 use order::{Gate, Order, Tasks};
+use shutdown::{Cause, Shutdown};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// An event for the state machine.
@@ -68,19 +68,19 @@ pub enum Input {
     /// Preparation failed.
     PrepareFailed(String),
     /// A message from preparation, for the events of all tasks.
-    Noted(String),
+    SetupMessage(String),
     /// A service could not be registered in Consul. It is retried.
     RegistrationFailed(String),
     /// Images, packages and artifacts are prefetched, so the allocation that this one replaces may stop.
-    Fetched,
+    Prefetched,
     /// Prefetching for a task failed, and will be retried.
-    NotFetched {
+    PrefetchFailed {
         /// The task.
         task: String,
         /// The error message.
         error: String,
         /// Whether an artifact download failed, rather than an image or package.
-        downloads: bool,
+        is_artifact: bool,
     },
     /// A task's process has started.
     Started {
@@ -90,7 +90,7 @@ pub enum Input {
         at: Timestamp,
     },
     /// A driver's progress message about a starting task.
-    Told {
+    DriverMessage {
         /// The task.
         task: String,
         /// The message.
@@ -135,7 +135,7 @@ pub enum Input {
     },
     /// As [`Input::Restart`], without early deregistration or shutdown delay. It is for a task whose templates read services: tasks that list
     /// each other would otherwise restart each other without end.
-    RestartAtOnce {
+    RestartImmediately {
         /// The task.
         task: String,
         /// The reason, for the task's events.
@@ -181,7 +181,7 @@ pub enum Input {
         message: String,
     },
     /// A template's `change_script` succeeded.
-    ScriptEnded {
+    ScriptSucceeded {
         /// The task.
         task: String,
         /// A description of the outcome.
@@ -204,7 +204,7 @@ pub enum Input {
     /// Skip the shutdown delays, including the rest of one that has started.
     SkipShutdownDelay,
     /// No server has been reachable for the group's `stop_on_client_after`.
-    CutOff {
+    Disconnected {
         /// The value of `stop_on_client_after`.
         after: Nanos,
     },
@@ -232,11 +232,11 @@ pub enum Input {
 
 /// An action for the runner to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum Action {
     /// Start a task: render its templates, then run it.
     Start(String),
     /// Start a poststop task. The status must be persisted first, so that a restarted agent does not start the other tasks again.
-    StartAfterAll(String),
+    StartPoststop(String),
     /// Send a task its kill signal.
     Signal(String),
     /// Kill a task.
@@ -253,8 +253,8 @@ pub enum Step {
 enum Phase {
     Preparing,
     Running,
-    Ending,
-    Gone,
+    CleaningUp,
+    Finished,
 }
 
 /// The state machine of one allocation.
@@ -263,13 +263,13 @@ pub struct AllocMachine {
     phase: Phase,
     tasks: Tasks,
     order: Order,
-    end: Option<End>,
+    shutdown: Option<Shutdown>,
     shutdown_delay: Nanos,
     is_batch: bool,
     max_run: Option<Nanos>,
     /// When its first task started.
-    began: Option<Timestamp>,
-    watch: Option<Watch>,
+    started_at: Option<Timestamp>,
+    health_tracker: Option<HealthTracker>,
     checks: Checks,
     description: String,
 }
@@ -284,12 +284,12 @@ impl AllocMachine {
             phase: Phase::Preparing,
             tasks: group.into_iter().flat_map(|g| &g.tasks).filter_map(task).collect(),
             order: Order::of(group),
-            end: None,
+            shutdown: None,
             shutdown_delay: group.and_then(|g| g.shutdown_delay).unwrap_or_default(),
             max_run: group.and_then(|g| g.max_run_duration).filter(|m| *m > Nanos::ZERO),
             is_batch: alloc.job.as_ref().is_some_and(|job| job.job_type.is_batch()),
-            began: None,
-            watch: Watch::over(alloc, now),
+            started_at: None,
+            health_tracker: HealthTracker::new(alloc, now),
             checks: Checks::of(group),
             description: String::new(),
         }
@@ -300,8 +300,8 @@ impl AllocMachine {
         self.phase == Phase::Preparing
     }
     /// Whether the allocation is cleaned up and nothing is left to do.
-    pub fn is_gone(&self) -> bool {
-        self.phase == Phase::Gone
+    pub fn is_finished(&self) -> bool {
+        self.phase == Phase::Finished
     }
     /// Whether any task may have a process.
     pub fn may_have_processes(&self) -> bool {
@@ -317,8 +317,8 @@ impl AllocMachine {
     }
     /// Whether [`Input::RestartAll`] is accepted: not during shutdown, nor while a task is starting or stopping, which would break the
     /// order.
-    pub fn can_begin_again(&self) -> bool {
-        self.end.is_none() && self.tasks.values().all(|task| task.is_running() || !task.may_have_process())
+    pub fn can_restart_all(&self) -> bool {
+        self.shutdown.is_none() && self.tasks.values().all(|task| task.is_running() || !task.may_have_process())
     }
     /// A task's restart count, including a pending restart.
     pub fn restarts(&self, task: &str) -> u64 {
@@ -334,12 +334,12 @@ impl AllocMachine {
     }
     /// The allocation's health verdict, once it is decided.
     pub fn health(&self) -> Option<AllocDeploymentStatus> {
-        self.watch.as_ref()?.verdict()
+        self.health_tracker.as_ref()?.verdict()
     }
 
     /// Takes the checks from a copy of the group whose services are interpolated. Unchanged checks keep their results.
     pub fn set_checks(&mut self, group: &floe_model::TaskGroup) {
-        self.checks = self.checks.retuned(group);
+        self.checks = self.checks.updated(group);
     }
     /// Continues from the check statuses that an earlier agent reported.
     pub fn restore_checks(&mut self, saved: &CheckStates) {
@@ -350,8 +350,8 @@ impl AllocMachine {
         self.checks.states()
     }
     /// The checks that the runner should currently be running.
-    pub fn checks_to_make(&self) -> Vec<Arc<Check>> {
-        self.checks.results().map(|(check, _)| check).filter(|check| is_made(check, &self.order, &self.tasks)).cloned().collect()
+    pub fn active_checks(&self) -> Vec<Arc<Check>> {
+        self.checks.results().map(|(check, _)| check).filter(|check| is_active(check, &self.order, &self.tasks)).cloned().collect()
     }
     /// All checks with their latest results; `None` for a check that has not run since its task started.
     pub fn check_results(&self) -> impl Iterator<Item = (&Arc<Check>, Option<&CheckResult>)> {
@@ -363,7 +363,7 @@ impl AllocMachine {
     pub fn status(&self) -> (AllocClientStatus, String) {
         let any = |f: fn(&TaskMachine) -> bool| self.tasks.values().any(f);
         if any(|t| !t.is_dead()) {
-            let stopping = self.end.as_ref().map(|e| format!("Tasks are stopping: {}", e.cause.why()));
+            let stopping = self.shutdown.as_ref().map(|e| format!("Tasks are stopping: {}", e.cause.reason()));
             if any(|t| t.state().state == TaskPhase::Running) {
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| "Tasks are running".to_owned()));
             }
@@ -377,19 +377,19 @@ impl AllocMachine {
         if any(|t| t.state().events.iter().any(|e| e.details.contains_key(events::TIMEOUT_DETAIL))) {
             return (AllocClientStatus::Complete, TIMED_OUT.to_owned());
         }
-        match (self.failure(), self.end.as_ref().map(|end| &end.cause)) {
-            (Some(words), _) => (AllocClientStatus::Failed, words),
-            (None, Some(Cause::Stopped(why))) if self.is_batch && self.is_work_killed() => {
-                (AllocClientStatus::Complete, format!("{INTERRUPTED}: {why}"))
+        match (self.failure(), self.shutdown.as_ref().map(|shutdown| &shutdown.cause)) {
+            (Some(message), _) => (AllocClientStatus::Failed, message),
+            (None, Some(Cause::Stopped(reason))) if self.is_batch && self.was_main_task_killed() => {
+                (AllocClientStatus::Complete, format!("{INTERRUPTED}: {reason}"))
             }
             (None, _) => (AllocClientStatus::Complete, "All tasks have completed".to_owned()),
         }
     }
 
     /// Whether a main task was killed, other than because the group's leader exited. After an agent restart, only the events show that.
-    fn is_work_killed(&self) -> bool {
+    fn was_main_task_killed(&self) -> bool {
         let has = |task: &TaskMachine, kind: &str| task.state().events.iter().any(|e| e.event_type == kind);
-        self.order.work(&self.tasks).any(|(_, task)| has(task, event::KILLED) && !has(task, event::LEADER_DEAD))
+        self.order.main_tasks(&self.tasks).any(|(_, task)| has(task, event::KILLED) && !has(task, event::LEADER_DEAD))
     }
 
     /// Describes the first failure.
@@ -400,41 +400,41 @@ impl AllocMachine {
             return Some(self.description.clone());
         }
         let events = &task.state().events;
-        let kept_it = |e: &&TaskEvent| matches!(e.event_type.as_str(), event::DRIVER_FAILURE | event::ARTIFACT_DOWNLOAD_FAILED);
-        let last = events.iter().rev().find(|e| e.fails_task).or_else(|| events.iter().rev().find(kept_it));
-        let why = last.map(|e| format!(" ({})", e.display_message)).unwrap_or_default();
-        Some(format!("Failed tasks: {name}{why}"))
+        let is_start_error = |e: &&TaskEvent| matches!(e.event_type.as_str(), event::DRIVER_FAILURE | event::ARTIFACT_DOWNLOAD_FAILED);
+        let last = events.iter().rev().find(|e| e.fails_task).or_else(|| events.iter().rev().find(is_start_error));
+        let reason = last.map(|e| format!(" ({})", e.display_message)).unwrap_or_default();
+        Some(format!("Failed tasks: {name}{reason}"))
     }
 
     /// Handles an event and returns the resulting actions. `jitter` is a random number from 0 to 1000.
-    pub fn handle(&mut self, input: Input, now: Timestamp, jitter: u16) -> Vec<Step> {
+    pub fn handle(&mut self, input: Input, now: Timestamp, jitter: u16) -> Vec<Action> {
         let before = (self.status(), self.task_states(), self.health(), self.check_states());
-        let mut steps = self.take(input, now, jitter);
-        steps.extend(self.settle(now));
+        let mut actions = self.apply(input, now, jitter);
+        actions.extend(self.advance(now));
         if (self.status(), self.task_states(), self.health(), self.check_states()) != before {
-            steps.push(Step::Report);
+            actions.push(Action::Report);
         }
-        steps
+        actions
     }
 
-    fn take(&mut self, input: Input, now: Timestamp, jitter: u16) -> Vec<Step> {
+    fn apply(&mut self, input: Input, now: Timestamp, jitter: u16) -> Vec<Action> {
         match input {
             Input::Prepared if self.phase == Phase::Preparing => {
                 self.phase = Phase::Running;
                 for (name, task) in &mut self.tasks {
-                    let waits = self.order.waits_for(name).map(|what| format!("; waiting for {what}")).unwrap_or_default();
-                    task.note(events::setup(now, &format!("Directories and network are ready{waits}")));
+                    let suffix = self.order.waits_for(name).map(|dependency| format!("; waiting for {dependency}")).unwrap_or_default();
+                    task.add_event(events::setup(now, &format!("Directories and network are ready{suffix}")));
                 }
             }
             Input::Prepared => {}
-            Input::Noted(words) => self.tasks.values_mut().for_each(|task| task.note(events::setup(now, &words))),
+            Input::SetupMessage(text) => self.tasks.values_mut().for_each(|task| task.add_event(events::setup(now, &text))),
             Input::RegistrationFailed(message) => {
                 let running = self.tasks.values_mut().filter(|task| task.is_running());
-                running.for_each(|task| task.note(events::script_failed(now, &message, false)));
+                running.for_each(|task| task.add_event(events::script_failed(now, &message, false)));
             }
-            Input::Fetched => self.tasks.values_mut().for_each(|task| task.note(events::fetched(now))),
-            Input::NotFetched { task, error, downloads: true } => self.note(&task, events::download_failed(now, &error)),
-            Input::NotFetched { task, error, downloads: false } => self.note(&task, events::driver_failed(now, &error)),
+            Input::Prefetched => self.tasks.values_mut().for_each(|task| task.add_event(events::prefetched(now))),
+            Input::PrefetchFailed { task, error, is_artifact: true } => self.add_event(&task, events::download_failed(now, &error)),
+            Input::PrefetchFailed { task, error, is_artifact: false } => self.add_event(&task, events::driver_failed(now, &error)),
             Input::PrepareFailed(error) => {
                 for task in self.tasks.values_mut() {
                     task.setup_failed(&error, now);
@@ -442,209 +442,211 @@ impl AllocMachine {
                 self.description = error;
             }
             Input::Started { task, at } => {
-                self.began = self.began.or(Some(at));
-                return self.one(&task, |t| t.started(at));
+                self.started_at = self.started_at.or(Some(at));
+                return self.with_task(&task, |t| t.started(at));
             }
-            Input::Told { task, message } => return self.one(&task, |t| t.told(&message, now)),
+            Input::DriverMessage { task, message } => return self.with_task(&task, |t| t.driver_message(&message, now)),
             Input::StartFailed { task, error, fatal } => {
-                return self.ended(&task, now, |t| t.start_failed(events::driver_failed(now, &error), fatal, now, jitter));
+                return self.handle_exit(&task, now, |t| t.start_failed(events::driver_failed(now, &error), fatal, now, jitter));
             }
-            Input::Downloading { task } => self.note(&task, events::downloading_artifacts(now)),
+            Input::Downloading { task } => self.add_event(&task, events::downloading_artifacts(now)),
             Input::DownloadFailed { task, error, fatal } => {
-                return self.ended(&task, now, |t| t.start_failed(events::download_failed(now, &error), fatal, now, jitter));
+                return self.handle_exit(&task, now, |t| t.start_failed(events::download_failed(now, &error), fatal, now, jitter));
             }
-            Input::Exited { task, exit } => return self.ended(&task, now, |t| t.exited(&exit, now, jitter)),
-            Input::Restart { task, reason } if self.end.is_none() => {
-                return self.one(&task, |t| t.restart(&reason, RestartScope::Task, now));
+            Input::Exited { task, exit } => return self.handle_exit(&task, now, |t| t.exited(&exit, now, jitter)),
+            Input::Restart { task, reason } if self.shutdown.is_none() => {
+                return self.with_task(&task, |t| t.restart(&reason, RestartScope::Task, now));
             }
-            Input::RestartAtOnce { task, reason } if self.end.is_none() => {
-                return self.one(&task, |t| t.restart(&reason, RestartScope::Process, now));
+            Input::RestartImmediately { task, reason } if self.shutdown.is_none() => {
+                return self.with_task(&task, |t| t.restart(&reason, RestartScope::Process, now));
             }
-            Input::RestartTasks { tasks, reason } if self.end.is_none() => {
+            Input::RestartTasks { tasks, reason } if self.shutdown.is_none() => {
                 let scope = self.restart_scope(&tasks);
-                return tasks.iter().flat_map(|name| self.one(name, |t| t.restart(&reason, scope, now))).collect();
+                return tasks.iter().flat_map(|name| self.with_task(name, |t| t.restart(&reason, scope, now))).collect();
             }
-            Input::RestartAll(reason) if self.can_begin_again() => {
+            Input::RestartAll(reason) if self.can_restart_all() => {
                 let names: Vec<String> = self.tasks.keys().cloned().collect();
                 let scope = self.restart_scope(&names);
-                return names.iter().flat_map(|name| self.one(name, |t| t.restart_in_order(&reason, scope, now))).collect();
+                return names.iter().flat_map(|name| self.with_task(name, |t| t.restart_in_order(&reason, scope, now))).collect();
             }
-            Input::Restart { .. } | Input::RestartAtOnce { .. } | Input::RestartTasks { .. } | Input::RestartAll(_) => {}
-            Input::Checked { check, result } => return self.checked(&check, result, now),
-            Input::Signaled { task, signal, reason } => self.note(&task, events::signaling(now, &signal, &reason)),
-            Input::Token { task, message } => self.note(&task, events::token(now, &message)),
-            Input::Template { task, message } => self.note(&task, events::template(now, &message)),
-            Input::ScriptEnded { task, message } => self.note(&task, events::script_ended(now, &message)),
+            Input::Restart { .. } | Input::RestartImmediately { .. } | Input::RestartTasks { .. } | Input::RestartAll(_) => {}
+            Input::Checked { check, result } => return self.handle_check_result(&check, result, now),
+            Input::Signaled { task, signal, reason } => self.add_event(&task, events::signaling(now, &signal, &reason)),
+            Input::Token { task, message } => self.add_event(&task, events::token(now, &message)),
+            Input::Template { task, message } => self.add_event(&task, events::template(now, &message)),
+            Input::ScriptSucceeded { task, message } => self.add_event(&task, events::script_succeeded(now, &message)),
             Input::ScriptFailed { task, message, fatal: true } => {
-                let why = events::script_failed(now, &message, true);
-                return self.one(&task, |t| t.stop("a change_script failed", Some(why), now));
+                let event = events::script_failed(now, &message, true);
+                return self.with_task(&task, |t| t.stop("a change_script failed", Some(event), now));
             }
-            Input::ScriptFailed { task, message, fatal: false } => self.note(&task, events::script_failed(now, &message, false)),
-            Input::Stop { reason } => self.begin_end(Cause::Stopped(reason), now),
+            Input::ScriptFailed { task, message, fatal: false } => self.add_event(&task, events::script_failed(now, &message, false)),
+            Input::Stop { reason } => self.start_shutdown(Cause::Stopped(reason), now),
             Input::SkipShutdownDelay => return self.skip_shutdown_delay(now),
-            Input::CutOff { after } => self.begin_end(Cause::CutOff(after), now),
-            Input::DiskExceeded { used_mb, size_mb } => self.begin_end(Cause::DiskExceeded { used_mb, size_mb }, now),
-            Input::DiskPressure { used_mb, size_mb } => self.begin_end(Cause::DiskPressure { used_mb, size_mb }, now),
+            Input::Disconnected { after } => self.start_shutdown(Cause::Disconnected(after), now),
+            Input::DiskExceeded { used_mb, size_mb } => self.start_shutdown(Cause::DiskExceeded { used_mb, size_mb }, now),
+            Input::DiskPressure { used_mb, size_mb } => self.start_shutdown(Cause::DiskPressure { used_mb, size_mb }, now),
             Input::Updated(alloc) => self.update(&alloc, now),
-            Input::Cleaned if self.phase == Phase::Ending => self.phase = Phase::Gone,
+            Input::Cleaned if self.phase == Phase::CleaningUp => self.phase = Phase::Finished,
             Input::Cleaned => {}
             Input::Tick => {
                 // Check the time limit first, so that a timed-out task does not restart.
-                let mut steps = self.end_in_time(now);
+                let mut actions = self.enforce_max_run(now);
                 for (name, task) in &mut self.tasks {
-                    steps.extend(task.tick(now).into_iter().map(|s| lift(name, s)));
+                    actions.extend(task.tick(now).into_iter().map(|s| to_alloc_action(name, s)));
                 }
-                return steps;
+                return actions;
             }
         }
         Vec::new()
     }
 
     /// Whether all tasks that should be running are running, and the service checks pass.
-    pub fn is_well(&self) -> bool {
-        self.sight() == Sight::Well
+    pub fn is_healthy(&self) -> bool {
+        self.health_state() == HealthState::Healthy
     }
 
-    fn checked(&mut self, id: &str, result: CheckResult, now: Timestamp) -> Vec<Step> {
-        let Some(check) = self.checks_to_make().into_iter().find(|c| c.id == id) else { return Vec::new() };
-        let checked: Vec<String> = match &check.task {
+    fn handle_check_result(&mut self, id: &str, result: CheckResult, now: Timestamp) -> Vec<Action> {
+        let Some(check) = self.active_checks().into_iter().find(|c| c.id == id) else { return Vec::new() };
+        let affected: Vec<String> = match &check.task {
             Some(task) => vec![task.clone()],
-            None => self.order.work(&self.tasks).map(|(name, _)| name.clone()).collect(),
+            None => self.order.main_tasks(&self.tasks).map(|(name, _)| name.clone()).collect(),
         };
-        let runs_since = checked.iter().filter_map(|name| self.tasks.get(name)).map(|t| t.state().started_at).max();
-        match self.checks.take(id, result, runs_since) {
-            Some(why) if self.end.is_none() => checked.iter().flat_map(|name| self.one(name, |t| t.restart_unhealthy(&why, now))).collect(),
+        let running_since = affected.iter().filter_map(|name| self.tasks.get(name)).map(|t| t.state().started_at).max();
+        match self.checks.record(id, result, running_since) {
+            Some(reason) if self.shutdown.is_none() => {
+                affected.iter().flat_map(|name| self.with_task(name, |t| t.restart_unhealthy(&reason, now))).collect()
+            }
             _ => Vec::new(),
         }
     }
 
     fn restart_scope(&self, restarted: &[String]) -> RestartScope {
-        let mut serving = self.order.work(&self.tasks).filter(|(_, task)| task.is_running()).peekable();
+        let mut serving = self.order.main_tasks(&self.tasks).filter(|(_, task)| task.is_running()).peekable();
         let is_whole = serving.peek().is_some() && serving.all(|(name, _)| restarted.contains(name));
         if is_whole { RestartScope::Group(self.shutdown_delay) } else { RestartScope::Task }
     }
 
-    fn note(&mut self, task: &str, event: TaskEvent) {
+    fn add_event(&mut self, task: &str, event: TaskEvent) {
         if let Some(task) = self.tasks.get_mut(task).filter(|t| !t.is_dead()) {
-            task.note(event);
+            task.add_event(event);
         }
     }
 
     /// Applies an in-place update of the job.
     fn update(&mut self, alloc: &Allocation, now: Timestamp) {
-        if self.watch.as_ref().is_none_or(|w| !w.is_of(alloc)) {
-            self.watch = Watch::over(alloc, now);
+        if self.health_tracker.as_ref().is_none_or(|w| !w.is_for(alloc)) {
+            self.health_tracker = HealthTracker::new(alloc, now);
         }
         let Some((_, group)) = job_and_group(alloc) else { return };
         self.order = Order::of(Some(group));
-        self.checks = self.checks.retuned(group);
+        self.checks = self.checks.updated(group);
         self.shutdown_delay = group.shutdown_delay.unwrap_or_default();
         self.max_run = group.max_run_duration.filter(|m| *m > Nanos::ZERO);
         for task in &group.tasks {
             if let Some(machine) = self.tasks.get_mut(&task.name) {
-                machine.retune(task);
+                machine.update(task);
             }
         }
     }
 
     /// Applies `f` to a task whose process exited or failed to start. During shutdown, that counts as a requested stop.
-    fn ended(&mut self, name: &str, now: Timestamp, f: impl FnOnce(&mut TaskMachine) -> Vec<TaskStep>) -> Vec<Step> {
-        let why = self.end.as_ref().filter(|_| !self.order.is_poststop(name)).map(|e| e.cause.why());
-        self.one(name, |task| {
-            task.was_asked(why.as_deref(), now);
+    fn handle_exit(&mut self, name: &str, now: Timestamp, f: impl FnOnce(&mut TaskMachine) -> Vec<TaskAction>) -> Vec<Action> {
+        let reason = self.shutdown.as_ref().filter(|_| !self.order.is_poststop(name)).map(|e| e.cause.reason());
+        self.with_task(name, |task| {
+            task.mark_stop_requested(reason.as_deref(), now);
             f(task)
         })
     }
 
     /// Derives the next actions from the current task states.
-    fn settle(&mut self, now: Timestamp) -> Vec<Step> {
-        let mut steps = Vec::new();
-        self.checks.look(|check| is_made(check, &self.order, &self.tasks));
-        if !matches!(self.phase, Phase::Ending | Phase::Gone) {
-            if let Some(cause) = self.cause().or_else(|| self.too_long(now)) {
-                self.begin_end(cause, now);
+    fn advance(&mut self, now: Timestamp) -> Vec<Action> {
+        let mut actions = Vec::new();
+        self.checks.sync_active(|check| is_active(check, &self.order, &self.tasks));
+        if !matches!(self.phase, Phase::CleaningUp | Phase::Finished) {
+            if let Some(cause) = self.cause().or_else(|| self.timeout_cause(now)) {
+                self.start_shutdown(cause, now);
             }
-            steps.extend(if self.end.is_some() { self.go_on_ending(now) } else { self.open_gates(now) });
+            actions.extend(if self.shutdown.is_some() { self.continue_shutdown(now) } else { self.open_gates(now) });
         }
-        let sight = self.sight();
-        let was_open = self.health().is_none();
-        steps.extend(self.watch.as_mut().and_then(|w| w.look(sight, now)).map(Step::WakeAt));
-        if was_open && sight == Sight::NotYet && self.health().is_some_and(|health| health.healthy == Some(false)) {
-            self.say_unhealthy(now);
+        let health_state = self.health_state();
+        let was_undecided = self.health().is_none();
+        actions.extend(self.health_tracker.as_mut().and_then(|w| w.observe(health_state, now)).map(Action::WakeAt));
+        if was_undecided && health_state == HealthState::Pending && self.health().is_some_and(|health| health.healthy == Some(false)) {
+            self.note_unhealthy(now);
         }
-        if self.tasks.values().all(TaskMachine::is_dead) && !matches!(self.phase, Phase::Ending | Phase::Gone) {
-            self.phase = Phase::Ending;
-            steps.push(Step::CleanUp);
+        if self.tasks.values().all(TaskMachine::is_dead) && !matches!(self.phase, Phase::CleaningUp | Phase::Finished) {
+            self.phase = Phase::CleaningUp;
+            actions.push(Action::CleanUp);
         }
-        steps
+        actions
     }
 
     /// Records in the task events why the allocation was not healthy by its deadline. Nothing else reports the reason.
-    fn say_unhealthy(&mut self, now: Timestamp) {
-        let waits = self
+    fn note_unhealthy(&mut self, now: Timestamp) {
+        let pending = self
             .tasks
             .iter()
             .find(|(_, task)| !task.is_running() && !task.is_dead())
             .map(|(name, _)| format!("task {name:?} is not running"));
         let checks = if self.ignores_checks() { None } else { self.checks.failing() };
-        let why = waits.or(checks).unwrap_or_else(|| "it did not stay healthy for min_healthy_time".to_owned());
-        let words = format!("Not healthy by the healthy_deadline: {why}");
-        self.tasks.values_mut().filter(|task| !task.is_dead()).for_each(|task| task.note(events::unhealthy(now, &words)));
+        let reason = pending.or(checks).unwrap_or_else(|| "it did not stay healthy for min_healthy_time".to_owned());
+        let message = format!("Not healthy by the healthy_deadline: {reason}");
+        self.tasks.values_mut().filter(|task| !task.is_dead()).for_each(|task| task.add_event(events::unhealthy(now, &message)));
     }
 
-    fn sight(&self) -> Sight {
-        match self.end.as_ref().map(|e| &e.cause) {
-            Some(Cause::Stopped(_)) => Sight::Unwanted,
-            Some(_) => Sight::Failed,
-            None if self.order.is_well(&self.tasks) && (self.ignores_checks() || self.checks.all_pass()) => Sight::Well,
-            None => Sight::NotYet,
+    fn health_state(&self) -> HealthState {
+        match self.shutdown.as_ref().map(|e| &e.cause) {
+            Some(Cause::Stopped(_)) => HealthState::Stopped,
+            Some(_) => HealthState::Failed,
+            None if self.order.is_healthy(&self.tasks) && (self.ignores_checks() || self.checks.all_pass()) => HealthState::Healthy,
+            None => HealthState::Pending,
         }
     }
 
     fn ignores_checks(&self) -> bool {
-        self.watch.as_ref().is_some_and(|w| !w.asks_checks())
+        self.health_tracker.as_ref().is_some_and(|w| !w.uses_checks())
     }
 
     /// Starts the tasks whose gates are open.
-    fn open_gates(&mut self, now: Timestamp) -> Vec<Step> {
+    fn open_gates(&mut self, now: Timestamp) -> Vec<Action> {
         if self.phase != Phase::Running {
             return Vec::new();
         }
-        let deadline = self.max_run.and_then(|most| Some(self.began?.plus(most)));
-        let mut steps: Vec<Step> = deadline.map(Step::WakeAt).into_iter().collect();
-        if self.tasks.values().any(TaskMachine::makes_way) {
-            return steps;
+        let deadline = self.max_run.and_then(|max| Some(self.started_at?.plus(max)));
+        let mut actions: Vec<Action> = deadline.map(Action::WakeAt).into_iter().collect();
+        if self.tasks.values().any(TaskMachine::is_in_group_restart) {
+            return actions;
         }
         let waiting: Vec<String> = self.tasks.iter().filter(|(_, t)| t.is_waiting()).map(|(n, _)| n.clone()).collect();
         for name in waiting {
             match self.order.gate(&name, &self.tasks, &self.checks, now) {
-                Gate::Open => steps.extend(self.one(&name, TaskMachine::begin)),
-                Gate::Until(moment) => steps.push(Step::WakeAt(moment)),
+                Gate::Open => actions.extend(self.with_task(&name, TaskMachine::start)),
+                Gate::Until(at) => actions.push(Action::WakeAt(at)),
                 Gate::Closed => {}
             }
         }
-        steps
+        actions
     }
 
-    fn one(&mut self, name: &str, f: impl FnOnce(&mut TaskMachine) -> Vec<TaskStep>) -> Vec<Step> {
-        self.tasks.get_mut(name).map(f).unwrap_or_default().into_iter().map(|s| lift(name, s)).collect()
+    fn with_task(&mut self, name: &str, f: impl FnOnce(&mut TaskMachine) -> Vec<TaskAction>) -> Vec<Action> {
+        self.tasks.get_mut(name).map(f).unwrap_or_default().into_iter().map(|s| to_alloc_action(name, s)).collect()
     }
 }
 
 /// Whether a check should be running; see [`crate::checks`].
-fn is_made(check: &Check, order: &Order, tasks: &Tasks) -> bool {
+fn is_active(check: &Check, order: &Order, tasks: &Tasks) -> bool {
     match &check.task {
         Some(task) => tasks.get(task).is_some_and(TaskMachine::is_running),
-        None => order.is_all_work_running(tasks),
+        None => order.all_main_running(tasks),
     }
 }
 
-fn lift(task: &str, step: TaskStep) -> Step {
-    match step {
-        TaskStep::Start => Step::Start(task.to_owned()),
-        TaskStep::Signal => Step::Signal(task.to_owned()),
-        TaskStep::Kill => Step::Kill(task.to_owned()),
-        TaskStep::WakeAt(t) => Step::WakeAt(t),
+fn to_alloc_action(task: &str, action: TaskAction) -> Action {
+    match action {
+        TaskAction::Start => Action::Start(task.to_owned()),
+        TaskAction::Signal => Action::Signal(task.to_owned()),
+        TaskAction::Kill => Action::Kill(task.to_owned()),
+        TaskAction::WakeAt(t) => Action::WakeAt(t),
     }
 }
 

@@ -45,7 +45,7 @@ pub struct CheckResult {
 }
 
 #[derive(Clone, Debug)]
-struct Watched {
+struct TrackedCheck {
     check: Arc<Check>,
     last: Option<CheckResult>,
     /// `None` for a check that was added to a running task, until it has enough results.
@@ -62,13 +62,13 @@ struct Watched {
     failures: i64,
 }
 
-impl Watched {
+impl TrackedCheck {
     fn new(check: Arc<Check>) -> Self {
         Self { check, last: None, status: None, reason: String::new(), is_idle: false, streak: 0, passing_since: None, failures: 0 }
     }
 
     /// Applies the thresholds to a result.
-    fn count(&mut self, result: &CheckResult) {
+    fn apply_thresholds(&mut self, result: &CheckResult) {
         let is_failure = result.status == CheckStatus::Critical;
         let continues = self.last.as_ref().is_some_and(|last| (last.status == CheckStatus::Critical) == is_failure);
         self.streak = if continues { self.streak.saturating_add(1) } else { 1 };
@@ -99,7 +99,7 @@ fn summary(result: &CheckResult) -> String {
 
 /// All checks of an allocation.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Checks(Vec<Watched>);
+pub(crate) struct Checks(Vec<TrackedCheck>);
 
 impl Checks {
     pub(crate) fn of(group: Option<&TaskGroup>) -> Checks {
@@ -113,7 +113,7 @@ impl Checks {
                 let only = group.tasks.first().filter(|_| check.check_type == "script").map(|task| task.name.as_str());
                 let task = task.or(named).or(only).map(str::to_owned);
                 let check = Arc::new(Check { id, task, service: Service { checks: vec![], ..service.clone() }, check: check.clone() });
-                all.push(Watched::new(check));
+                all.push(TrackedCheck::new(check));
             }
         };
         group.services.iter().for_each(|s| add(&format!("group-{}", group.name), None, s));
@@ -123,12 +123,12 @@ impl Checks {
 
     /// The checks of a newer job version. Unchanged checks keep their results. Changed checks keep their status until they have new
     /// results, so that an in-place update takes no instance out of service.
-    pub(crate) fn retuned(&self, group: &TaskGroup) -> Checks {
+    pub(crate) fn updated(&self, group: &TaskGroup) -> Checks {
         let mut new = Checks::of(Some(group));
-        for watched in &mut new.0 {
-            match self.0.iter().find(|old| old.check.id == watched.check.id) {
-                Some(old) if old.check == watched.check => *watched = old.clone(),
-                Some(old) => (watched.status, watched.reason, watched.is_idle) = (old.status, old.reason.clone(), old.is_idle),
+        for tracked in &mut new.0 {
+            match self.0.iter().find(|old| old.check.id == tracked.check.id) {
+                Some(old) if old.check == tracked.check => *tracked = old.clone(),
+                Some(old) => (tracked.status, tracked.reason, tracked.is_idle) = (old.status, old.reason.clone(), old.is_idle),
                 None => {}
             }
         }
@@ -137,27 +137,27 @@ impl Checks {
 
     /// Continues from the statuses that an earlier agent reported.
     pub(crate) fn restore(&mut self, saved: &CheckStates) {
-        for watched in self.0.iter_mut().filter(|w| w.status.is_none()) {
-            if let Some(state) = saved.get(&watched.check.id) {
-                (watched.status, watched.reason) = (Some(state.status), state.output.clone());
+        for tracked in self.0.iter_mut().filter(|w| w.status.is_none()) {
+            if let Some(state) = saved.get(&tracked.check.id) {
+                (tracked.status, tracked.reason) = (Some(state.status), state.output.clone());
             }
         }
     }
 
     /// Clears the results of inactive checks. A check that becomes active again starts from its initial status.
-    pub(crate) fn look(&mut self, is_made: impl Fn(&Check) -> bool) {
-        for watched in &mut self.0 {
-            if !is_made(&watched.check) {
-                *watched = Watched { status: Some(CheckStatus::Critical), is_idle: true, ..Watched::new(watched.check.clone()) };
-            } else if std::mem::take(&mut watched.is_idle) {
-                watched.status = Some(watched.check.check.initial());
+    pub(crate) fn sync_active(&mut self, is_active: impl Fn(&Check) -> bool) {
+        for tracked in &mut self.0 {
+            if !is_active(&tracked.check) {
+                *tracked = TrackedCheck { status: Some(CheckStatus::Critical), is_idle: true, ..TrackedCheck::new(tracked.check.clone()) };
+            } else if std::mem::take(&mut tracked.is_idle) {
+                tracked.status = Some(tracked.check.check.initial());
             }
         }
     }
 
     /// The states that are reported to the servers.
     pub(crate) fn states(&self) -> CheckStates {
-        let state = |w: &Watched| {
+        let state = |w: &TrackedCheck| {
             let (name, service) = (w.check.check.name.clone(), w.check.service.name.clone());
             Some((w.check.id.clone(), CheckState { name, service, status: w.status?, output: w.reason.clone() }))
         };
@@ -166,23 +166,23 @@ impl Checks {
 
     /// Records a result. `running_since` is when the checked tasks started. Returns the reason to restart them, if `check_restart`
     /// triggers.
-    pub(crate) fn take(&mut self, id: &str, result: CheckResult, runs_since: Option<Timestamp>) -> Option<String> {
-        let watched = self.0.iter_mut().find(|w| w.check.id == id)?;
+    pub(crate) fn record(&mut self, id: &str, result: CheckResult, running_since: Option<Timestamp>) -> Option<String> {
+        let tracked = self.0.iter_mut().find(|w| w.check.id == id)?;
         let at = result.at;
-        watched.count(&result);
-        let least = |ignores_warnings| if ignores_warnings { CheckStatus::Warning } else { CheckStatus::Passing };
-        let passes = watched.status >= Some(least(watched.check.check.on_update == "ignore_warnings"));
-        watched.passing_since = if passes { watched.passing_since.or(Some(at)) } else { None };
-        let is_counted = |r: &CheckRestart| r.limit > 0 && runs_since.is_some_and(|s| s.plus(r.grace.unwrap_or(Nanos::ZERO)) <= at);
-        let rule = watched.check.check.check_restart.as_ref().filter(|r| is_counted(r));
-        let fails = rule.is_some_and(|rule| watched.status.unwrap_or_default().max(result.status) < least(rule.ignore_warnings));
-        watched.failures = if fails { watched.failures + 1 } else { 0 };
-        let output = watched.last.insert(result).output.clone();
-        if watched.failures < rule?.limit {
+        tracked.apply_thresholds(&result);
+        let min_status = |ignores_warnings| if ignores_warnings { CheckStatus::Warning } else { CheckStatus::Passing };
+        let passes = tracked.status >= Some(min_status(tracked.check.check.on_update == "ignore_warnings"));
+        tracked.passing_since = if passes { tracked.passing_since.or(Some(at)) } else { None };
+        let is_counted = |r: &CheckRestart| r.limit > 0 && running_since.is_some_and(|s| s.plus(r.grace.unwrap_or(Nanos::ZERO)) <= at);
+        let rule = tracked.check.check.check_restart.as_ref().filter(|r| is_counted(r));
+        let fails = rule.is_some_and(|rule| tracked.status.unwrap_or_default().max(result.status) < min_status(rule.ignore_warnings));
+        tracked.failures = if fails { tracked.failures + 1 } else { 0 };
+        let output = tracked.last.insert(result).output.clone();
+        if tracked.failures < rule?.limit {
             return None;
         }
-        let times = std::mem::take(&mut watched.failures);
-        Some(format!("check {:?} failed {times} times in a row: {output}", watched.check.check.name))
+        let times = std::mem::take(&mut tracked.failures);
+        Some(format!("check {:?} failed {times} times in a row: {output}", tracked.check.check.name))
     }
 
     /// All checks with their results, in the order of the job.
@@ -192,9 +192,9 @@ impl Checks {
 
     /// Describes the first check that is not passing.
     pub(crate) fn failing(&self) -> Option<String> {
-        let watched = self.awaited().find(|w| w.passing_since.is_none())?;
-        let name = format!("check {:?} of service {:?}", watched.check.check.name, watched.check.service.name);
-        Some(match &watched.last {
+        let tracked = self.awaited().find(|w| w.passing_since.is_none())?;
+        let name = format!("check {:?} of service {:?}", tracked.check.check.name, tracked.check.service.name);
+        Some(match &tracked.last {
             Some(last) => format!("{name} fails: {}", last.output),
             None => format!("{name} has no result yet"),
         })
@@ -205,13 +205,13 @@ impl Checks {
     }
 
     /// The checks that deployments wait for.
-    fn awaited(&self) -> impl Iterator<Item = &Watched> {
+    fn awaited(&self) -> impl Iterator<Item = &TrackedCheck> {
         self.0.iter().filter(|w| w.check.check.on_update != "ignore")
     }
 
     /// The time since which all of a task's checks have been passing, no earlier than `since`; `None` if one is not passing.
-    pub(crate) fn pass_since(&self, task: &str, since: Timestamp) -> Option<Timestamp> {
-        let of_task = self.0.iter().filter(|w| w.check.task.as_deref() == Some(task));
-        of_task.map(|w| w.passing_since).try_fold(since, |all, one| Some(all.max(one?)))
+    pub(crate) fn passing_since_for(&self, task: &str, since: Timestamp) -> Option<Timestamp> {
+        let task_checks = self.0.iter().filter(|w| w.check.task.as_deref() == Some(task));
+        task_checks.map(|w| w.passing_since).try_fold(since, |all, one| Some(all.max(one?)))
     }
 }

@@ -3,7 +3,7 @@
 //! Later entries win: the cluster's own variables, then `meta`, then the job's `env`, then templates with `env = true`.
 
 use floe_model::{
-    Allocation, Job, Node, StringMap, Task, TaskGroup, canonical, container_network::is_isolated, node::core_list,
+    Allocation, Job, Node, StringMap, Task, TaskGroup, canonical, container_network::is_isolated, node::format_core_list,
     resources::AllocatedTaskResources,
 };
 
@@ -61,7 +61,7 @@ pub struct Injected {
 }
 
 /// Characters outside of `[A-Za-z0-9_]` become `_`.
-fn clean(name: &str) -> String {
+fn sanitize(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' }).collect()
 }
 
@@ -83,11 +83,11 @@ impl TaskEnv {
     /// The environment of a task that has tokens or `secret` blocks.
     pub fn with_injected(source: Source<'_>, paths: &Paths, Injected { vars, secrets }: Injected) -> Self {
         let mut env = TaskEnv { vars, node: node_values(source.node, source.region), secrets };
-        env.identity(source);
-        env.folders(paths);
-        env.limits(source);
-        env.ports(source);
-        env.upstreams(source.group);
+        env.set_identity(source);
+        env.set_dirs(paths);
+        env.set_limits(source);
+        env.set_ports(source);
+        env.set_upstreams(source.group);
         for key in source.job.parameterized_job.iter().flat_map(|config| &config.meta_optional) {
             env.set_labelled("META", &key.to_uppercase(), "");
             env.set_labelled("META", key, "");
@@ -118,10 +118,10 @@ impl TaskEnv {
     /// Sets `NOMAD_<kind>_<label>` under Nomad's name for it, and under one that a shell can read.
     fn set_labelled(&mut self, kind: &str, label: &str, value: &str) {
         let name = format!("NOMAD_{kind}_{label}");
-        self.vars.extend([nomad_name(&name), clean(&name)].map(|name| (name, value.to_owned())));
+        self.vars.extend([nomad_name(&name), sanitize(&name)].map(|name| (name, value.to_owned())));
     }
 
-    fn identity(&mut self, s: Source<'_>) {
+    fn set_identity(&mut self, s: Source<'_>) {
         self.set("NOMAD_ALLOC_ID", s.alloc.id.as_str());
         self.set("NOMAD_SHORT_ALLOC_ID", s.alloc.id.short());
         self.set("NOMAD_ALLOC_NAME", s.alloc.name.as_str());
@@ -138,7 +138,7 @@ impl TaskEnv {
         self.set("NOMAD_NAMESPACE", s.alloc.namespace.as_str());
     }
 
-    fn folders(&mut self, paths: &Paths) {
+    fn set_dirs(&mut self, paths: &Paths) {
         self.set("NOMAD_ALLOC_DIR", paths.alloc.as_str());
         self.set("NOMAD_TASK_DIR", paths.local.as_str());
         self.set("NOMAD_SECRETS_DIR", paths.secrets.as_str());
@@ -147,30 +147,30 @@ impl TaskEnv {
         }
     }
 
-    fn limits(&mut self, s: Source<'_>) {
+    fn set_limits(&mut self, s: Source<'_>) {
         let none = AllocatedTaskResources::default();
-        let held = s.alloc.allocated_resources.tasks.get(&s.task.name).unwrap_or(&none);
+        let allocated = s.alloc.allocated_resources.tasks.get(&s.task.name).unwrap_or(&none);
         for (name, limit) in [
-            ("NOMAD_CPU_LIMIT", held.cpu.cpu_shares),
-            ("NOMAD_MEMORY_LIMIT", held.memory.memory_mb),
-            ("NOMAD_MEMORY_MAX_LIMIT", held.memory.memory_max_mb),
+            ("NOMAD_CPU_LIMIT", allocated.cpu.cpu_shares),
+            ("NOMAD_MEMORY_LIMIT", allocated.memory.memory_mb),
+            ("NOMAD_MEMORY_MAX_LIMIT", allocated.memory.memory_max_mb),
         ] {
             if limit != 0 {
                 self.set(name, limit.to_string());
             }
         }
-        self.set("NOMAD_CPU_CORES", core_list(&held.cpu.reserved_cores));
+        self.set("NOMAD_CPU_CORES", format_core_list(&allocated.cpu.reserved_cores));
         if !s.node.cgroup_parent.is_empty() {
             self.set("NOMAD_PARENT_CGROUP", s.node.cgroup_parent.as_str());
         }
     }
 
     /// `IP` and `ADDR` are the node's side of a port in every network mode; `PORT` is what the task binds.
-    fn ports(&mut self, s: Source<'_>) {
+    fn set_ports(&mut self, s: Source<'_>) {
         let own_network = s.alloc.network_status.as_ref().filter(|network| !network.address.is_empty() && is_isolated(s.group, s.task));
         for port in &s.alloc.allocated_resources.shared.ports {
             let mut set = |kinds: &[&str], value: &str| kinds.iter().for_each(|kind| self.set_labelled(kind, &port.label, value));
-            let inside = port.inside();
+            let inside = port.inner_port();
             set(&["IP", "HOST_IP", if port.host_ip.contains(':') { "IPv6" } else { "IPv4" }], &port.host_ip);
             set(&["ADDR", "HOST_ADDR"], &host_and_port(&port.host_ip, port.value));
             set(&["HOST_PORT"], &port.value.to_string());
@@ -183,7 +183,7 @@ impl TaskEnv {
         }
     }
 
-    fn upstreams(&mut self, group: &TaskGroup) {
+    fn set_upstreams(&mut self, group: &TaskGroup) {
         for upstream in floe_model::service::connect::upstreams(group) {
             let Some(address) = upstream.local_address() else { continue };
             for (kind, value) in [("IP", address.ip().to_string()), ("PORT", address.port().to_string()), ("ADDR", address.to_string())] {
@@ -204,7 +204,7 @@ impl TaskEnv {
 
     /// The port at which traffic for this label arrives in the task's network. Nothing is mapped in the node's network, whatever `to` is.
     pub fn port(&self, label: &str) -> Option<&str> {
-        let get = |kind: &str| self.vars.get(&clean(&format!("NOMAD_{kind}_{label}"))).map(String::as_str);
+        let get = |kind: &str| self.vars.get(&sanitize(&format!("NOMAD_{kind}_{label}"))).map(String::as_str);
         get("HOST_PORT").filter(|_| get("ALLOC_IP").is_none()).or_else(|| get("PORT"))
     }
 
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridged_task_is_told_both_sides_of_its_ports() {
+    fn bridged_task_gets_host_and_container_ports() {
         let e = env("bridge");
         let get = |k: &str| e.vars()[k].as_str();
         assert_eq!((get("NOMAD_IP_web_ui"), get("NOMAD_PORT_web_ui"), get("NOMAD_ADDR_web_ui")), ("10.0.0.1", "80", "10.0.0.1:20001"));
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn interpolation_is_literal_where_nothing_is_known_and_does_not_repeat() {
+    fn interpolation_keeps_unknown_names_and_does_not_recurse() {
         let mut e = env("host");
         e.extend([("SELF".to_owned(), "${SELF}".to_owned()), ("BIG".to_owned(), "x".repeat(MAX_INTERPOLATED_BYTES))]);
         assert_eq!(e.interpolate("a ${SELF} ${"), "a ${SELF} ${");

@@ -13,13 +13,13 @@ pub fn received(now: Timestamp) -> TaskEvent {
 }
 
 /// The allocation was marked unhealthy. The task may keep running.
-pub fn unhealthy(now: Timestamp, why: &str) -> TaskEvent {
-    base(event::ALLOC_UNHEALTHY, now, why.to_owned())
+pub fn unhealthy(now: Timestamp, reason: &str) -> TaskEvent {
+    base(event::ALLOC_UNHEALTHY, now, reason.to_owned())
 }
 
 /// A progress message from the task's setup.
-pub fn setup(now: Timestamp, what: &str) -> TaskEvent {
-    base(event::TASK_SETUP, now, what.to_owned())
+pub fn setup(now: Timestamp, message: &str) -> TaskEvent {
+    base(event::TASK_SETUP, now, message.to_owned())
 }
 
 /// The preparation failed; the task never ran.
@@ -33,7 +33,7 @@ pub fn downloading_artifacts(now: Timestamp) -> TaskEvent {
 }
 
 /// The allocation's images and packages have been prefetched.
-pub fn fetched(now: Timestamp) -> TaskEvent {
+pub fn prefetched(now: Timestamp) -> TaskEvent {
     base(event::FETCHED, now, "The allocation's images and packages are on the node".to_owned())
 }
 
@@ -127,7 +127,7 @@ pub fn token(now: Timestamp, message: &str) -> TaskEvent {
 }
 
 /// A template's `change_script` succeeded.
-pub fn script_ended(now: Timestamp, message: &str) -> TaskEvent {
+pub fn script_succeeded(now: Timestamp, message: &str) -> TaskEvent {
     base(event::HOOK_MESSAGE, now, message.to_owned())
 }
 
@@ -137,11 +137,11 @@ pub fn script_failed(now: Timestamp, message: &str, fails_task: bool) -> TaskEve
 }
 
 /// The task was asked to stop.
-pub fn killing(now: Timestamp, timeout: Nanos, why: &str) -> TaskEvent {
+pub fn killing(now: Timestamp, timeout: Nanos, reason: &str) -> TaskEvent {
     TaskEvent {
         kill_timeout: timeout,
-        kill_reason: why.to_owned(),
-        ..base(event::KILLING, now, format!("Sent interrupt. Waiting {timeout} before force killing ({why})"))
+        kill_reason: reason.to_owned(),
+        ..base(event::KILLING, now, format!("Sent interrupt. Waiting {timeout} before force killing ({reason})"))
     }
 }
 
@@ -166,10 +166,10 @@ pub fn main_dead(now: Timestamp) -> TaskEvent {
 }
 
 /// The task is signalled only after its shutdown delay.
-pub fn waiting_for_shutdown_delay(now: Timestamp, delay: Nanos, why: &str) -> TaskEvent {
+pub fn waiting_for_shutdown_delay(now: Timestamp, delay: Nanos, reason: &str) -> TaskEvent {
     TaskEvent {
-        kill_reason: why.to_owned(),
-        ..base(event::WAITING_FOR_SHUTDOWN_DELAY, now, format!("Waiting for shutdown_delay of {delay} before killing the task ({why})"))
+        kill_reason: reason.to_owned(),
+        ..base(event::WAITING_FOR_SHUTDOWN_DELAY, now, format!("Waiting for shutdown_delay of {delay} before killing the task ({reason})"))
     }
 }
 
@@ -182,33 +182,33 @@ pub fn skipping_shutdown_delay(now: Timestamp) -> TaskEvent {
 pub(crate) const TIMEOUT_DETAIL: &str = "max_run_duration";
 
 /// The allocation reached its `max_run_duration`. The task does not fail, because the work would then be rescheduled.
-pub fn ran_too_long(now: Timestamp, most: Nanos) -> TaskEvent {
-    let details = [(TIMEOUT_DETAIL.to_owned(), most.to_string())].into();
-    TaskEvent { details, ..base(event::NOT_RESTARTING, now, format!("The group ran longer than its max_run_duration of {most}")) }
+pub fn timed_out(now: Timestamp, max: Nanos) -> TaskEvent {
+    let details = [(TIMEOUT_DETAIL.to_owned(), max.to_string())].into();
+    TaskEvent { details, ..base(event::NOT_RESTARTING, now, format!("The group ran longer than its max_run_duration of {max}")) }
 }
 
 /// No server was reachable for `stop_on_client_after`. The task fails, so that it is replaced.
-pub fn cut_off(now: Timestamp, after: Nanos) -> TaskEvent {
-    let why = format!("No server was reached for the stop_on_client_after of {after}");
-    TaskEvent { fails_task: true, ..base(event::NOT_RESTARTING, now, why) }
+pub fn disconnected(now: Timestamp, after: Nanos) -> TaskEvent {
+    let reason = format!("No server was reached for the stop_on_client_after of {after}");
+    TaskEvent { fails_task: true, ..base(event::NOT_RESTARTING, now, reason) }
 }
 
 /// The allocation exceeds its `ephemeral_disk`, and the task fails. `used_mb` is `None` when it cannot be measured.
 pub fn disk_exceeded(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> TaskEvent {
     let used =
         used_mb.map_or_else(|| "nests directories too deep to be measured".to_owned(), |used| format!("uses {used} MiB of the disk"));
-    let words = format!("The allocation {used}, and its ephemeral_disk has {size_mb} MiB: raise its size, or let the tasks write less");
-    TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, words) }
+    let message = format!("The allocation {used}, and its ephemeral_disk has {size_mb} MiB: raise its size, or let the tasks write less");
+    TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, message) }
 }
 
 /// The node's disk is nearly full, and the allocation is furthest over its reservation; the task fails.
 pub fn disk_pressure(now: Timestamp, used_mb: Option<u64>, size_mb: u64) -> TaskEvent {
     let used = used_mb.map_or_else(|| "has too many directories to be measured".to_owned(), |used| format!("uses {used} MiB"));
-    let words = format!(
+    let message = format!(
         "The node's disk is nearly full, and this allocation is furthest over its reservation: it {used} and reserves {size_mb} MiB. Set \
          ephemeral_disk.size, move its data to a volume, or free space on the node"
     );
-    TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, words) }
+    TaskEvent { fails_task: true, ..base(event::DISK_EXCEEDED, now, message) }
 }
 
 /// The task could not be restored after an agent restart or a reboot.

@@ -20,6 +20,6 @@ pub mod events;
 pub mod restart;
 pub mod task;
 
-pub use alloc::{AllocMachine, Input, Step};
+pub use alloc::{Action, AllocMachine, Input};
 pub use checks::{Check, CheckResult};
 pub use task::{Exit, Recovered};

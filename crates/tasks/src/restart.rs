@@ -43,7 +43,7 @@ pub enum OnSuccess {
 impl OnSuccess {
     /// The behaviour for this task in a job of this type.
     pub fn of(task: &Task, job_type: JobType) -> Self {
-        if task.ends_by_itself(job_type) { OnSuccess::Done } else { OnSuccess::Restart }
+        if task.runs_to_completion(job_type) { OnSuccess::Done } else { OnSuccess::Restart }
     }
 }
 
@@ -56,7 +56,7 @@ pub struct Tracker {
     mode: RestartMode,
     on_success: OnSuccess,
     count: i64,
-    since: Timestamp,
+    interval_start: Timestamp,
 }
 
 impl Tracker {
@@ -70,23 +70,23 @@ impl Tracker {
             mode: policy.mode.unwrap_or_default(),
             on_success,
             count: 0,
-            since: Timestamp::NEVER,
+            interval_start: Timestamp::NEVER,
         }
     }
 
     /// A tracker with the same counts and a new policy.
-    pub fn under(&self, policy: Option<&RestartPolicy>) -> Self {
-        Tracker { count: self.count, since: self.since, ..Tracker::new(policy, self.on_success) }
+    pub fn with_policy(&self, policy: Option<&RestartPolicy>) -> Self {
+        Tracker { count: self.count, interval_start: self.interval_start, ..Tracker::new(policy, self.on_success) }
     }
 
     /// Records an exit and decides what follows. `jitter` is a random number from 0 to 1000.
-    pub fn ended(&mut self, success: bool, now: Timestamp, jitter: u16) -> Verdict {
+    pub fn record_exit(&mut self, success: bool, now: Timestamp, jitter: u16) -> Verdict {
         if success && self.on_success == OnSuccess::Done {
             return Verdict::Done;
         }
-        if self.since.is_never() || now.since(self.since) > self.interval {
+        if self.interval_start.is_never() || now.since(self.interval_start) > self.interval {
             self.count = 0;
-            self.since = now;
+            self.interval_start = now;
         }
         self.count += 1;
         if self.count <= self.attempts {
@@ -99,7 +99,7 @@ impl Tracker {
                 reason: format!("Exceeded allowed attempts {} in interval {} and mode is \"fail\"", self.attempts, self.interval),
             },
             RestartMode::Delay => {
-                let delay = Nanos(self.since.plus(self.interval).since(now).0.max(0));
+                let delay = Nanos(self.interval_start.plus(self.interval).since(now).0.max(0));
                 Verdict::Restart {
                     delay,
                     reason: format!("Exceeded allowed attempts {} in interval {}, applying a delay", self.attempts, self.interval),
@@ -134,34 +134,34 @@ mod tests {
     }
 
     #[test]
-    fn it_gives_up_after_the_attempts_and_starts_over_after_the_interval() {
+    fn fails_after_the_attempts_and_resets_after_the_interval() {
         let mut t = Tracker::new(Some(&policy(2, RestartMode::Fail)), OnSuccess::Restart);
-        assert_eq!(delay(t.ended(false, at(0), 0)), 8);
-        assert_eq!(delay(t.ended(true, at(1), 1000)), 10, "a service that ends well is started again; a quarter at random");
+        assert_eq!(delay(t.record_exit(false, at(0), 0)), 8);
+        assert_eq!(delay(t.record_exit(true, at(1), 1000)), 10, "a service restarts after a successful exit, with 25% jitter");
         assert_eq!(
-            t.ended(false, at(2), 0),
+            t.record_exit(false, at(2), 0),
             Verdict::Fail { reason: "Exceeded allowed attempts 2 in interval 1m40s and mode is \"fail\"".to_owned() }
         );
-        assert_eq!(delay(t.ended(false, at(101), 0)), 8);
+        assert_eq!(delay(t.record_exit(false, at(101), 0)), 8);
     }
 
     #[test]
     fn mode_delay_waits_for_the_end_of_the_interval() {
         let mut t = Tracker::new(Some(&policy(1, RestartMode::Delay)), OnSuccess::Restart);
-        assert_eq!(delay(t.ended(false, at(0), 0)), 8);
-        assert_eq!(delay(t.ended(false, at(30), 0)), 70);
+        assert_eq!(delay(t.record_exit(false, at(0), 0)), 8);
+        assert_eq!(delay(t.record_exit(false, at(30), 0)), 70);
     }
 
     #[test]
-    fn what_ends_by_itself_and_well_is_done() {
+    fn successful_batch_task_is_done() {
         let mut t = Tracker::new(Some(&policy(3, RestartMode::Fail)), OnSuccess::Done);
-        assert_eq!(t.ended(true, at(0), 0), Verdict::Done);
-        assert_eq!(delay(t.ended(false, at(0), 0)), 8);
+        assert_eq!(t.record_exit(true, at(0), 0), Verdict::Done);
+        assert_eq!(delay(t.record_exit(false, at(0), 0)), 8);
     }
 
     #[test]
     fn no_attempts_means_no_restart() {
         let mut t = Tracker::new(Some(&policy(0, RestartMode::Fail)), OnSuccess::Restart);
-        assert_eq!(t.ended(false, at(0), 0), Verdict::Fail { reason: "Policy allows no restarts".to_owned() });
+        assert_eq!(t.record_exit(false, at(0), 0), Verdict::Fail { reason: "Policy allows no restarts".to_owned() });
     }
 }

@@ -59,7 +59,7 @@ impl Exit {
 
 /// An action for the runner to execute on a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TaskStep {
+pub enum TaskAction {
     /// Render templates and start it.
     Start,
     /// Send its kill signal.
@@ -80,7 +80,7 @@ enum Phase {
     },
     Delaying {
         until: Timestamp,
-        why: String,
+        reason: String,
     },
     Stopping {
         kill_at: Timestamp,
@@ -92,7 +92,7 @@ enum Phase {
         signal_at: Option<Timestamp>,
         kill_at: Timestamp,
         forced: bool,
-        counts: bool,
+        is_counted: bool,
     },
     Dead,
 }
@@ -117,7 +117,7 @@ pub struct TaskMachine {
     kill_timeout: Nanos,
     shutdown_delay: Nanos,
     /// The next start waits for its gate like the first, because the other tasks may have exited too.
-    keeps_order: bool,
+    waits_for_gate: bool,
 }
 
 impl TaskMachine {
@@ -131,13 +131,13 @@ impl TaskMachine {
             tracker: Tracker::new(task.restart_policy.as_ref(), OnSuccess::of(task, job_type)),
             kill_timeout: task.kill_timeout(),
             shutdown_delay: task.shutdown_delay,
-            keeps_order: false,
+            waits_for_gate: false,
         }
     }
 
     /// Applies a newer job version's restart policy, kill timeout and shutdown delay. The restart count is kept.
-    pub fn retune(&mut self, task: &Task) {
-        self.tracker = self.tracker.under(task.restart_policy.as_ref());
+    pub fn update(&mut self, task: &Task) {
+        self.tracker = self.tracker.with_policy(task.restart_policy.as_ref());
         self.kill_timeout = task.kill_timeout();
         self.shutdown_delay = task.shutdown_delay;
     }
@@ -147,7 +147,7 @@ impl TaskMachine {
         &self.state
     }
     /// Appends a task event.
-    pub fn note(&mut self, event: TaskEvent) {
+    pub fn add_event(&mut self, event: TaskEvent) {
         self.state.push_event(event);
     }
     /// Whether it is waiting for its gate.
@@ -163,7 +163,7 @@ impl TaskMachine {
         self.is_dead() && self.state.failed
     }
     /// Whether it ran, and is dead without having failed.
-    pub fn ended_well(&self) -> bool {
+    pub fn has_succeeded(&self) -> bool {
         self.is_dead() && self.has_run() && !self.state.failed
     }
     /// Whether it has ever had a process.
@@ -179,8 +179,8 @@ impl TaskMachine {
         matches!(self.phase, Phase::Backoff { .. })
     }
     /// Whether it is stopping as part of a group restart.
-    pub fn makes_way(&self) -> bool {
-        self.keeps_order && matches!(self.phase, Phase::Restarting { .. })
+    pub fn is_in_group_restart(&self) -> bool {
+        self.waits_for_gate && matches!(self.phase, Phase::Restarting { .. })
     }
     /// Whether it has a shutdown delay.
     pub fn has_shutdown_delay(&self) -> bool {
@@ -192,16 +192,16 @@ impl TaskMachine {
     }
 
     /// Starts a waiting task whose gate has opened.
-    pub fn begin(&mut self) -> Vec<TaskStep> {
+    pub fn start(&mut self) -> Vec<TaskAction> {
         if self.phase != Phase::Waiting {
             return Vec::new();
         }
         self.phase = Phase::Starting;
-        vec![TaskStep::Start]
+        vec![TaskAction::Start]
     }
 
     /// Records that the process has started.
-    pub fn started(&mut self, at: Timestamp) -> Vec<TaskStep> {
+    pub fn started(&mut self, at: Timestamp) -> Vec<TaskAction> {
         match self.phase {
             Phase::Starting => {
                 self.phase = Phase::Running;
@@ -214,14 +214,14 @@ impl TaskMachine {
             Phase::Stopping { forced, .. } => {
                 self.state.state = TaskPhase::Running;
                 self.state.started_at = at;
-                if forced { vec![TaskStep::Kill] } else { vec![TaskStep::Signal] }
+                if forced { vec![TaskAction::Kill] } else { vec![TaskAction::Signal] }
             }
             _ => Vec::new(),
         }
     }
 
     /// Records a driver's progress message, if the task has not started yet.
-    pub fn told(&mut self, message: &str, now: Timestamp) -> Vec<TaskStep> {
+    pub fn driver_message(&mut self, message: &str, now: Timestamp) -> Vec<TaskAction> {
         if matches!(self.phase, Phase::Waiting | Phase::Starting) {
             self.state.push_event(events::driver(now, message));
         }
@@ -229,19 +229,19 @@ impl TaskMachine {
     }
 
     /// Records a failed start with its task event. `fatal` means that a retry would fail the same way.
-    pub fn start_failed(&mut self, why: TaskEvent, fatal: bool, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
+    pub fn start_failed(&mut self, event: TaskEvent, fatal: bool, now: Timestamp, jitter: u16) -> Vec<TaskAction> {
         match self.phase {
             Phase::Starting if fatal => {
-                self.state.push_event(why);
+                self.state.push_event(event);
                 self.fail(now);
                 Vec::new()
             }
             Phase::Starting => {
-                self.state.push_event(why);
-                self.judge(false, now, jitter)
+                self.state.push_event(event);
+                self.apply_restart_policy(false, now, jitter)
             }
             Phase::Stopping { .. } => {
-                self.end(now);
+                self.mark_dead(now);
                 Vec::new()
             }
             _ => Vec::new(),
@@ -257,34 +257,34 @@ impl TaskMachine {
     }
 
     /// Records that the process has exited.
-    pub fn exited(&mut self, exit: &Exit, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
+    pub fn exited(&mut self, exit: &Exit, now: Timestamp, jitter: u16) -> Vec<TaskAction> {
         match self.phase {
             Phase::Running | Phase::Starting => {
                 self.state.push_event(events::terminated(exit));
-                self.judge(exit.is_success(), now, jitter)
+                self.apply_restart_policy(exit.is_success(), now, jitter)
             }
-            Phase::Restarting { counts: true, .. } => {
+            Phase::Restarting { is_counted: true, .. } => {
                 self.state.push_event(events::terminated(exit));
-                self.judge(false, now, jitter)
+                self.apply_restart_policy(false, now, jitter)
             }
             Phase::Restarting { .. } => {
                 self.state.push_event(events::terminated(exit));
-                self.restart_as_asked(now)
+                self.restart_as_requested(now)
             }
             Phase::Delaying { .. } | Phase::Stopping { .. } => {
                 self.state.push_event(events::terminated(exit));
                 self.state.push_event(events::killed(now));
-                self.end(now);
+                self.mark_dead(now);
                 Vec::new()
             }
             _ => Vec::new(),
         }
     }
 
-    fn judge(&mut self, success: bool, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
-        match self.tracker.ended(success, now, jitter) {
+    fn apply_restart_policy(&mut self, success: bool, now: Timestamp, jitter: u16) -> Vec<TaskAction> {
+        match self.tracker.record_exit(success, now, jitter) {
             Verdict::Done => {
-                self.end(now);
+                self.mark_dead(now);
                 Vec::new()
             }
             Verdict::Restart { delay, reason } => {
@@ -294,7 +294,7 @@ impl TaskMachine {
                 self.state.restarts += 1;
                 self.state.last_restart = now;
                 self.state.push_event(events::restarting(now, delay, &reason));
-                vec![TaskStep::WakeAt(until)]
+                vec![TaskAction::WakeAt(until)]
             }
             Verdict::Fail { reason } => {
                 self.state.push_event(events::not_restarting(now, &reason));
@@ -304,7 +304,7 @@ impl TaskMachine {
         }
     }
 
-    fn restart_as_asked(&mut self, now: Timestamp) -> Vec<TaskStep> {
+    fn restart_as_requested(&mut self, now: Timestamp) -> Vec<TaskAction> {
         self.state.push_event(events::restarting(now, Nanos::ZERO, "as requested"));
         self.state.state = TaskPhase::Pending;
         self.state.restarts += 1;
@@ -312,17 +312,17 @@ impl TaskMachine {
         self.start_again()
     }
 
-    fn start_again(&mut self) -> Vec<TaskStep> {
+    fn start_again(&mut self) -> Vec<TaskAction> {
         self.phase = Phase::Waiting;
-        if std::mem::take(&mut self.keeps_order) { Vec::new() } else { self.begin() }
+        if std::mem::take(&mut self.waits_for_gate) { Vec::new() } else { self.start() }
     }
 
     /// Restarts the task on request, which does not count against its restart policy. A task in backoff starts at once. One that is
     /// waiting, starting or stopping is left alone.
-    pub fn restart(&mut self, why: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskStep> {
+    pub fn restart(&mut self, reason: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskAction> {
         match self.phase {
             Phase::Running => {
-                let (mut event, mut signal_at) = (events::restart_signaled(now, why), now);
+                let (mut event, mut signal_at) = (events::restart_signaled(now, reason), now);
                 if scope != RestartScope::Process {
                     event.details.insert(DEREGISTERS_DETAIL.to_owned(), "true".to_owned());
                     signal_at = signal_at.plus(self.shutdown_delay);
@@ -333,15 +333,15 @@ impl TaskMachine {
                 }
                 self.state.push_event(event);
                 if signal_at > now {
-                    self.state.push_event(events::waiting_for_shutdown_delay(now, signal_at.since(now), why));
+                    self.state.push_event(events::waiting_for_shutdown_delay(now, signal_at.since(now), reason));
                 }
                 let kill_at = signal_at.plus(self.kill_timeout);
-                self.phase = Phase::Restarting { signal_at: Some(signal_at), kill_at, forced: false, counts: false };
+                self.phase = Phase::Restarting { signal_at: Some(signal_at), kill_at, forced: false, is_counted: false };
                 self.tick(now)
             }
             // The restart was already counted and reported at the exit.
             Phase::Backoff { .. } => {
-                self.state.push_event(events::restart_signaled(now, why));
+                self.state.push_event(events::restart_signaled(now, reason));
                 self.start_again()
             }
             _ => Vec::new(),
@@ -349,40 +349,40 @@ impl TaskMachine {
     }
 
     /// Like [`TaskMachine::restart`], for a group restart: dead tasks restart too, and each waits for its gate.
-    pub fn restart_in_order(&mut self, why: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskStep> {
-        self.keeps_order = !matches!(self.phase, Phase::Waiting | Phase::Starting);
+    pub fn restart_in_order(&mut self, reason: &str, scope: RestartScope, now: Timestamp) -> Vec<TaskAction> {
+        self.waits_for_gate = !matches!(self.phase, Phase::Waiting | Phase::Starting);
         if !self.is_dead() {
-            return self.restart(why, scope, now);
+            return self.restart(reason, scope, now);
         }
-        self.state.push_event(events::restart_signaled(now, why));
+        self.state.push_event(events::restart_signaled(now, reason));
         self.state.finished_at = Timestamp::default();
-        self.restart_as_asked(now)
+        self.restart_as_requested(now)
     }
 
     /// Stops a running but unhealthy task, and treats the exit as a failure under its restart policy.
-    pub fn restart_unhealthy(&mut self, why: &str, now: Timestamp) -> Vec<TaskStep> {
+    pub fn restart_unhealthy(&mut self, reason: &str, now: Timestamp) -> Vec<TaskAction> {
         if self.phase != Phase::Running {
             return Vec::new();
         }
         let kill_at = now.plus(self.kill_timeout);
-        self.state.push_event(events::counted(events::restart_signaled(now, why)));
-        self.phase = Phase::Restarting { signal_at: None, kill_at, forced: false, counts: true };
-        vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)]
+        self.state.push_event(events::counted(events::restart_signaled(now, reason)));
+        self.phase = Phase::Restarting { signal_at: None, kill_at, forced: false, is_counted: true };
+        vec![TaskAction::Signal, TaskAction::WakeAt(kill_at)]
     }
 
     fn fail(&mut self, now: Timestamp) {
         self.state.failed = true;
-        self.end(now);
+        self.mark_dead(now);
     }
 
-    fn end(&mut self, now: Timestamp) {
+    fn mark_dead(&mut self, now: Timestamp) {
         self.phase = Phase::Dead;
         self.state.state = TaskPhase::Dead;
         self.state.finished_at = now;
     }
 
     /// Stops the task after its shutdown delay. `cause` is an event to record first, and `reason` goes into the kill events.
-    pub fn stop(&mut self, why: &str, cause: Option<TaskEvent>, now: Timestamp) -> Vec<TaskStep> {
+    pub fn stop(&mut self, reason: &str, cause: Option<TaskEvent>, now: Timestamp) -> Vec<TaskAction> {
         if matches!(self.phase, Phase::Delaying { .. } | Phase::Stopping { .. } | Phase::Dead) {
             return Vec::new();
         }
@@ -391,31 +391,31 @@ impl TaskMachine {
         match self.phase {
             Phase::Running if self.shutdown_delay > Nanos::ZERO => {
                 let until = now.plus(self.shutdown_delay);
-                self.state.push_event(events::waiting_for_shutdown_delay(now, self.shutdown_delay, why));
-                self.phase = Phase::Delaying { until, why: why.to_owned() };
-                vec![TaskStep::WakeAt(until)]
+                self.state.push_event(events::waiting_for_shutdown_delay(now, self.shutdown_delay, reason));
+                self.phase = Phase::Delaying { until, reason: reason.to_owned() };
+                vec![TaskAction::WakeAt(until)]
             }
-            Phase::Starting | Phase::Running => self.kill(why, now),
+            Phase::Starting | Phase::Running => self.kill(reason, now),
             Phase::Restarting { signal_at: Some(until), .. } => {
-                self.phase = Phase::Delaying { until, why: why.to_owned() };
+                self.phase = Phase::Delaying { until, reason: reason.to_owned() };
                 self.tick(now)
             }
             // It was signalled already.
             Phase::Restarting { kill_at, forced, .. } => {
-                self.state.push_event(events::killing(now, self.kill_timeout, why));
+                self.state.push_event(events::killing(now, self.kill_timeout, reason));
                 self.phase = Phase::Stopping { kill_at, forced };
-                if forced { Vec::new() } else { vec![TaskStep::WakeAt(kill_at)] }
+                if forced { Vec::new() } else { vec![TaskAction::WakeAt(kill_at)] }
             }
             _ => {
                 self.state.push_event(events::killed(now));
-                self.end(now);
+                self.mark_dead(now);
                 Vec::new()
             }
         }
     }
 
     /// Skips the shutdown delay, even if it has started.
-    pub fn skip_shutdown_delay(&mut self, now: Timestamp) -> Vec<TaskStep> {
+    pub fn skip_shutdown_delay(&mut self, now: Timestamp) -> Vec<TaskAction> {
         self.shutdown_delay = Nanos::ZERO;
         if let Phase::Delaying { until, .. } | Phase::Restarting { signal_at: Some(until), .. } = &mut self.phase {
             *until = now;
@@ -423,39 +423,39 @@ impl TaskMachine {
         self.tick(now)
     }
 
-    fn kill(&mut self, why: &str, now: Timestamp) -> Vec<TaskStep> {
+    fn kill(&mut self, reason: &str, now: Timestamp) -> Vec<TaskAction> {
         let kill_at = now.plus(self.kill_timeout);
         self.phase = Phase::Stopping { kill_at, forced: false };
-        self.state.push_event(events::killing(now, self.kill_timeout, why));
-        vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)]
+        self.state.push_event(events::killing(now, self.kill_timeout, reason));
+        vec![TaskAction::Signal, TaskAction::WakeAt(kill_at)]
     }
 
     /// Fires any timer that is due.
-    pub fn tick(&mut self, now: Timestamp) -> Vec<TaskStep> {
+    pub fn tick(&mut self, now: Timestamp) -> Vec<TaskAction> {
         match &self.phase {
             Phase::Backoff { until } if *until <= now => self.start_again(),
-            Phase::Delaying { until, why } if *until <= now => {
-                let why = why.clone();
-                self.kill(&why, now)
+            Phase::Delaying { until, reason } if *until <= now => {
+                let reason = reason.clone();
+                self.kill(&reason, now)
             }
-            Phase::Restarting { signal_at: Some(until), counts, .. } if *until <= now => {
+            Phase::Restarting { signal_at: Some(until), is_counted, .. } if *until <= now => {
                 let kill_at = now.plus(self.kill_timeout);
-                self.phase = Phase::Restarting { signal_at: None, kill_at, forced: false, counts: *counts };
-                vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)]
+                self.phase = Phase::Restarting { signal_at: None, kill_at, forced: false, is_counted: *is_counted };
+                vec![TaskAction::Signal, TaskAction::WakeAt(kill_at)]
             }
             Phase::Backoff { until } | Phase::Delaying { until, .. } | Phase::Restarting { signal_at: Some(until), .. } => {
-                vec![TaskStep::WakeAt(*until)]
+                vec![TaskAction::WakeAt(*until)]
             }
             Phase::Stopping { kill_at, forced: false } if *kill_at <= now => {
                 self.phase = Phase::Stopping { kill_at: *kill_at, forced: true };
-                vec![TaskStep::Kill]
+                vec![TaskAction::Kill]
             }
-            Phase::Restarting { kill_at, forced: false, counts, .. } if *kill_at <= now => {
-                self.phase = Phase::Restarting { signal_at: None, kill_at: *kill_at, forced: true, counts: *counts };
-                vec![TaskStep::Kill]
+            Phase::Restarting { kill_at, forced: false, is_counted, .. } if *kill_at <= now => {
+                self.phase = Phase::Restarting { signal_at: None, kill_at: *kill_at, forced: true, is_counted: *is_counted };
+                vec![TaskAction::Kill]
             }
             Phase::Stopping { kill_at, forced: false } | Phase::Restarting { kill_at, forced: false, .. } => {
-                vec![TaskStep::WakeAt(*kill_at)]
+                vec![TaskAction::WakeAt(*kill_at)]
             }
             _ => Vec::new(),
         }

@@ -2,12 +2,12 @@
 
 use crate::{
     bytes, items,
-    lookup::{exactly, text},
+    lookup::{expect_args, string_arg},
     numbers::{as_float, as_integer, float},
 };
 use gtmpl_ng::{Func, FuncError, Value, funcs};
 
-type Answer = Result<Value, FuncError>;
+type FuncResult = Result<Value, FuncError>;
 
 pub(crate) const ALL: &[(&str, Func)] = &[
     ("_print", |args| hook(args, plain)),
@@ -33,7 +33,7 @@ pub(crate) const ALL: &[(&str, Func)] = &[
     ("len", len),
 ];
 
-fn hook(args: &[Value], convert: impl Fn(&Value) -> Value) -> Answer {
+fn hook(args: &[Value], convert: impl Fn(&Value) -> Value) -> FuncResult {
     Ok(args.first().map_or(Value::NoValue, convert))
 }
 
@@ -66,15 +66,15 @@ fn condition(value: &Value) -> Value {
     scalar(value).filter(crate::data::is_empty).unwrap_or_else(|| value.clone())
 }
 
-fn field(args: &[Value]) -> Answer {
-    exactly("_field", args, 2)?;
-    let (chain, receiver) = (text("_field", args, 0)?, args.last().unwrap_or(&Value::NoValue));
+fn field(args: &[Value]) -> FuncResult {
+    expect_args("_field", args, 2)?;
+    let (chain, receiver) = (string_arg("_field", args, 0)?, args.last().unwrap_or(&Value::NoValue));
     let mut names = chain.split('.');
     let first = items::field(receiver, names.next().unwrap_or_default())?;
     names.try_fold(first, |value, name| items::field(&value, name))
 }
 
-fn index(args: &[Value]) -> Answer {
+fn index(args: &[Value]) -> FuncResult {
     let args = scalars(args);
     match args.as_slice() {
         [Value::Map(entries) | Value::Object(entries), Value::String(key)] if !entries.contains_key(key) => {
@@ -84,7 +84,7 @@ fn index(args: &[Value]) -> Answer {
     }
 }
 
-fn len(args: &[Value]) -> Answer {
+fn len(args: &[Value]) -> FuncResult {
     match scalars(args).as_slice() {
         [Value::String(text)] => Ok(Value::from(bytes::from_text(text).len())),
         other => funcs::len(other),

@@ -3,7 +3,7 @@
 //! A Go string holds any bytes, but the engine's holds only UTF-8. Each invalid byte is therefore encoded as one of the last 128 code
 //! points, which are reserved for private use. They are converted back only in a rendering that has read binary data.
 
-use crate::lookup::{has_binary, note_binary};
+use crate::lookup::{has_binary, mark_binary};
 
 /// Byte `b` is encoded as the code point `BASE + b`.
 const BASE: u32 = 0x10_FF00;
@@ -14,7 +14,7 @@ pub(crate) fn escaped_byte(c: char) -> Option<u8> {
 }
 
 pub(crate) fn to_text(bytes: &[u8]) -> String {
-    let escape = |byte: u8| char::from_u32(BASE + u32::from(byte)).inspect(|_| note_binary());
+    let escape = |byte: u8| char::from_u32(BASE + u32::from(byte)).inspect(|_| mark_binary());
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {

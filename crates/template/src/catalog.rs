@@ -1,14 +1,14 @@
 //! `service` and `services`, as consul-template has them. They read the built-in catalog, and also the node's Consul if it has one.
 
 use crate::{
-    lookup::{between, exactly, failed, look, map, stores, tags, text, variable},
+    lookup::{env_var, expect_args, expect_args_between, fail, lookup, map, stores, string_arg, tags},
     values::{Dependency, Found, Store},
 };
 use floe_model::{ServiceRegistration, service::CheckStatus};
 use gtmpl_ng::{FuncError, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-type Answer = Result<Value, FuncError>;
+type FuncResult = Result<Value, FuncError>;
 
 /// `TAG.NAME@DATACENTER|STATUS,STATUS`, of which only the name is required.
 struct Selector<'a> {
@@ -25,7 +25,7 @@ impl<'a> Selector<'a> {
         let (tag, name) = text.rsplit_once('.').map_or((None, text), |(tag, name)| (Some(tag), name));
         let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
         if !is_name(name) || !datacenter.is_none_or(is_name) {
-            return failed("service: write NAME, TAG.NAME or NAME@DATACENTER; ~NEAR and ?PARAMETERS are not supported");
+            return fail("service: write NAME, TAG.NAME or NAME@DATACENTER; ~NEAR and ?PARAMETERS are not supported");
         }
         let mut statuses = Vec::new();
         for word in filter.split(',').map(str::trim) {
@@ -35,7 +35,7 @@ impl<'a> Selector<'a> {
                 // A service in Consul's maintenance mode is critical here.
                 ("maintenance", _) => {}
                 (_, Ok(status)) => statuses.push(status),
-                (_, Err(_)) => return failed("service: the filter must list passing, warning, critical or any"),
+                (_, Err(_)) => return fail("service: the filter must list passing, warning, critical or any"),
             }
         }
         Ok(Self { tag, name, datacenter, statuses })
@@ -43,20 +43,20 @@ impl<'a> Selector<'a> {
 
     fn matches(&self, instance: &ServiceRegistration) -> bool {
         self.statuses.contains(&instance.health())
-            && self.tag.is_none_or(|tag| instance.tags.iter().any(|own| own == tag))
+            && self.tag.is_none_or(|tag| instance.tags.iter().any(|candidate| candidate == tag))
             && self.datacenter.is_none_or(|datacenter| instance.datacenter == datacenter)
     }
 }
 
 /// `service SELECTOR [FILTER]`: the passing instances, unless a filter names other statuses.
-pub(crate) fn service(args: &[Value]) -> Answer {
-    between("service", args, 1, 2)?;
-    let written = (0..args.len()).map(|index| text("service", args, index)).collect::<Result<Vec<_>, _>>()?.join("|");
-    if written.is_empty() {
+pub(crate) fn service(args: &[Value]) -> FuncResult {
+    expect_args_between("service", args, 1, 2)?;
+    let query = (0..args.len()).map(|index| string_arg("service", args, index)).collect::<Result<Vec<_>, _>>()?.join("|");
+    if query.is_empty() {
         return Ok(Value::Array(Vec::new()));
     }
-    let selector = Selector::parse(&written)?;
-    let read = |dependency| match look(dependency) {
+    let selector = Selector::parse(&query)?;
+    let read = |dependency| match lookup(dependency) {
         Some(Found::Service(instances)) => instances.to_vec(),
         _ => Vec::new(),
     };
@@ -64,7 +64,7 @@ pub(crate) fn service(args: &[Value]) -> Answer {
     if stores().contains_key(&Store::Consul) {
         let name = selector.datacenter.map_or_else(|| selector.name.to_owned(), |datacenter| format!("{}@{datacenter}", selector.name));
         // The built-in catalog already has this namespace's instances, and is more current.
-        let namespace = variable("NOMAD_NAMESPACE");
+        let namespace = env_var("NOMAD_NAMESPACE");
         let is_foreign = |instance: &ServiceRegistration| namespace.as_deref() != Some(instance.namespace.as_str());
         instances.extend(read(Dependency::ConsulService(name)).into_iter().filter(is_foreign));
     }
@@ -74,16 +74,17 @@ pub(crate) fn service(args: &[Value]) -> Answer {
 }
 
 /// `services`: the names of all services, with their tags.
-pub(crate) fn services(args: &[Value]) -> Answer {
-    exactly("services", args, 0)?;
+pub(crate) fn services(args: &[Value]) -> FuncResult {
+    expect_args("services", args, 0)?;
     let mut all = BTreeMap::<String, BTreeSet<String>>::new();
     let in_consul = stores().contains_key(&Store::Consul).then_some(Dependency::ConsulServices);
     for dependency in [Dependency::Services].into_iter().chain(in_consul) {
-        if let Some(Found::Services(names)) = look(dependency) {
+        if let Some(Found::Services(names)) = lookup(dependency) {
             names.iter().for_each(|service| all.entry(service.name.clone()).or_default().extend(service.tags.iter().cloned()));
         }
     }
-    let entry = |(name, own): (String, BTreeSet<String>)| object([("Name", Value::from(name)), ("Tags", tags(&Vec::from_iter(own)))]);
+    let entry =
+        |(name, tag_set): (String, BTreeSet<String>)| object([("Name", Value::from(name)), ("Tags", tags(&Vec::from_iter(tag_set)))]);
     Ok(Value::Array(all.into_iter().map(entry).collect()))
 }
 

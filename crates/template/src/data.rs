@@ -3,26 +3,26 @@
 use crate::{
     bytes::escaped_byte,
     items::{METADATA, unwrap},
-    lookup::{exactly, failed, map, text},
+    lookup::{expect_args, fail, map, string_arg},
     numbers::{as_integer, float},
 };
 use gtmpl_ng::{FuncError, Value};
 use std::collections::{BTreeMap, HashMap};
 
-type Answer = Result<Value, FuncError>;
+type FuncResult = Result<Value, FuncError>;
 
 /// The list argument at `index`. A nil value is an empty list.
 fn elements<'a>(name: &str, args: &'a [Value], index: usize) -> Result<&'a [Value], FuncError> {
     match args.get(index) {
         Some(Value::Array(items)) => Ok(items),
         Some(Value::Nil | Value::NoValue) => Ok(&[]),
-        _ => failed(format!("{name}: argument {} must be a list", index + 1)),
+        _ => fail(format!("{name}: argument {} must be a list", index + 1)),
     }
 }
 
-fn holds(name: &str, args: &[Value], container: usize, needle: &Value) -> Result<bool, FuncError> {
+fn has_element(name: &str, args: &[Value], container: usize, needle: &Value) -> Result<bool, FuncError> {
     match args.get(container).map(unwrap) {
-        Some(Value::String(s)) => Ok(s.contains(&text(name, std::slice::from_ref(needle), 0)?)),
+        Some(Value::String(s)) => Ok(s.contains(&string_arg(name, std::slice::from_ref(needle), 0)?)),
         Some(Value::Map(m) | Value::Object(m)) => Ok(m.values().any(|v| unwrap(v) == unwrap(needle))),
         Some(Value::Array(items)) => Ok(items.iter().any(|v| unwrap(v) == unwrap(needle))),
         _ => Ok(false),
@@ -30,66 +30,66 @@ fn holds(name: &str, args: &[Value], container: usize, needle: &Value) -> Result
 }
 
 /// `in LIST VALUE`.
-pub(crate) fn is_in(args: &[Value]) -> Answer {
-    exactly("in", args, 2)?;
+pub(crate) fn is_in(args: &[Value]) -> FuncResult {
+    expect_args("in", args, 2)?;
     let needle = args.get(1).cloned().unwrap_or(Value::Nil);
-    holds("in", args, 0, &needle).map(Value::from)
+    has_element("in", args, 0, &needle).map(Value::from)
 }
 
 /// `contains VALUE LIST`.
-pub(crate) fn contains(args: &[Value]) -> Answer {
-    exactly("contains", args, 2)?;
+pub(crate) fn contains(args: &[Value]) -> FuncResult {
+    expect_args("contains", args, 2)?;
     let needle = args.first().cloned().unwrap_or(Value::Nil);
-    holds("contains", args, 1, &needle).map(Value::from)
+    has_element("contains", args, 1, &needle).map(Value::from)
 }
 
 /// Returns how many elements of the first list are in the second, and the length of the first.
-fn common(name: &str, args: &[Value]) -> Result<(usize, usize), FuncError> {
-    exactly(name, args, 2)?;
+fn count_common(name: &str, args: &[Value]) -> Result<(usize, usize), FuncError> {
+    expect_args(name, args, 2)?;
     let needles = elements(name, args, 0)?;
-    let found: Result<usize, _> = needles.iter().map(|needle| holds(name, args, 1, needle).map(usize::from)).sum();
+    let found: Result<usize, _> = needles.iter().map(|needle| has_element(name, args, 1, needle).map(usize::from)).sum();
     Ok((found?, needles.len()))
 }
 
-pub(crate) fn contains_all(args: &[Value]) -> Answer {
-    common("containsAll", args).map(|(found, of)| Value::from(found == of))
+pub(crate) fn contains_all(args: &[Value]) -> FuncResult {
+    count_common("containsAll", args).map(|(found, total)| Value::from(found == total))
 }
 
-pub(crate) fn contains_any(args: &[Value]) -> Answer {
-    common("containsAny", args).map(|(found, _)| Value::from(found > 0))
+pub(crate) fn contains_any(args: &[Value]) -> FuncResult {
+    count_common("containsAny", args).map(|(found, _)| Value::from(found > 0))
 }
 
-pub(crate) fn contains_none(args: &[Value]) -> Answer {
-    common("containsNone", args).map(|(found, _)| Value::from(found == 0))
+pub(crate) fn contains_none(args: &[Value]) -> FuncResult {
+    count_common("containsNone", args).map(|(found, _)| Value::from(found == 0))
 }
 
-pub(crate) fn contains_not_all(args: &[Value]) -> Answer {
-    common("containsNotAll", args).map(|(found, of)| Value::from(found < of))
+pub(crate) fn contains_not_all(args: &[Value]) -> FuncResult {
+    count_common("containsNotAll", args).map(|(found, total)| Value::from(found < total))
 }
 
 /// `byTag SERVICES`: groups services by tag.
-pub(crate) fn by_tag(args: &[Value]) -> Answer {
-    grouped("byTag", args, |service| match service.get("Tags") {
+pub(crate) fn by_tag(args: &[Value]) -> FuncResult {
+    group_by("byTag", args, |service| match service.get("Tags") {
         Some(Value::Array(tags)) => Some(tags.iter().map(Value::to_string).collect()),
         _ => None,
     })
 }
 
 /// `byPort SERVICES`: groups services by port.
-pub(crate) fn by_port(args: &[Value]) -> Answer {
-    grouped("byPort", args, |service| Some(vec![service.get("Port")?.to_string()]))
+pub(crate) fn by_port(args: &[Value]) -> FuncResult {
+    group_by("byPort", args, |service| Some(vec![service.get("Port")?.to_string()]))
 }
 
 /// Groups services under each key that `keys_of` returns for them.
-fn grouped(name: &str, args: &[Value], under: impl Fn(&HashMap<String, Value>) -> Option<Vec<String>>) -> Answer {
-    exactly(name, args, 1)?;
+fn group_by(name: &str, args: &[Value], keys_of: impl Fn(&HashMap<String, Value>) -> Option<Vec<String>>) -> FuncResult {
+    expect_args(name, args, 1)?;
     let mut groups: HashMap<String, Vec<Value>> = HashMap::new();
     for service in elements(name, args, 0)? {
         let keys = match service {
-            Value::Map(fields) | Value::Object(fields) => under(fields),
+            Value::Map(fields) | Value::Object(fields) => keys_of(fields),
             _ => None,
         };
-        let Some(keys) = keys else { return failed(format!("{name}: the argument must be a list of services")) };
+        let Some(keys) = keys else { return fail(format!("{name}: the argument must be a list of services")) };
         keys.into_iter().for_each(|key| groups.entry(key).or_default().push(service.clone()));
     }
     Ok(Value::Map(groups.into_iter().map(|(key, services)| (key, Value::Array(services))).collect()))
@@ -99,7 +99,7 @@ fn grouped(name: &str, args: &[Value], under: impl Fn(&HashMap<String, Value>) -
 type Pair<'a> = (&'a str, &'a HashMap<String, Value>);
 
 fn pairs<'a>(name: &str, args: &'a [Value]) -> Result<Vec<Pair<'a>>, FuncError> {
-    exactly(name, args, 1)?;
+    expect_args(name, args, 1)?;
     let pair = |pair: &'a Value| match pair {
         Value::Map(fields) | Value::Object(fields) => match fields.get("Key") {
             Some(Value::String(key)) => Some((key.as_str(), fields)),
@@ -108,11 +108,11 @@ fn pairs<'a>(name: &str, args: &'a [Value]) -> Result<Vec<Pair<'a>>, FuncError> 
         _ => None,
     };
     let found: Option<Vec<_>> = elements(name, args, 0)?.iter().map(pair).collect();
-    found.map_or_else(|| failed(format!("{name}: the argument must be a list of keys, as tree gives it")), Ok)
+    found.map_or_else(|| fail(format!("{name}: the argument must be a list of keys, as tree gives it")), Ok)
 }
 
 /// `byKey KEYS`: groups keys by their first path segment, then by the rest of the path.
-pub(crate) fn by_key(args: &[Value]) -> Answer {
+pub(crate) fn by_key(args: &[Value]) -> FuncResult {
     let mut groups: HashMap<String, HashMap<String, Value>> = HashMap::new();
     for (key, fields) in pairs("byKey", args)? {
         let Some((first, rest)) = key.split_once('/') else { continue };
@@ -120,14 +120,14 @@ pub(crate) fn by_key(args: &[Value]) -> Answer {
         fields.insert("Key".to_owned(), Value::from(rest));
         groups.entry(first.to_owned()).or_default().insert(rest.to_owned(), Value::Object(fields));
     }
-    Ok(map(groups.into_iter().map(|(first, below)| (first, map(below))).collect()))
+    Ok(map(groups.into_iter().map(|(first, nested)| (first, map(nested))).collect()))
 }
 
 /// `explode KEYS`: converts keys and values into nested maps, like `explodeMap`.
-pub(crate) fn explode(args: &[Value]) -> Answer {
+pub(crate) fn explode(args: &[Value]) -> FuncResult {
     let values =
         pairs("explode", args)?.into_iter().map(|(key, fields)| (key.to_owned(), fields.get("Value").cloned().unwrap_or(Value::Nil)));
-    exploded("explode", values.collect())
+    explode_paths("explode", values.collect())
 }
 
 /// Replaces items by their values, so that they are not merged as maps.
@@ -144,34 +144,35 @@ fn entries(name: &str, args: &[Value], index: usize) -> Result<HashMap<String, V
     match args.get(index).map(without_items) {
         Some(Value::Map(entries) | Value::Object(entries)) => Ok(entries),
         Some(Value::Nil | Value::NoValue) => Ok(HashMap::new()),
-        _ => failed(format!("{name}: argument {} must be a map", index + 1)),
+        _ => fail(format!("{name}: argument {} must be a map", index + 1)),
     }
 }
 
 /// Maximum nesting depth of built values, because reading and dropping them is recursive.
-pub(crate) const DEEPEST: usize = 64;
+pub(crate) const MAX_NESTING: usize = 64;
 
 /// `explodeMap MAP`: a key `a/b` becomes a key `b` of the map `a`.
-pub(crate) fn explode_map(args: &[Value]) -> Answer {
-    exactly("explodeMap", args, 1)?;
-    exploded("explodeMap", entries("explodeMap", args, 0)?.into_iter().collect())
+pub(crate) fn explode_map(args: &[Value]) -> FuncResult {
+    expect_args("explodeMap", args, 1)?;
+    explode_paths("explodeMap", entries("explodeMap", args, 0)?.into_iter().collect())
 }
 
-fn exploded(name: &str, sorted: BTreeMap<String, Value>) -> Answer {
+fn explode_paths(name: &str, sorted: BTreeMap<String, Value>) -> FuncResult {
     let mut all = HashMap::new();
     for (path, value) in sorted {
-        if path.split('/').count() > DEEPEST {
-            return failed(format!("{name}: a key has more than {DEEPEST} parts"));
+        if path.split('/').count() > MAX_NESTING {
+            return fail(format!("{name}: a key has more than {MAX_NESTING} parts"));
         }
-        put(&mut all, &path, value).or_else(|()| failed(format!("{name}: a key leads below another key that has a value of its own")))?;
+        insert_path(&mut all, &path, value)
+            .or_else(|()| fail(format!("{name}: a key leads below another key that has a value of its own")))?;
     }
     Ok(map(all))
 }
 
-fn put(into: &mut HashMap<String, Value>, path: &str, value: Value) -> Result<(), ()> {
+fn insert_path(into: &mut HashMap<String, Value>, path: &str, value: Value) -> Result<(), ()> {
     match path.split_once('/') {
         Some((first, rest)) => match into.entry(first.to_owned()).or_insert_with(|| map(HashMap::new())) {
-            Value::Map(below) | Value::Object(below) => put(below, rest, value),
+            Value::Map(nested) | Value::Object(nested) => insert_path(nested, rest, value),
             _ => Err(()),
         },
         // Some stores have a key for the directory itself.
@@ -184,17 +185,17 @@ fn put(into: &mut HashMap<String, Value>, path: &str, value: Value) -> Result<()
 }
 
 /// `mergeMap FIRST SECOND`: the keys of both maps. On a conflict, the first wins.
-pub(crate) fn merge_map(args: &[Value]) -> Answer {
-    merged("mergeMap", args, false)
+pub(crate) fn merge_map(args: &[Value]) -> FuncResult {
+    merge_args("mergeMap", args, false)
 }
 
 /// `mergeMapWithOverride FIRST SECOND`: the keys of both maps. On a conflict, the second wins.
-pub(crate) fn merge_map_with_override(args: &[Value]) -> Answer {
-    merged("mergeMapWithOverride", args, true)
+pub(crate) fn merge_map_with_override(args: &[Value]) -> FuncResult {
+    merge_args("mergeMapWithOverride", args, true)
 }
 
-fn merged(name: &str, args: &[Value], overrides: bool) -> Answer {
-    exactly(name, args, 2)?;
+fn merge_args(name: &str, args: &[Value], overrides: bool) -> FuncResult {
+    expect_args(name, args, 2)?;
     let mut all = entries(name, args, 0)?;
     merge(&mut all, entries(name, args, 1)?, overrides);
     Ok(map(all))
@@ -203,7 +204,7 @@ fn merged(name: &str, args: &[Value], overrides: bool) -> Answer {
 fn merge(into: &mut HashMap<String, Value>, from: HashMap<String, Value>, overrides: bool) {
     for (key, new) in from {
         match (into.get_mut(&key), new) {
-            (Some(Value::Map(below) | Value::Object(below)), Value::Map(new) | Value::Object(new)) => merge(below, new, overrides),
+            (Some(Value::Map(nested) | Value::Object(nested)), Value::Map(new) | Value::Object(new)) => merge(nested, new, overrides),
             (Some(old), _) if !overrides && !is_empty(old) => {}
             (_, Value::Nil) if !overrides => {}
             (_, new) => _ = into.insert(key, new),
@@ -234,11 +235,11 @@ fn to_json(value: &Value) -> Result<serde_json::Value, FuncError> {
             Json::Object(sorted.into_iter().map(|(k, v)| Ok((k.clone(), to_json(v)?))).collect::<Result<_, FuncError>>()?)
         }
         Value::Number(n) => {
-            let whole = as_integer(value).map(Json::from).or_else(|| n.as_u64().map(Json::from));
-            let found = whole.or_else(|| n.as_f64().and_then(serde_json::Number::from_f64).map(Json::Number));
-            found.map_or_else(|| failed("toJSON: the number cannot be represented in JSON"), Ok)?
+            let integer = as_integer(value).map(Json::from).or_else(|| n.as_u64().map(Json::from));
+            let found = integer.or_else(|| n.as_f64().and_then(serde_json::Number::from_f64).map(Json::Number));
+            found.map_or_else(|| fail("toJSON: the number cannot be represented in JSON"), Ok)?
         }
-        Value::Function(_) => return failed("toJSON: a function"),
+        Value::Function(_) => return fail("toJSON: a function"),
     })
 }
 
@@ -268,48 +269,48 @@ fn convert(value: serde_json::Value, integer: fn(i64) -> Value) -> Value {
     }
 }
 
-fn written<E>(name: &str, args: &[Value], write: impl FnOnce(&serde_json::Value) -> Result<String, E>) -> Result<String, FuncError> {
-    exactly(name, args, 1)?;
+fn serialize<E>(name: &str, args: &[Value], write: impl FnOnce(&serde_json::Value) -> Result<String, E>) -> Result<String, FuncError> {
+    expect_args(name, args, 1)?;
     let value = to_json(args.first().unwrap_or(&Value::Nil))?;
-    write(&value).or_else(|_| failed(format!("{name}: the value cannot be written")))
+    write(&value).or_else(|_| fail(format!("{name}: the value cannot be written")))
 }
 
 /// Escapes `<`, `>` and `&` like Go, so that the JSON is safe inside an HTML script.
-fn escaped(json: &str) -> Value {
-    portable(json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
+fn escape_html(json: &str) -> Value {
+    escape_like_go(json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
 }
 
 /// Go always escapes JavaScript's line separators, and replaces bytes that are not UTF-8.
-fn portable(json: String) -> Value {
+fn escape_like_go(json: String) -> Value {
     Value::from(json.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029").replace(|c| escaped_byte(c).is_some(), "\\ufffd"))
 }
 
-pub(crate) fn json(args: &[Value]) -> Answer {
-    written("toJSON", args, serde_json::to_string).map(|s| escaped(&s))
+pub(crate) fn json(args: &[Value]) -> FuncResult {
+    serialize("toJSON", args, serde_json::to_string).map(|s| escape_html(&s))
 }
 
-pub(crate) fn json_pretty(args: &[Value]) -> Answer {
-    written("toJSONPretty", args, serde_json::to_string_pretty).map(|s| escaped(&s))
+pub(crate) fn json_pretty(args: &[Value]) -> FuncResult {
+    serialize("toJSONPretty", args, serde_json::to_string_pretty).map(|s| escape_html(&s))
 }
 
-pub(crate) fn json_unescaped(args: &[Value]) -> Answer {
-    written("toUnescapedJSON", args, serde_json::to_string).map(portable)
+pub(crate) fn json_unescaped(args: &[Value]) -> FuncResult {
+    serialize("toUnescapedJSON", args, serde_json::to_string).map(escape_like_go)
 }
 
-pub(crate) fn json_unescaped_pretty(args: &[Value]) -> Answer {
-    written("toUnescapedJSONPretty", args, serde_json::to_string_pretty).map(portable)
+pub(crate) fn json_unescaped_pretty(args: &[Value]) -> FuncResult {
+    serialize("toUnescapedJSONPretty", args, serde_json::to_string_pretty).map(escape_like_go)
 }
 
 /// Omits the trailing newline, like consul-template.
-pub(crate) fn yaml(args: &[Value]) -> Answer {
+pub(crate) fn yaml(args: &[Value]) -> FuncResult {
     // A folded scalar would break `key: {{ .token | toYAML }}` in an indented block.
     let options = serde_saphyr::ser_options! { folded_wrap_chars: crate::MAX_OUTPUT_BYTES };
-    written("toYAML", args, |value| serde_saphyr::to_string_with_options(value, options)).map(|s| Value::from(s.trim_end_matches('\n')))
+    serialize("toYAML", args, |value| serde_saphyr::to_string_with_options(value, options)).map(|s| Value::from(s.trim_end_matches('\n')))
 }
 
 /// Serializes a map, without surrounding newlines, like consul-template.
-pub(crate) fn toml(args: &[Value]) -> Answer {
-    written("toTOML", args, |value| toml::to_string(&without_nulls(value))).map(|s| Value::from(s.trim()))
+pub(crate) fn toml(args: &[Value]) -> FuncResult {
+    serialize("toTOML", args, |value| toml::to_string(&without_nulls(value))).map(|s| Value::from(s.trim()))
 }
 
 /// TOML has no null, so such keys are left out.
@@ -323,29 +324,34 @@ fn without_nulls(value: &serde_json::Value) -> serde_json::Value {
     }
 }
 
-pub(crate) fn parse_json(args: &[Value]) -> Answer {
-    parsed("parseJSON", args, json_number, |source| {
+pub(crate) fn parse_json(args: &[Value]) -> FuncResult {
+    parse_with("parseJSON", args, json_number, |source| {
         serde_json::from_str(source).map_err(|e| format!("the text is not JSON (line {}, column {})", e.line(), e.column()))
     })
 }
 
-pub(crate) fn parse_yaml(args: &[Value]) -> Answer {
-    parsed("parseYAML", args, Value::from, |source| {
+pub(crate) fn parse_yaml(args: &[Value]) -> FuncResult {
+    parse_with("parseYAML", args, Value::from, |source| {
         let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
         serde_saphyr::from_str_with_options(source, options).map_err(|e| {
-            let place = e.location().map(|at| format!(" (line {}, column {})", at.line(), at.column())).unwrap_or_default();
-            format!("the text is not YAML{place}")
+            let position = e.location().map(|at| format!(" (line {}, column {})", at.line(), at.column())).unwrap_or_default();
+            format!("the text is not YAML{position}")
         })
     })
 }
 
 /// The errors of `parse` must give a position and never quote the input.
-fn parsed(name: &str, args: &[Value], integer: fn(i64) -> Value, parse: impl FnOnce(&str) -> Result<serde_json::Value, String>) -> Answer {
-    exactly(name, args, 1)?;
-    let source = text(name, args, 0)?;
+fn parse_with(
+    name: &str,
+    args: &[Value],
+    integer: fn(i64) -> Value,
+    parse: impl FnOnce(&str) -> Result<serde_json::Value, String>,
+) -> FuncResult {
+    expect_args(name, args, 1)?;
+    let source = string_arg(name, args, 0)?;
     if source.is_empty() {
         // Empty text may be the placeholder for a missing value.
         return Ok(map(HashMap::new()));
     }
-    parse(&source).map_or_else(|why| failed(format!("{name}: {why}")), |v| Ok(convert(v, integer)))
+    parse(&source).map_or_else(|reason| fail(format!("{name}: {reason}")), |v| Ok(convert(v, integer)))
 }

@@ -1,14 +1,14 @@
 //! The table of template functions, in addition to Go's built-in ones.
 
-use crate::{catalog, data, lookup, numbers, outside, sprig, text, values::Store};
+use crate::{catalog, data, external, lookup, numbers, sprig, text, values::Store};
 use gtmpl_ng::Func;
 
 /// All functions with their names.
 pub(crate) fn all() -> impl Iterator<Item = &'static (&'static str, Func)> {
-    OWN.iter().chain(sprig::ALL)
+    FUNCTIONS.iter().chain(sprig::ALL)
 }
 
-const OWN: &[(&str, Func)] = &[
+const FUNCTIONS: &[(&str, Func)] = &[
     ("env", lookup::env),
     ("envOrDefault", lookup::env_or_default),
     ("mustEnv", lookup::must_env),
@@ -21,16 +21,16 @@ const OWN: &[(&str, Func)] = &[
     ("service", catalog::service),
     ("services", catalog::services),
     ("file", lookup::file),
-    ("secret", outside::secret),
+    ("secret", external::secret),
     ("secrets", crate::vault::secrets),
     ("pkiCert", crate::vault::pki_cert),
-    ("key", outside::key),
-    ("keyExists", outside::key_exists),
-    ("keyOrDefault", outside::key_or_default),
-    ("ls", outside::ls),
-    ("safeLs", outside::safe_ls),
-    ("tree", outside::tree),
-    ("safeTree", outside::safe_tree),
+    ("key", external::key),
+    ("keyExists", external::key_exists),
+    ("keyOrDefault", external::key_or_default),
+    ("ls", external::ls),
+    ("safeLs", external::safe_ls),
+    ("tree", external::tree),
+    ("safeTree", external::safe_tree),
     ("executeTemplate", crate::nested::execute),
     ("toLower", text::to_lower),
     ("toUpper", text::to_upper),
@@ -60,7 +60,7 @@ const OWN: &[(&str, Func)] = &[
     ("modulo", numbers::modulo),
     ("minimum", numbers::minimum),
     ("maximum", numbers::maximum),
-    ("loop", numbers::numbers),
+    ("loop", numbers::loop_range),
     ("parseBool", numbers::parse_bool),
     ("parseFloat", numbers::parse_float),
     ("parseInt", numbers::parse_int),
@@ -89,7 +89,7 @@ const OWN: &[(&str, Func)] = &[
 ];
 
 /// The functions that read a store.
-pub(crate) fn of(store: Store) -> &'static [&'static str] {
+pub(crate) fn for_store(store: Store) -> &'static [&'static str] {
     match store {
         Store::Vault => &["secret", "secrets", "pkiCert"],
         Store::Consul => &["key", "keyExists", "keyOrDefault", "ls", "safeLs", "tree", "safeTree"],
@@ -97,7 +97,7 @@ pub(crate) fn of(store: Store) -> &'static [&'static str] {
 }
 
 /// Functions of other renderers of these templates, which get a "not supported yet" error.
-const NOT_YET: &[&str] = &[
+const UNSUPPORTED: &[&str] = &[
     "connect",
     "partitions",
     "peerings",
@@ -120,13 +120,13 @@ const NOT_YET: &[&str] = &[
     "spew_sprintf",
 ];
 
-/// The [`NOT_YET`] or sprig function that a parse error mentions.
-pub(crate) fn not_yet(message: &str) -> Option<&str> {
+/// The [`UNSUPPORTED`] or sprig function that a parse error mentions.
+pub(crate) fn unsupported_in(message: &str) -> Option<&str> {
     let words: Vec<&str> = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
     if !message.contains("function") && !message.contains("defined") {
         return None;
     }
-    words.into_iter().find(|word| NOT_YET.contains(word) || word.starts_with("sprig_"))
+    words.into_iter().find(|word| UNSUPPORTED.contains(word) || word.starts_with("sprig_"))
 }
 
 /// All function names, for the error message that lists them.

@@ -4,7 +4,7 @@
 
 use crate::{
     builtins::plain,
-    lookup::{failed, map, own_variable},
+    lookup::{fail, map, previously_read_variable},
     values::VariableItems,
 };
 use gtmpl_ng::{FuncError, Value};
@@ -26,12 +26,12 @@ fn item(path: &str, key: &str, value: &str) -> Value {
 }
 
 /// A map of items, in which a missing key is empty. `path` is empty when they belong to no variable.
-pub(crate) fn map_of<'a>(path: &str, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
+pub(crate) fn item_map<'a>(path: &str, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
     map(pairs.map(|(key, value)| (key.to_owned(), item(path, key, value))).collect())
 }
 
-pub(crate) fn of_variable(path: &str, variable: &VariableItems) -> Value {
-    map_of(path, variable.items.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+pub(crate) fn from_variable(path: &str, variable: &VariableItems) -> Value {
+    item_map(path, variable.items.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }
 
 fn common_fields(path: &str, variable: &VariableItems) -> [(&'static str, Value); 4] {
@@ -87,17 +87,17 @@ pub(crate) fn field(receiver: &Value, name: &str) -> Result<Value, FuncError> {
         }
         _ => None,
     };
-    found.map_or_else(|| failed(format!("there is no {name:?} in it")), Ok)
+    found.map_or_else(|| fail(format!("there is no {name:?} in it")), Ok)
 }
 
 fn method(receiver: &Value, fields: &Fields, name: &str) -> Option<Value> {
-    let list = |make: fn(Value, Value) -> Value| {
+    let list = |build: fn(Value, Value) -> Value| {
         let sorted: BTreeMap<_, _> = fields.iter().collect();
-        any_item(fields).map(|_| Value::Array(sorted.into_iter().map(|(key, item)| make(key.into(), plain(item))).collect()))
+        any_item(fields).map(|_| Value::Array(sorted.into_iter().map(|(key, item)| build(key.into(), plain(item))).collect()))
     };
     let parent = || {
         let path = marked(receiver, ITEM).or_else(|| any_item(fields))?.get(ITEM)?.to_string();
-        own_variable(&path).map(|variable| (path, variable))
+        previously_read_variable(&path).map(|variable| (path, variable))
     };
     match name {
         "String" => as_printed(receiver).cloned(),
@@ -110,7 +110,7 @@ fn method(receiver: &Value, fields: &Fields, name: &str) -> Option<Value> {
             items @ (Value::Map(entries) | Value::Object(entries)) => method(items, entries, name),
             _ => None,
         }),
-        "Parent" => parent().map(|(path, v)| object(common_fields(&path, &v).into_iter().chain([("Items", of_variable(&path, &v))]))),
+        "Parent" => parent().map(|(path, v)| object(common_fields(&path, &v).into_iter().chain([("Items", from_variable(&path, &v))]))),
         _ => None,
     }
 }

@@ -11,12 +11,12 @@ mod bytes;
 mod catalog;
 mod data;
 mod delimiters;
+mod external;
 mod functions;
 mod items;
 mod lookup;
 mod nested;
 mod numbers;
-mod outside;
 mod pattern;
 mod rewrite;
 mod sprig;
@@ -25,9 +25,9 @@ mod tokens;
 mod values;
 mod vault;
 
+pub use external::{MAX_STORE_PATH_BYTES, is_kv2_api_path};
 use gtmpl_ng::{Context, Limits, Template, Value, error::ExecError};
 pub use lookup::choose;
-pub use outside::{MAX_STORE_PATH_BYTES, is_kv2_api_path};
 use rewrite::Rewritten;
 use std::collections::BTreeSet;
 pub use values::{Dependency, Found, Rendered, ServiceName, Store, Values, VariableItems};
@@ -70,7 +70,7 @@ pub struct Delimiters {
 
 /// Options for parsing and rendering a template.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Style {
+pub struct RenderOptions {
     /// Its delimiters.
     pub delimiters: Delimiters,
     /// Whether a missing map key fails the rendering, instead of printing `<no value>`.
@@ -97,10 +97,10 @@ fn parse_without(functions: &[&str], source: &str, delimiters: &Delimiters) -> R
     let rewritten = Rewritten::new(&delimiters::normalise(source, delimiters)).map_err(TemplateError::Parse)?;
     template.parse(rewritten.text.as_str()).map_err(|e| {
         let message = match e {
-            gtmpl_ng::ParseError::WithContext(at, why) => format!("{}: {why}", rewritten.locate(at.line, at.col)),
+            gtmpl_ng::ParseError::WithContext(at, reason) => format!("{}: {reason}", rewritten.locate(at.line, at.col)),
             other => other.to_string(),
         };
-        match functions::not_yet(&message) {
+        match functions::unsupported_in(&message) {
             Some(name) => TemplateError::NotSupportedYet(name.to_owned()),
             None => TemplateError::Parse(message),
         }
@@ -115,9 +115,9 @@ fn parse_without(functions: &[&str], source: &str, delimiters: &Delimiters) -> R
 pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, TemplateError> {
     parse(source, delimiters)?;
     let reads = |store: &Store| {
-        let of_store = functions::of(*store);
+        let store_functions = functions::for_store(*store);
         // Parsing fails without these functions only if the template calls one.
-        of_store.iter().any(|name| source.contains(name)) && parse_without(of_store, source, delimiters).is_err()
+        store_functions.iter().any(|name| source.contains(name)) && parse_without(store_functions, source, delimiters).is_err()
     };
     Ok([Store::Vault, Store::Consul].into_iter().filter(reads).collect())
 }
@@ -127,17 +127,17 @@ pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, T
 ///
 /// # Errors
 /// As [`check`], and if a function fails, a limit is reached, or the template reads a store path that the task may not read.
-pub fn render(source: &str, style: &Style, values: &Values) -> Result<Rendered, TemplateError> {
-    let (template, rewritten) = parse(source, &style.delimiters)?;
-    let work = || template.render(&Context::from(Value::NoValue)).map(|text| bytes::from_text(&text));
-    let work = || nested::scope(source, || parse(source, &style.delimiters).ok().map(|(copy, _)| copy), work);
-    let (result, session) = lookup::with_session(values, style.error_on_missing_key, work);
+pub fn render(source: &str, options: &RenderOptions, values: &Values) -> Result<Rendered, TemplateError> {
+    let (template, rewritten) = parse(source, &options.delimiters)?;
+    let execute = || template.render(&Context::from(Value::NoValue)).map(|text| bytes::from_text(&text));
+    let execute = || nested::scope(source, || parse(source, &options.delimiters).ok().map(|(copy, _)| copy), execute);
+    let (result, session) = lookup::with_session(values, options.error_on_missing_key, execute);
     let mut output = None;
     match result {
         Ok(rendered) => output = Some(rendered).filter(|_| session.missing.is_empty()),
         // A placeholder for a missing value can cause spurious errors, so ignore those. A denial is final.
-        Err(_) if !session.missing.is_empty() && !session.refused => {}
-        Err(error) => return Err(TemplateError::Render(words(&error, &session, &rewritten))),
+        Err(_) if !session.missing.is_empty() && !session.denied => {}
+        Err(error) => return Err(TemplateError::Render(describe_error(&error, &session, &rewritten))),
     }
     let text = output.as_deref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     let binary = output.filter(|bytes| std::str::from_utf8(bytes).is_err());
@@ -145,12 +145,15 @@ pub fn render(source: &str, style: &Style, values: &Values) -> Result<Rendered, 
 }
 
 /// Formats a render error without leaking variable or file content, which the engine's messages may quote.
-fn words(error: &ExecError, session: &lookup::Session, rewritten: &Rewritten) -> String {
+fn describe_error(error: &ExecError, session: &lookup::Session, rewritten: &Rewritten) -> String {
     let message = error.as_structured().map_or_else(|| error.to_string(), |s| s.message.clone());
     let field =
         message.strip_prefix("no field `").and_then(|rest| rest.split_once('`')).map(|(name, _)| format!("there is no {name:?} in it"));
-    let what =
-        session.said.clone().or(field).unwrap_or_else(|| "it failed; details are hidden because they may contain a secret".to_owned());
+    let detail = session
+        .last_error
+        .clone()
+        .or(field)
+        .unwrap_or_else(|| "it failed; details are hidden because they may contain a secret".to_owned());
     // The engine's messages for its limits quote no value.
     let is_limit = [
         format!("a function produced a value larger than the {MAX_OUTPUT_BYTES} allowed"),
@@ -158,10 +161,10 @@ fn words(error: &ExecError, session: &lookup::Session, rewritten: &Rewritten) ->
         format!("the render would run more than the {MAX_ITERATIONS} iterations allowed"),
     ]
     .contains(&message);
-    let what = if session.knows_secrets() && !is_limit { what } else { message };
+    let detail = if session.has_read_secrets() && !is_limit { detail } else { message };
     match error.as_structured() {
-        Some(s) => format!("{}: {what}", rewritten.locate(s.context.line, s.context.col)),
-        None => what,
+        Some(s) => format!("{}: {detail}", rewritten.locate(s.context.line, s.context.col)),
+        None => detail,
     }
 }
 

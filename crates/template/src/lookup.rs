@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-type Answer = Result<Value, FuncError>;
+type FuncResult = Result<Value, FuncError>;
 
 /// The state of one rendering.
 #[derive(Default)]
@@ -24,16 +24,16 @@ pub(crate) struct Session {
     pub(crate) reads: BTreeSet<Dependency>,
     pub(crate) missing: BTreeSet<Dependency>,
     /// The message of the last failed function. Unlike the engine's messages, these never quote variable content.
-    pub(crate) said: Option<String>,
+    pub(crate) last_error: Option<String>,
     /// The template requested something forbidden, which no later value can change.
-    pub(crate) refused: bool,
+    pub(crate) denied: bool,
     /// Strings may hold bytes that are not UTF-8; see [`crate::bytes`].
     has_binary: bool,
 }
 
 impl Session {
     /// Whether the rendering may have read a secret.
-    pub(crate) fn knows_secrets(&self) -> bool {
+    pub(crate) fn has_read_secrets(&self) -> bool {
         self.reads.iter().any(|d| matches!(d, Dependency::Variable(_) | Dependency::File(_)) || d.store().is_some())
     }
 }
@@ -45,9 +45,9 @@ thread_local! {
 /// Runs a rendering, and returns its result with the final session.
 pub(crate) fn with_session<T>(values: &Values, strict: bool, f: impl FnOnce() -> T) -> (T, Session) {
     let session = Session { values: values.clone(), strict, ..Session::default() };
-    let before = SESSION.with(|s| s.replace(session));
+    let previous = SESSION.with(|s| s.replace(session));
     let result = f();
-    (result, SESSION.with(|s| s.replace(before)))
+    (result, SESSION.with(|s| s.replace(previous)))
 }
 
 /// Whether a missing map key is an error in the current rendering.
@@ -56,23 +56,23 @@ pub(crate) fn is_strict() -> bool {
 }
 
 /// Whether the current rendering may have read a secret.
-pub(crate) fn knows_secrets() -> bool {
-    SESSION.with(|s| s.borrow().knows_secrets())
+pub(crate) fn has_read_secrets() -> bool {
+    SESSION.with(|s| s.borrow().has_read_secrets())
 }
 
 pub(crate) fn has_binary() -> bool {
     SESSION.with(|s| s.borrow().has_binary)
 }
 
-pub(crate) fn note_binary() {
+pub(crate) fn mark_binary() {
     SESSION.with(|s| s.borrow_mut().has_binary = true);
 }
 
 /// Fails the function with a message, which must not contain values.
-pub(crate) fn failed<T>(words: impl Into<String>) -> Result<T, FuncError> {
-    let words = words.into();
-    SESSION.with(|s| s.borrow_mut().said = Some(words.clone()));
-    Err(FuncError::Generic(words))
+pub(crate) fn fail<T>(message: impl Into<String>) -> Result<T, FuncError> {
+    let message = message.into();
+    SESSION.with(|s| s.borrow_mut().last_error = Some(message.clone()));
+    Err(FuncError::Generic(message))
 }
 
 /// Builds a template map that honors the missing-key setting.
@@ -81,52 +81,52 @@ pub(crate) fn map(entries: HashMap<String, Value>) -> Value {
     if is_strict() { Value::Object(entries) } else { Value::Map(entries) }
 }
 
-pub(crate) fn text(name: &str, args: &[Value], index: usize) -> Result<String, FuncError> {
+pub(crate) fn string_arg(name: &str, args: &[Value], index: usize) -> Result<String, FuncError> {
     match args.get(index) {
         Some(Value::String(s)) => Ok(s.clone()),
         Some(Value::Nil | Value::NoValue) => Ok(String::new()),
         Some(other) => Ok(crate::builtins::plain(other).to_string()),
-        None => failed(format!("{name}: argument {} is missing", index + 1)),
+        None => fail(format!("{name}: argument {} is missing", index + 1)),
     }
 }
 
-pub(crate) fn exactly(name: &str, args: &[Value], count: usize) -> Result<(), FuncError> {
-    between(name, args, count, count)
+pub(crate) fn expect_args(name: &str, args: &[Value], count: usize) -> Result<(), FuncError> {
+    expect_args_between(name, args, count, count)
 }
 
-pub(crate) fn between(name: &str, args: &[Value], least: usize, most: usize) -> Result<(), FuncError> {
+pub(crate) fn expect_args_between(name: &str, args: &[Value], min: usize, max: usize) -> Result<(), FuncError> {
     match args.len() {
-        n if n < least => failed(format!("{name}: {n} argument(s), and it takes {least} or more")),
-        n if n > most => failed(format!("{name}: {n} argument(s), and it takes at most {most}")),
+        n if n < min => fail(format!("{name}: {n} argument(s), and it takes {min} or more")),
+        n if n > max => fail(format!("{name}: {n} argument(s), and it takes at most {max}")),
         _ => Ok(()),
     }
 }
 
-pub(crate) fn variable(key: &str) -> Option<String> {
+pub(crate) fn env_var(key: &str) -> Option<String> {
     SESSION.with(|s| s.borrow().values.env.get(key).cloned())
 }
 
-pub(crate) fn env(args: &[Value]) -> Answer {
-    exactly("env", args, 1)?;
-    Ok(Value::from(variable(&text("env", args, 0)?).unwrap_or_default()))
+pub(crate) fn env(args: &[Value]) -> FuncResult {
+    expect_args("env", args, 1)?;
+    Ok(Value::from(env_var(&string_arg("env", args, 0)?).unwrap_or_default()))
 }
 
-pub(crate) fn env_or_default(args: &[Value]) -> Answer {
-    exactly("envOrDefault", args, 2)?;
-    let value = variable(&text("envOrDefault", args, 0)?);
-    Ok(Value::from(value.map_or_else(|| text("envOrDefault", args, 1), Ok)?))
+pub(crate) fn env_or_default(args: &[Value]) -> FuncResult {
+    expect_args("envOrDefault", args, 2)?;
+    let value = env_var(&string_arg("envOrDefault", args, 0)?);
+    Ok(Value::from(value.map_or_else(|| string_arg("envOrDefault", args, 1), Ok)?))
 }
 
-pub(crate) fn must_env(args: &[Value]) -> Answer {
-    exactly("mustEnv", args, 1)?;
-    let key = text("mustEnv", args, 0)?;
-    variable(&key)
+pub(crate) fn must_env(args: &[Value]) -> FuncResult {
+    expect_args("mustEnv", args, 1)?;
+    let key = string_arg("mustEnv", args, 0)?;
+    env_var(&key)
         .filter(|value| !value.is_empty())
-        .map_or_else(|| failed(format!("mustEnv: variable {key:?} is not set or is empty")), |value| Ok(Value::from(value)))
+        .map_or_else(|| fail(format!("mustEnv: variable {key:?} is not set or is empty")), |value| Ok(Value::from(value)))
 }
 
 /// Looks up a dependency and records the read. An unknown dependency is recorded as missing.
-pub(crate) fn look(dependency: Dependency) -> Option<Found> {
+pub(crate) fn lookup(dependency: Dependency) -> Option<Found> {
     SESSION.with(|s| {
         let mut session = s.borrow_mut();
         let found = session.values.found.get(&dependency).cloned();
@@ -139,19 +139,19 @@ pub(crate) fn look(dependency: Dependency) -> Option<Found> {
 }
 
 /// Records a dependency as missing: it is known to be absent, but the template requires it.
-pub(crate) fn needs(dependency: Dependency) {
+pub(crate) fn mark_missing(dependency: Dependency) {
     SESSION.with(|s| s.borrow_mut().missing.insert(dependency));
 }
 
 /// Fails permanently, regardless of values that arrive later.
-pub(crate) fn refused<T>(words: String) -> Result<T, FuncError> {
-    SESSION.with(|s| s.borrow_mut().refused = true);
-    failed(words)
+pub(crate) fn deny<T>(message: String) -> Result<T, FuncError> {
+    SESSION.with(|s| s.borrow_mut().denied = true);
+    fail(message)
 }
 
 /// Fails permanently, unless a value is missing: its placeholder may have caused the failure.
-pub(crate) fn refused_as_far_as_known<T>(words: String) -> Result<T, FuncError> {
-    if SESSION.with(|s| s.borrow().missing.is_empty()) { refused(words) } else { failed(words) }
+pub(crate) fn deny_unless_missing<T>(message: String) -> Result<T, FuncError> {
+    if SESSION.with(|s| s.borrow().missing.is_empty()) { deny(message) } else { fail(message) }
 }
 
 /// The node's external stores, with the paths that the job may read.
@@ -160,12 +160,12 @@ pub(crate) fn stores() -> BTreeMap<Store, Vec<String>> {
 }
 
 /// Whether the rendering has continued with a placeholder for a missing value.
-pub(crate) fn misses_anything() -> bool {
+pub(crate) fn has_missing() -> bool {
     SESSION.with(|s| !s.borrow().missing.is_empty())
 }
 
 /// Whether a dependency is known. This does not count as reading it.
-pub(crate) fn knows(dependency: &Dependency) -> bool {
+pub(crate) fn is_known(dependency: &Dependency) -> bool {
     SESSION.with(|s| s.borrow().values.found.contains_key(dependency))
 }
 
@@ -175,74 +175,74 @@ pub(crate) fn has_vault_token() -> bool {
 
 /// `PATH` or `PATH@NAMESPACE`. The servers decide whether the task may read it.
 fn variable_name(name: &str, args: &[Value]) -> Result<String, FuncError> {
-    let text = if args.is_empty() { String::new() } else { text(name, args, 0)? };
-    if text.len() > crate::MAX_STORE_PATH_BYTES {
-        return refused(format!("{name}: the path has {} bytes, and at most {} are allowed", text.len(), crate::MAX_STORE_PATH_BYTES));
+    let path = if args.is_empty() { String::new() } else { string_arg(name, args, 0)? };
+    if path.len() > crate::MAX_STORE_PATH_BYTES {
+        return deny(format!("{name}: the path has {} bytes, and at most {} are allowed", path.len(), crate::MAX_STORE_PATH_BYTES));
     }
-    if text.split_once('@').is_some_and(|(_, namespace)| namespace.contains('.') || namespace == "*") {
-        return refused(format!("{name}: not supported yet: regions and wildcard namespaces; write PATH or PATH@NAMESPACE"));
+    if path.split_once('@').is_some_and(|(_, namespace)| namespace.contains('.') || namespace == "*") {
+        return deny(format!("{name}: not supported yet: regions and wildcard namespaces; write PATH or PATH@NAMESPACE"));
     }
-    Ok(text.trim_start_matches('/').trim_end_matches('@').to_owned())
+    Ok(path.trim_start_matches('/').trim_end_matches('@').to_owned())
 }
 
 /// The normalized path of a single variable.
-fn readable(name: &str, args: &[Value]) -> Result<String, FuncError> {
+fn variable_path(name: &str, args: &[Value]) -> Result<String, FuncError> {
     let path = variable_name(name, args)?.trim_end_matches('/').replace("/@", "@");
-    if path.is_empty() { failed(format!("{name}: the path is empty")) } else { Ok(path) }
+    if path.is_empty() { fail(format!("{name}: the path is empty")) } else { Ok(path) }
 }
 
-fn items(path: &str) -> Option<Arc<VariableItems>> {
-    match look(Dependency::Variable(path.to_owned())) {
+fn variable_items(path: &str) -> Option<Arc<VariableItems>> {
+    match lookup(Dependency::Variable(path.to_owned())) {
         Some(Found::Variable(variable)) => Some(variable),
         _ => None,
     }
 }
 
 /// Returns a variable only if the template has already read it, because a template can forge the path in an item.
-pub(crate) fn own_variable(path: &str) -> Option<Arc<VariableItems>> {
-    if SESSION.with(|s| s.borrow().reads.contains(&Dependency::Variable(path.to_owned()))) { items(path) } else { None }
+pub(crate) fn previously_read_variable(path: &str) -> Option<Arc<VariableItems>> {
+    if SESSION.with(|s| s.borrow().reads.contains(&Dependency::Variable(path.to_owned()))) { variable_items(path) } else { None }
 }
 
 /// `nomadVar PATH`: the variable's items. Rendering waits until the variable exists.
-pub(crate) fn nomad_var(args: &[Value]) -> Answer {
-    exactly("nomadVar", args, 1)?;
-    let path = readable("nomadVar", args)?;
-    match items(&path) {
-        Some(variable) => Ok(crate::items::of_variable(&path, &variable)),
+pub(crate) fn nomad_var(args: &[Value]) -> FuncResult {
+    expect_args("nomadVar", args, 1)?;
+    let path = variable_path("nomadVar", args)?;
+    match variable_items(&path) {
+        Some(variable) => Ok(crate::items::from_variable(&path, &variable)),
         None => {
-            needs(Dependency::Variable(path));
+            mark_missing(Dependency::Variable(path));
             Ok(Value::NoValue)
         }
     }
 }
 
 /// `nomadVarExists PATH`.
-pub(crate) fn nomad_var_exists(args: &[Value]) -> Answer {
-    exactly("nomadVarExists", args, 1)?;
-    Ok(Value::from(items(&readable("nomadVarExists", args)?).is_some()))
+pub(crate) fn nomad_var_exists(args: &[Value]) -> FuncResult {
+    expect_args("nomadVarExists", args, 1)?;
+    Ok(Value::from(variable_items(&variable_path("nomadVarExists", args)?).is_some()))
 }
 
 /// `nomadVarList [PREFIX]`: the variables with this prefix that the task may list.
-pub(crate) fn nomad_var_list(args: &[Value]) -> Answer {
+pub(crate) fn nomad_var_list(args: &[Value]) -> FuncResult {
     Ok(Value::Array(list("nomadVarList", args)?.1))
 }
 
 /// Like `nomadVarList`, but rendering waits while the list is empty.
-pub(crate) fn nomad_var_list_safe(args: &[Value]) -> Answer {
+pub(crate) fn nomad_var_list_safe(args: &[Value]) -> FuncResult {
     let (dependency, found) = list("nomadVarListSafe", args)?;
     if found.is_empty() {
-        needs(dependency);
+        mark_missing(dependency);
     }
     Ok(Value::Array(found))
 }
 
 fn list(name: &str, args: &[Value]) -> Result<(Dependency, Vec<Value>), FuncError> {
-    between(name, args, 0, 1)?;
+    expect_args_between(name, args, 0, 1)?;
     let dependency = Dependency::Variables(variable_name(name, args)?);
-    let found = match look(dependency.clone()) {
+    let found = match lookup(dependency.clone()) {
         Some(Found::Variables(listed)) => listed.iter().map(|(path, variable)| crate::items::metadata(path, variable)).collect(),
         Some(Found::VariablePaths(paths)) => {
-            paths.iter().filter_map(|path| items(path).map(|variable| crate::items::metadata(path, &variable))).collect()
+            paths.iter().filter_map(|path| variable_items(path).map(|variable| crate::items::metadata(path, &variable))).collect()
         }
         _ => Vec::new(),
     };
@@ -250,18 +250,18 @@ fn list(name: &str, args: &[Value]) -> Result<(Dependency, Vec<Value>), FuncErro
 }
 
 /// `nomadService NAME`, or `nomadService COUNT KEY NAME`: all instances, or COUNT of them, chosen as stably as possible for KEY.
-pub(crate) fn nomad_service(args: &[Value]) -> Answer {
+pub(crate) fn nomad_service(args: &[Value]) -> FuncResult {
     const NAME: &str = "nomadService";
     let (choice, name) = match args.len() {
-        1 => (None, text(NAME, args, 0)?),
-        3 => (Some((crate::numbers::count(NAME, args, 0)?, text(NAME, args, 1)?)), text(NAME, args, 2)?),
-        n => return failed(format!("{NAME}: {n} argument(s), and it takes a name, or a count, a key and a name")),
+        1 => (None, string_arg(NAME, args, 0)?),
+        3 => (Some((crate::numbers::count_arg(NAME, args, 0)?, string_arg(NAME, args, 1)?)), string_arg(NAME, args, 2)?),
+        n => return fail(format!("{NAME}: {n} argument(s), and it takes a name, or a count, a key and a name")),
     };
     if name.is_empty() || name.contains(['@', '|']) {
-        return failed(format!("{NAME}: not supported yet: filters and regions in {name:?}; name the service, or TAG.SERVICE"));
+        return fail(format!("{NAME}: not supported yet: filters and regions in {name:?}; name the service, or TAG.SERVICE"));
     }
     let (tag, name) = name.rsplit_once('.').map_or((None, name.as_str()), |(tag, name)| (Some(tag.to_owned()), name));
-    let instances: Vec<ServiceRegistration> = match look(Dependency::Service(name.to_owned())) {
+    let instances: Vec<ServiceRegistration> = match lookup(Dependency::Service(name.to_owned())) {
         Some(Found::Service(all)) => all.iter().filter(|one| tag.as_ref().is_none_or(|tag| one.tags.contains(tag))).cloned().collect(),
         _ => return Ok(Value::Array(Vec::new())),
     };
@@ -303,25 +303,25 @@ fn instance(s: &ServiceRegistration) -> Value {
 }
 
 /// `nomadServices`: the names of all services with their tags.
-pub(crate) fn nomad_services(args: &[Value]) -> Answer {
-    exactly("nomadServices", args, 0)?;
-    let Some(Found::Services(names)) = look(Dependency::Services) else { return Ok(Value::Array(Vec::new())) };
+pub(crate) fn nomad_services(args: &[Value]) -> FuncResult {
+    expect_args("nomadServices", args, 0)?;
+    let Some(Found::Services(names)) = lookup(Dependency::Services) else { return Ok(Value::Array(Vec::new())) };
     let entry = |s: &crate::ServiceName| map([("Name".to_owned(), Value::from(&s.name)), ("Tags".to_owned(), tags(&s.tags))].into());
     Ok(Value::Array(names.iter().map(entry).collect()))
 }
 
 /// `file PATH`: the text of one of the task's files.
-pub(crate) fn file(args: &[Value]) -> Answer {
-    exactly("file", args, 1)?;
-    let path = text("file", args, 0)?;
+pub(crate) fn file(args: &[Value]) -> FuncResult {
+    expect_args("file", args, 1)?;
+    let path = string_arg("file", args, 0)?;
     if path.is_empty() {
         return Ok(Value::from(""));
     }
     let dependency = Dependency::File(path.trim().to_owned());
-    match look(dependency.clone()) {
+    match lookup(dependency.clone()) {
         Some(Found::File(content)) => Ok(Value::from(&*content)),
         _ => {
-            needs(dependency);
+            mark_missing(dependency);
             Ok(Value::from(""))
         }
     }

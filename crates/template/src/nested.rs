@@ -2,7 +2,7 @@
 
 use crate::{
     MAX_ITERATIONS,
-    lookup::{between, failed, text},
+    lookup::{expect_args_between, fail, string_arg},
 };
 use gtmpl_ng::{Context, FuncError, Template, Value};
 use std::cell::RefCell;
@@ -34,14 +34,14 @@ pub(crate) fn scope<T>(source: &str, parse: impl Fn() -> Option<Template>, rende
 
 /// `executeTemplate NAME [DATA]`.
 pub(crate) fn execute(args: &[Value]) -> Result<Value, FuncError> {
-    between("executeTemplate", args, 1, 2)?;
-    let name = text("executeTemplate", args, 0)?;
+    expect_args_between("executeTemplate", args, 1, 2)?;
+    let name = string_arg("executeTemplate", args, 0)?;
     let taken = CALLS.with_borrow_mut(|calls| {
         calls.count += 1;
         calls.idle.pop().filter(|_| calls.count <= MAX_CALLS)
     });
     let Some(mut template) = taken else {
-        return failed(format!("executeTemplate: over {MAX_CALLS} calls, or over {MAX_DEPTH} inside each other"));
+        return fail(format!("executeTemplate: over {MAX_CALLS} calls, or over {MAX_DEPTH} inside each other"));
     };
     template.name = name;
     // The engine counts the iterations of each call separately.
@@ -53,10 +53,10 @@ pub(crate) fn execute(args: &[Value]) -> Result<Value, FuncError> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Style, Values, render};
+    use crate::{RenderOptions, Values, render};
 
     fn run(source: &str) -> Result<Option<String>, String> {
-        render(source, &Style::default(), &Values::default()).map(|rendered| rendered.text).map_err(|error| error.to_string())
+        render(source, &RenderOptions::default(), &Values::default()).map(|rendered| rendered.text).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -32,18 +32,18 @@ fn take(rest: &mut &str, prefix: &str) -> bool {
     rest.strip_prefix(prefix).map(|tail| *rest = tail).is_some()
 }
 
-fn take_while(rest: &mut &str, most: usize, wanted: impl Fn(&char) -> bool) -> String {
-    let taken: String = rest.chars().take(most).take_while(wanted).collect();
+fn take_while(rest: &mut &str, max: usize, predicate: impl Fn(&char) -> bool) -> String {
+    let taken: String = rest.chars().take(max).take_while(predicate).collect();
     take(rest, &taken);
     taken
 }
 
 /// Whether `n}`, `n,}` or `n,m}` follows.
 fn is_repetition(mut rest: &str) -> bool {
-    let least = take_while(&mut rest, usize::MAX, char::is_ascii_digit);
+    let min = take_while(&mut rest, usize::MAX, char::is_ascii_digit);
     take(&mut rest, ",");
     take_while(&mut rest, usize::MAX, char::is_ascii_digit);
-    !least.is_empty() && rest.starts_with('}')
+    !min.is_empty() && rest.starts_with('}')
 }
 
 fn literal(c: char) -> String {

@@ -33,7 +33,7 @@ impl Rewritten {
         while let Some(start) = rest.find("{{") {
             out.text += take(&mut rest, start);
             out.origins.push((out.text.len(), rest.len()));
-            out.action(&mut rest).map_err(|why| format!("{}: {why}", out.position(rest.len())))?;
+            out.action(&mut rest).map_err(|reason| format!("{}: {reason}", out.position(rest.len())))?;
         }
         out.text += rest;
         Ok(out)

@@ -7,7 +7,7 @@ use super::*;
 use floe_model::ServiceRegistration;
 use std::sync::Arc;
 
-const OWN: [&str; 4] = ["nomad/jobs", "nomad/jobs/web", "nomad/jobs/web/front", "nomad/jobs/web/front/app"];
+const TASK_PATHS: [&str; 4] = ["nomad/jobs", "nomad/jobs/web", "nomad/jobs/web/front", "nomad/jobs/web/front/app"];
 
 fn values() -> Values {
     let env = [("NAME".to_owned(), "floe".to_owned()), ("LIST".to_owned(), "a,b".to_owned())].into();
@@ -40,19 +40,19 @@ fn instances(ids: &[&str]) -> (Dependency, Found) {
 }
 
 fn run(source: &str) -> Result<String, TemplateError> {
-    render(source, &Style::default(), &values()).map(|r| r.text.unwrap())
+    render(source, &RenderOptions::default(), &values()).map(|r| r.text.unwrap())
 }
 
-fn over(source: &str, found: Vec<(Dependency, Found)>) -> Result<Rendered, TemplateError> {
-    render(source, &Style::default(), &Values { found: found.into_iter().collect(), ..values() })
+fn render_with(source: &str, found: Vec<(Dependency, Found)>) -> Result<Rendered, TemplateError> {
+    render(source, &RenderOptions::default(), &Values { found: found.into_iter().collect(), ..values() })
 }
 
-fn text(source: &str, found: Vec<(Dependency, Found)>) -> String {
-    over(source, found).unwrap().text.unwrap()
+fn render_text(source: &str, found: Vec<(Dependency, Found)>) -> String {
+    render_with(source, found).unwrap().text.unwrap()
 }
 
-fn failure(source: &str, found: Vec<(Dependency, Found)>) -> String {
-    over(source, found).unwrap_err().to_string()
+fn render_error(source: &str, found: Vec<(Dependency, Found)>) -> String {
+    render_with(source, found).unwrap_err().to_string()
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn values_and_helpers() {
 }
 
 #[test]
-fn texts() {
+fn string_functions() {
     for (source, want) in [
         ("{{ \"ice floe's edge\" | toTitle }}", "Ice Floe's Edge"),
         ("{{ \"##a#b##\" | trim \"#\" }}", "a#b"),
@@ -91,9 +91,9 @@ fn texts() {
     ] {
         assert_eq!(run(source).as_deref(), Ok(want), "{source}");
     }
-    assert!(failure("{{ regexMatch \"(\" \"x\" }}", vec![]).contains("not a regular expression"));
-    assert!(failure("{{ base64Decode \"*\" }}", vec![]).contains("not base64"));
-    assert!(failure("{{ regexReplaceAll \"a{1000}{1000}{1000}\" \"\" \"x\" }}", vec![]).contains("regexReplaceAll"));
+    assert!(render_error("{{ regexMatch \"(\" \"x\" }}", vec![]).contains("not a regular expression"));
+    assert!(render_error("{{ base64Decode \"*\" }}", vec![]).contains("not base64"));
+    assert!(render_error("{{ regexReplaceAll \"a{1000}{1000}{1000}\" \"\" \"x\" }}", vec![]).contains("regexReplaceAll"));
 }
 
 #[test]
@@ -108,12 +108,12 @@ fn numbers() {
         assert_eq!(run(source).as_deref(), Ok(want), "{source}");
     }
     for source in ["{{ divide 0 1 }}", "{{ modulo 0 1 }}", "{{ add 9223372036854775807 1 }}", "{{ divide 0.0 1 }}"] {
-        assert!(failure(source, vec![]).contains("there is no such number"), "{source}");
+        assert!(render_error(source, vec![]).contains("there is no such number"), "{source}");
     }
-    assert!(failure("{{ add \"1\" 2 }}", vec![]).contains("use parseInt"));
-    assert!(failure("{{ parseInt \"x\" }}", vec![]).contains("not a whole number"));
+    assert!(render_error("{{ add \"1\" 2 }}", vec![]).contains("use parseInt"));
+    assert!(render_error("{{ parseInt \"x\" }}", vec![]).contains("not a whole number"));
     assert!(run("{{ range loop 10000 }}{{ end }}").is_ok());
-    assert!(failure("{{ range loop 10001 }}{{ end }}", vec![]).contains("more than 10000 numbers"));
+    assert!(render_error("{{ range loop 10001 }}{{ end }}", vec![]).contains("more than 10000 numbers"));
 }
 
 #[test]
@@ -143,66 +143,72 @@ fn lists_and_json() {
     assert_eq!(run(yaml).as_deref(), Ok(want));
     let toml = "{{ parseJSON `{\"b\":{\"c\":[1,2]},\"a\":\"x\",\"d\":true}` | toTOML }}";
     assert_eq!(run(toml).as_deref(), Ok("a = \"x\"\nd = true\n\n[b]\nc = [1, 2]"));
-    assert!(failure("{{ parseJSON `[1]` | toTOML }}", vec![]).contains("toTOML: the value cannot be written"), "only maps can be");
+    assert!(render_error("{{ parseJSON `[1]` | toTOML }}", vec![]).contains("toTOML: the value cannot be written"), "TOML needs a map");
     let read =
         "{{ with parseYAML `a: {n: 1, t: on}\nb: [x, 2.5, \"3\", null, true]` }}{{ .a.n }} {{ toJSON . }}{{ end }}{{ len (parseYAML ``) }}";
     assert_eq!(run(read).as_deref(), Ok("1 {\"a\":{\"n\":1,\"t\":true},\"b\":[\"x\",2.5,\"3\",null,true]}0"));
     for (function, source) in [("JSON", "{hush"), ("YAML", "hush: [")] {
-        let failed = failure(&format!("{{{{ parse{function} `{source}` }}}}"), vec![]);
-        assert!(failed.contains(&format!("not {function} (line 1")) && !failed.contains(&format!("text {source}")), "{failed}");
+        let error = render_error(&format!("{{{{ parse{function} `{source}` }}}}"), vec![]);
+        assert!(error.contains(&format!("not {function} (line 1")) && !error.contains(&format!("text {source}")), "{error}");
     }
 }
 
 #[test]
 fn variables_are_read() {
     let found = || vec![variable("nomad/jobs/web", &[("user", "bo"), ("password", "hunter2")])];
-    assert_eq!(text("{{ with nomadVar \"nomad/jobs/web\" }}{{ .user }}:{{ .password }}{{ end }}", found()), "bo:hunter2");
-    assert_eq!(text("{{ range $k, $v := nomadVar \"nomad/jobs/web\" }}{{ $k }}={{ $v }} {{ end }}", found()), "password=hunter2 user=bo ");
-    assert_eq!(text("{{ with nomadVar \"nomad/jobs/web\" }}{{ .none }}{{ end }}", found()), "");
-    assert_eq!(text("{{ if nomadVarExists \"nomad/jobs/web\" }}yes{{ end }}", found()), "yes");
-    let absent = |path: &str| (Dependency::Variable(path.to_owned()), Found::Absent);
-    let all = || vec![absent(OWN[0]), found().remove(0), absent(OWN[2]), absent(OWN[3])];
+    assert_eq!(render_text("{{ with nomadVar \"nomad/jobs/web\" }}{{ .user }}:{{ .password }}{{ end }}", found()), "bo:hunter2");
     assert_eq!(
-        text("{{ range nomadVarList }}{{ .Path }} {{ .ModifyIndex }}{{ end }}", vec![listing("", &["nomad/jobs/web"])]),
+        render_text("{{ range $k, $v := nomadVar \"nomad/jobs/web\" }}{{ $k }}={{ $v }} {{ end }}", found()),
+        "password=hunter2 user=bo "
+    );
+    assert_eq!(render_text("{{ with nomadVar \"nomad/jobs/web\" }}{{ .none }}{{ end }}", found()), "");
+    assert_eq!(render_text("{{ if nomadVarExists \"nomad/jobs/web\" }}yes{{ end }}", found()), "yes");
+    let absent = |path: &str| (Dependency::Variable(path.to_owned()), Found::Absent);
+    let all = || vec![absent(TASK_PATHS[0]), found().remove(0), absent(TASK_PATHS[2]), absent(TASK_PATHS[3])];
+    assert_eq!(
+        render_text("{{ range nomadVarList }}{{ .Path }} {{ .ModifyIndex }}{{ end }}", vec![listing("", &["nomad/jobs/web"])]),
         "nomad/jobs/web 7"
     );
-    assert_eq!(text("{{ range nomadVarList \"nomad/jobs/web/front\" }}x{{ end }}", vec![listing("nomad/jobs/web/front", &[])]), "");
-    assert_eq!(text("{{ if nomadVarExists \"nomad/jobs\" }}yes{{ else }}no{{ end }}", all()), "no");
+    assert_eq!(render_text("{{ range nomadVarList \"nomad/jobs/web/front\" }}x{{ end }}", vec![listing("nomad/jobs/web/front", &[])]), "");
+    assert_eq!(render_text("{{ if nomadVarExists \"nomad/jobs\" }}yes{{ else }}no{{ end }}", all()), "no");
     assert_eq!(
-        over("{{ nomadVarListSafe \"nomad/jobs/web/front/\" }}", vec![listing("nomad/jobs/web/front/", &[])]).unwrap().missing.len(),
+        render_with("{{ nomadVarListSafe \"nomad/jobs/web/front/\" }}", vec![listing("nomad/jobs/web/front/", &[])]).unwrap().missing.len(),
         1
     );
 }
 
 #[test]
-fn what_is_missing_is_told_and_all_of_it_at_once() {
+fn all_missing_dependencies_are_reported_at_once() {
     let source = "{{ with nomadVar \"nomad/jobs\" }}{{ .a }}{{ end }}{{ (nomadVar \"nomad/jobs/web\").a.b }}{{ range nomadService \"db\" }}{{ end }}{{ file \"x\" | parseJSON | toJSON }}";
-    let rendered = over(source, vec![]).unwrap();
+    let rendered = render_with(source, vec![]).unwrap();
     assert_eq!(rendered.text, None);
     let names: Vec<String> = rendered.missing.iter().map(Dependency::to_string).collect();
     assert_eq!(names, ["variable nomad/jobs", "variable nomad/jobs/web", "service db", "file x"]);
     assert_eq!(rendered.reads, rendered.missing);
     // A service without instances is a valid result, but an absent variable is still missing.
     let known = vec![(Dependency::Variable("nomad/jobs".to_owned()), Found::Absent), instances(&[])];
-    let rendered = over("{{ nomadVar \"nomad/jobs\" }}{{ nomadService \"db\" }}", known).unwrap();
+    let rendered = render_with("{{ nomadVar \"nomad/jobs\" }}{{ nomadService \"db\" }}", known).unwrap();
     assert_eq!((rendered.missing.len(), rendered.reads.len()), (1, 2));
     // An error caused by the placeholder for a missing value is ignored.
-    assert_eq!(over("{{ divide (len (nomadService \"db\")) 1 }}", vec![]).unwrap().text, None);
+    assert_eq!(render_with("{{ divide (len (nomadService \"db\")) 1 }}", vec![]).unwrap().text, None);
 }
 
 #[test]
-fn any_variable_is_requested_also_in_another_namespace() {
-    let missing = over("{{ nomadVar \"/app/db/\" }}{{ nomadVarExists \"app/db@prod\" }}", vec![]).unwrap().missing;
+fn any_variable_can_be_requested_from_any_namespace() {
+    let missing = render_with("{{ nomadVar \"/app/db/\" }}{{ nomadVarExists \"app/db@prod\" }}", vec![]).unwrap().missing;
     assert_eq!(missing, ["app/db", "app/db@prod"].map(|name| Dependency::Variable(name.to_owned())).into());
     let source = "{{ with nomadVar \"app/db@prod\" }}{{ .k }} {{ .Metadata.Path }}{{ end }}";
-    assert_eq!(text(source, vec![variable("app/db@prod", &[("k", "v")])]), "v app/db");
+    assert_eq!(render_text(source, vec![variable("app/db@prod", &[("k", "v")])]), "v app/db");
     let paths = (Dependency::Variables(String::new()), Found::VariablePaths(vec!["a".to_owned(), "b".to_owned()]));
-    assert_eq!(text("{{ nomadVarList }}", vec![paths, variable("a", &[]), (Dependency::Variable("b".to_owned()), Found::Absent)]), "[a]");
-    assert!(failure("{{ nomadVar \"nomad/jobs@default.eu\" }}", vec![]).contains("not supported yet"));
+    assert_eq!(
+        render_text("{{ nomadVarList }}", vec![paths, variable("a", &[]), (Dependency::Variable("b".to_owned()), Found::Absent)]),
+        "[a]"
+    );
+    assert!(render_error("{{ nomadVar \"nomad/jobs@default.eu\" }}", vec![]).contains("not supported yet"));
 }
 
 #[test]
-fn errors_do_not_tell_what_variables_hold() {
+fn errors_do_not_leak_variables() {
     let found = || vec![variable("nomad/jobs", &[("password", "hunter2"), ("json", "{\"a\":\"hunter2\"}")])];
     for source in [
         "{{ with nomadVar \"nomad/jobs\" }}{{ .password.x }}{{ end }}",
@@ -218,10 +224,10 @@ fn errors_do_not_tell_what_variables_hold() {
         "{{ with nomadVar \"nomad/jobs\" }}{{ slice .password 100 }}{{ end }}",
         "{{ $v := nomadVar \"nomad/jobs\" }}{{ call $v.password }}",
     ] {
-        let Err(error) = over(source, found()) else { continue };
+        let Err(error) = render_with(source, found()) else { continue };
         assert!(!format!("{error} {error:?}").contains("hunter"), "{source}: {error}");
     }
-    let strict = Style { error_on_missing_key: true, ..Style::default() };
+    let strict = RenderOptions { error_on_missing_key: true, ..RenderOptions::default() };
     let values = Values { found: found().into_iter().collect(), ..values() };
     let error = render("\n{{ with nomadVar \"nomad/jobs\" }}{{ .user }}{{ end }}", &strict, &values).unwrap_err().to_string();
     assert!(error.contains("there is no \"user\"") && error.contains("line 2") && !error.contains("hunter"), "{error}");
@@ -231,8 +237,8 @@ fn errors_do_not_tell_what_variables_hold() {
 }
 
 #[test]
-fn a_missing_key_fails_where_that_is_asked_for() {
-    let strict = Style { error_on_missing_key: true, ..Style::default() };
+fn missing_key_fails_in_strict_mode() {
+    let strict = RenderOptions { error_on_missing_key: true, ..RenderOptions::default() };
     let source = "{{ (parseJSON `{\"a\":{\"b\":1}}`).a.c }}";
     assert_eq!(run(source).as_deref(), Ok("<no value>"));
     assert!(render(source, &strict, &values()).unwrap_err().to_string().contains('c'));
@@ -244,39 +250,39 @@ fn a_missing_key_fails_where_that_is_asked_for() {
 fn services_are_read() {
     let found = || vec![instances(&["a", "bb"])];
     assert_eq!(
-        text("{{ range nomadService \"db\" }}{{ .Name }}={{ .Address }}:{{ .Port }} {{ end }}", found()),
+        render_text("{{ range nomadService \"db\" }}{{ .Name }}={{ .Address }}:{{ .Port }} {{ end }}", found()),
         "db=10.0.0.1:5432 db=10.0.0.2:5432 "
     );
     let tagged = "{{ range $tag, $s := nomadService \"db\" | byTag }}{{ $tag }}:{{ len $s }} {{ end }}";
-    assert_eq!(text(tagged, found()), "a:1 bb:1 main:2 ");
+    assert_eq!(render_text(tagged, found()), "a:1 bb:1 main:2 ");
     let ports = "{{ range $port, $s := nomadService \"db\" | byPort }}{{ $port }}:{{ len $s }}{{ end }}";
-    assert_eq!(text(ports, found()), "5432:2");
-    assert_eq!(text("{{ range nomadService \"db\" }}{{ if .Tags | contains \"bb\" }}{{ .ID }}{{ end }}{{ end }}", found()), "bb");
+    assert_eq!(render_text(ports, found()), "5432:2");
+    assert_eq!(render_text("{{ range nomadService \"db\" }}{{ if .Tags | contains \"bb\" }}{{ .ID }}{{ end }}{{ end }}", found()), "bb");
     let names = vec![ServiceName { name: "db".to_owned(), tags: vec!["x".to_owned()] }];
     let names = vec![(Dependency::Services, Found::Services(Arc::new(names)))];
-    assert_eq!(text("{{ range nomadServices }}{{ .Name }} {{ .Tags | join \",\" }}{{ end }}", names), "db x");
-    assert_eq!(text("{{ range nomadService \"bb.db\" }}{{ .ID }}{{ end }}", found()), "bb");
-    assert!(failure("{{ nomadService \"db@east\" }}", found()).contains("not supported yet"));
-    assert!(failure("{{ nomadService 1 \"db\" }}", found()).contains("a count, a key and a name"));
-    assert!(failure("{{ nomadService -1 \"k\" \"db\" }}", found()).contains("negative"));
+    assert_eq!(render_text("{{ range nomadServices }}{{ .Name }} {{ .Tags | join \",\" }}{{ end }}", names), "db x");
+    assert_eq!(render_text("{{ range nomadService \"bb.db\" }}{{ .ID }}{{ end }}", found()), "bb");
+    assert!(render_error("{{ nomadService \"db@east\" }}", found()).contains("not supported yet"));
+    assert!(render_error("{{ nomadService 1 \"db\" }}", found()).contains("a count, a key and a name"));
+    assert!(render_error("{{ nomadService -1 \"k\" \"db\" }}", found()).contains("negative"));
 }
 
 #[test]
-fn the_chosen_instances_stay_as_far_as_they_can() {
+fn instance_selection_is_stable() {
     let ids: Vec<String> = (0..20).map(|n| format!("i{n}")).collect();
     let all: Vec<&str> = ids.iter().map(String::as_str).collect();
     let chosen = |ids: &[&str], key: &str| -> Vec<String> {
         let source = format!("{{{{ range nomadService 3 \"{key}\" \"db\" }}}}{{{{ .ID }}}} {{{{ end }}}}");
-        text(&source, vec![instances(ids)]).split_whitespace().map(str::to_owned).collect()
+        render_text(&source, vec![instances(ids)]).split_whitespace().map(str::to_owned).collect()
     };
     let mut seen = std::collections::BTreeSet::new();
     for key in (0..50).map(|n| format!("alloc-{n}")) {
         let before = chosen(&all, &key);
         assert_eq!(before.len(), 3);
         seen.extend(before.clone());
-        let mut turned = all.clone();
-        turned.reverse();
-        assert_eq!(chosen(&turned, &key), before, "the order of the instances decides nothing");
+        let mut reversed = all.clone();
+        reversed.reverse();
+        assert_eq!(chosen(&reversed, &key), before, "instance order does not matter");
         let without: Vec<&str> = all.iter().filter(|id| **id != before[0]).copied().collect();
         let after = chosen(&without, &key);
         assert!(after.contains(&before[1]) && after.contains(&before[2]), "{before:?} became {after:?}");
@@ -288,18 +294,18 @@ fn the_chosen_instances_stay_as_far_as_they_can() {
 #[test]
 fn files_are_read() {
     let found = vec![(Dependency::File("local/a".to_owned()), Found::File("two\nlines".into()))];
-    assert_eq!(text("{{ file \"local/a\" | indent 1 }}", found), " two\n lines");
+    assert_eq!(render_text("{{ file \"local/a\" | indent 1 }}", found), " two\n lines");
 }
 
 #[test]
 fn other_delimiters_leave_braces_alone() {
-    let style = Style { delimiters: Delimiters { left: "[[".to_owned(), right: "]]".to_owned() }, ..Style::default() };
+    let style = RenderOptions { delimiters: Delimiters { left: "[[".to_owned(), right: "]]".to_owned() }, ..RenderOptions::default() };
     let rendered = render("{{ x }} [[ env \"NAME\" ]] {{", &style, &values()).unwrap();
     assert_eq!(rendered.text.as_deref(), Some("{{ x }} floe {{"));
 }
 
 #[test]
-fn texts_in_backquotes_are_taken_as_they_are() {
+fn raw_strings_are_not_unescaped() {
     for (source, want) in [
         (r"{{ `a\nb\\` }}", r"a\nb\\"),
         (r#"{{ "1-22" | regexReplaceAll `(\d)-(\d+)` `$2\$1` }}"#, r"22\1"),
@@ -312,7 +318,7 @@ fn texts_in_backquotes_are_taken_as_they_are() {
 }
 
 #[test]
-fn functions_of_sprig_do_what_they_do_there() {
+fn sprig_functions_match_sprig() {
     for (call, want) in [
         ("sprig_default \"d\" \"\"", "d"),
         ("env \"NAME\" | sprig_default \"d\"", "floe"),
@@ -364,7 +370,7 @@ fn functions_of_sprig_do_what_they_do_there() {
 }
 
 #[test]
-fn what_floe_does_not_have_is_named() {
+fn unsupported_functions_are_named() {
     assert_eq!(run("{{ connect \"db\" }}"), Err(TemplateError::NotSupportedYet("connect".to_owned())));
     assert_eq!(run("{{ sprig_now }}"), Err(TemplateError::NotSupportedYet("sprig_now".to_owned())));
     assert!(matches!(run("{{ nonsense }}"), Err(TemplateError::Parse(m)) if m.contains("nonsense")));
@@ -375,7 +381,7 @@ fn what_floe_does_not_have_is_named() {
 }
 
 #[test]
-fn bounds_hold() {
+fn limits_are_enforced() {
     let plain = Delimiters::default();
     assert!(check(&"x".repeat(MAX_SOURCE_BYTES), &plain).is_ok());
     assert_eq!(check(&"x".repeat(MAX_SOURCE_BYTES + 1), &plain), Err(TemplateError::TooLarge(MAX_SOURCE_BYTES + 1)));
@@ -429,14 +435,14 @@ fn maps_are_merged_and_exploded() {
 }
 
 /// The values of a node that reads both stores, with these known dependencies.
-fn of_stores(found: Vec<(Dependency, Found)>) -> Values {
-    let folders = |list: &[&str]| list.iter().map(|f| (*f).to_owned()).collect::<Vec<_>>();
-    let stores = [(Store::Vault, folders(&["kv/data/web", "kv/data/shared"])), (Store::Consul, folders(&["app"]))].into();
+fn store_values(found: Vec<(Dependency, Found)>) -> Values {
+    let prefixes = |list: &[&str]| list.iter().map(|f| (*f).to_owned()).collect::<Vec<_>>();
+    let stores = [(Store::Vault, prefixes(&["kv/data/web", "kv/data/shared"])), (Store::Consul, prefixes(&["app"]))].into();
     Values { stores, found: found.into_iter().collect(), ..values() }
 }
 
-fn from_stores(source: &str, found: Vec<(Dependency, Found)>) -> Result<Rendered, TemplateError> {
-    render(source, &Style::default(), &of_stores(found))
+fn render_with_stores(source: &str, found: Vec<(Dependency, Found)>) -> Result<Rendered, TemplateError> {
+    render(source, &RenderOptions::default(), &store_values(found))
 }
 
 fn secret(path: &str, data: &str) -> (Dependency, Found) {
@@ -448,7 +454,7 @@ fn key(path: &str, value: &str) -> (Dependency, Found) {
 }
 
 #[test]
-fn secrets_of_vault_have_the_shape_of_their_engine() {
+fn vault_secrets_keep_their_engine_structure() {
     let found = || {
         vec![
             secret("kv/data/web/db", r#"{"data":{"user":"bo","ports":[1,2]},"metadata":{"version":3}}"#),
@@ -462,21 +468,21 @@ fn secrets_of_vault_have_the_shape_of_their_engine() {
         ("{{ with \"kv/data/shared\" | secret }}{{ index .Data \"a-b\" }}{{ end }}", "c"),
         ("{{ range $k, $v := (secret \"kv/data/shared\").Data }}{{ $k }}={{ $v }}{{ end }}", "a-b=c"),
     ] {
-        assert_eq!(from_stores(source, found()).unwrap().text.as_deref(), Some(want), "{source}");
+        assert_eq!(render_with_stores(source, found()).unwrap().text.as_deref(), Some(want), "{source}");
     }
-    let mistyped = from_stores("{{ (secret \"kv/data/web/db\").data }}", found()).unwrap_err().to_string();
+    let mistyped = render_with_stores("{{ (secret \"kv/data/web/db\").data }}", found()).unwrap_err().to_string();
     assert!(mistyped.contains("there is no \"data\"") && !mistyped.contains("bo"), "{mistyped}");
-    assert!(from_stores("{{ secret \"kv/data/web/db\" \"user=al\" }}", found()).unwrap_err().to_string().contains("add vault {}"));
+    assert!(render_with_stores("{{ secret \"kv/data/web/db\" \"user=al\" }}", found()).unwrap_err().to_string().contains("add vault {}"));
 }
 
 #[test]
-fn keys_of_consul_are_read_alone_and_by_folder() {
+fn consul_keys_are_read_singly_and_by_prefix() {
     let below = [("a", "1"), ("b/c", "2")].map(|(k, v)| (k.to_owned(), Vec::from(v))).into();
     let found = || {
         let (tree, none) = (Found::Tree(Arc::new(below)), Found::Tree(Arc::default()));
         let absent = (Dependency::Key("app/none".to_owned()), Found::Absent);
-        let folders = [("app", tree), ("app/empty", none)].map(|(path, found)| (Dependency::Tree(path.to_owned()), found));
-        [vec![key("app/size", "7"), key("app/blank", ""), absent], folders.to_vec()].concat()
+        let prefixes = [("app", tree), ("app/empty", none)].map(|(path, found)| (Dependency::Tree(path.to_owned()), found));
+        [vec![key("app/size", "7"), key("app/blank", ""), absent], prefixes.to_vec()].concat()
     };
     let found = found();
     for (source, want) in [
@@ -491,16 +497,16 @@ fn keys_of_consul_are_read_alone_and_by_folder() {
         ("{{ tree \"app\" | explode | toJSON }}", r#"{"a":"1","b":{"c":"2"}}"#),
         ("{{ range tree \"app\" }}{{ .Key }}={{ .Value }} {{ end }}{{ range safeTree \"app\" }}{{ .Key }} {{ end }}", "a=1 b/c=2 a b/c "),
     ] {
-        assert_eq!(from_stores(source, found.clone()).unwrap().text.as_deref(), Some(want), "{source}");
+        assert_eq!(render_with_stores(source, found.clone()).unwrap().text.as_deref(), Some(want), "{source}");
     }
     for source in ["{{ key \"app/none\" }}", "{{ safeLs \"app/empty\" }}", "{{ safeTree \"app/empty\" }}"] {
-        assert_eq!(from_stores(source, found.clone()).unwrap().missing.len(), 1, "{source}");
+        assert_eq!(render_with_stores(source, found.clone()).unwrap().missing.len(), 1, "{source}");
     }
-    assert!(from_stores("{{ key \"app/size@east\" }}", found.clone()).unwrap_err().to_string().contains("not supported yet"));
+    assert!(render_with_stores("{{ key \"app/size@east\" }}", found.clone()).unwrap_err().to_string().contains("not supported yet"));
 }
 
 #[test]
-fn only_the_folders_of_the_job_are_open_to_it() {
+fn job_reads_only_allowed_paths() {
     for path in [
         "kv/webb",
         "kv/other/web",
@@ -513,35 +519,39 @@ fn only_the_folders_of_the_job_are_open_to_it() {
         "kv/data/other/x",
         "kv/data/Web",
     ] {
-        let said = from_stores(&format!("{{{{ secret \"{path}\" }}}}"), vec![secret(path, "{}")]).unwrap_err().to_string();
+        let error = render_with_stores(&format!("{{{{ secret \"{path}\" }}}}"), vec![secret(path, "{}")]).unwrap_err().to_string();
         assert!(
-            said.contains("is not a valid path") || said.contains("kv/data/web, kv/data/shared") && said.contains("vault.paths"),
-            "{said}"
+            error.contains("is not a valid path") || error.contains("kv/data/web, kv/data/shared") && error.contains("vault.paths"),
+            "{error}"
         );
     }
-    assert!(from_stores("{{ ls \"ap\" }}", vec![]).unwrap_err().to_string().contains("consul.paths"));
-    assert!(failure("{{ key \"app/size\" }}", vec![]).contains("has no consul block"));
-    assert!(failure("{{ secret \"kv/data/web\" }}", vec![]).contains("has no vault block"));
+    assert!(render_with_stores("{{ ls \"ap\" }}", vec![]).unwrap_err().to_string().contains("consul.paths"));
+    assert!(render_error("{{ key \"app/size\" }}", vec![]).contains("has no consul block"));
+    assert!(render_error("{{ secret \"kv/data/web\" }}", vec![]).contains("has no vault block"));
     let long = "x".repeat(MAX_STORE_PATH_BYTES - 4);
-    assert_eq!(from_stores(&format!("{{{{ key \"app/{long}\" }}}}"), vec![]).unwrap().missing.len(), 1);
-    assert!(from_stores(&format!("{{{{ key \"app/{long}x\" }}}}"), vec![]).unwrap_err().to_string().contains("at most 512"));
+    assert_eq!(render_with_stores(&format!("{{{{ key \"app/{long}\" }}}}"), vec![]).unwrap().missing.len(), 1);
+    assert!(render_with_stores(&format!("{{{{ key \"app/{long}x\" }}}}"), vec![]).unwrap_err().to_string().contains("at most 512"));
     let all = Values { stores: [(Store::Consul, vec![String::new()])].into(), ..values() };
-    assert_eq!(render("{{ key \"any/where\" }}", &Style::default(), &all).unwrap().missing.len(), 1, "the folder without a name holds all");
+    assert_eq!(
+        render("{{ key \"any/where\" }}", &RenderOptions::default(), &all).unwrap().missing.len(),
+        1,
+        "the empty prefix allows every path"
+    );
 }
 
 /// The placeholder for a missing value yields a bogus path, which must not be requested.
 #[test]
-fn a_path_may_be_made_of_another_value() {
+fn path_can_depend_on_another_value() {
     let source = "{{ key (printf \"%s/size\" (key \"app/where\")) }}";
-    let first = from_stores(source, vec![]).unwrap();
+    let first = render_with_stores(source, vec![]).unwrap();
     assert_eq!(first.missing.iter().map(Dependency::to_string).collect::<Vec<_>>(), ["key app/where"]);
     let known = vec![key("app/where", "app/eu"), key("app/eu/size", "9")];
-    assert_eq!(from_stores(source, known).unwrap().text.as_deref(), Some("9"));
-    assert!(from_stores(source, vec![key("app/where", "other")]).unwrap_err().to_string().contains("may not read"));
+    assert_eq!(render_with_stores(source, known).unwrap().text.as_deref(), Some("9"));
+    assert!(render_with_stores(source, vec![key("app/where", "other")]).unwrap_err().to_string().contains("may not read"));
 }
 
 #[test]
-fn errors_do_not_tell_what_stores_hold() {
+fn errors_do_not_leak_store_values() {
     let found = || vec![secret("kv/data/web", r#"{"password":"hunter2"}"#), key("app/password", "hunter2")];
     for source in [
         "{{ parseInt (secret \"kv/data/web\").Data.password }}",
@@ -549,14 +559,14 @@ fn errors_do_not_tell_what_stores_hold() {
         "{{ parseInt (key \"app/password\") }}",
         "{{ range key \"app/password\" }}{{ end }}",
     ] {
-        let said = from_stores(source, found()).unwrap_err();
-        assert!(!format!("{said} {said:?}").contains("hunter"), "{source}: {said}");
+        let error = render_with_stores(source, found()).unwrap_err();
+        assert!(!format!("{error} {error:?}").contains("hunter"), "{source}: {error}");
     }
-    assert!(!format!("{:?}", of_stores(found())).contains("hunter"));
+    assert!(!format!("{:?}", store_values(found())).contains("hunter"));
 }
 
 #[test]
-fn a_template_tells_which_stores_it_reads() {
+fn check_reports_stores_used() {
     let reads = |source: &str| check(source, &Delimiters::default()).unwrap().into_iter().collect::<Vec<_>>();
     assert_eq!(reads("{{ with secret \"a\" }}{{ end }}"), [Store::Vault]);
     assert_eq!(reads("{{ range tree \"a\" }}{{ end }}{{ with secret \"a\" }}{{ end }}"), [Store::Vault, Store::Consul]);

@@ -88,7 +88,7 @@ impl fmt::Display for Dependency {
             Dependency::File(path) => write!(f, "file {path}"),
             Dependency::Secret(path) => write!(f, "secret {path}"),
             Dependency::Key(path) => write!(f, "key {path}"),
-            Dependency::Tree(folder) => write!(f, "the keys below {folder}"),
+            Dependency::Tree(dir) => write!(f, "the keys below {dir}"),
             Dependency::ConsulService(name) => write!(f, "service {name} in Consul"),
             Dependency::ConsulServices => f.write_str("the list of services in Consul"),
         }

@@ -3,14 +3,14 @@
 use crate::{
     MAX_STORE_PATH_BYTES,
     data::from_json,
-    lookup::{between, exactly, failed, has_vault_token, look, needs, refused, refused_as_far_as_known, text},
+    lookup::{deny, deny_unless_missing, expect_args, expect_args_between, fail, has_vault_token, lookup, mark_missing, string_arg},
     values::{Dependency, Found},
 };
 use gtmpl_ng::{FuncError, Value};
 use serde_json::Value as Json;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-type Answer = Result<Value, FuncError>;
+type FuncResult = Result<Value, FuncError>;
 
 /// Maximum number of `KEY=VALUE` arguments of a write.
 const MAX_ARGUMENTS: usize = 64;
@@ -66,18 +66,18 @@ impl VaultRequest {
 
 /// A read, or a write if there are arguments after the path.
 fn request(name: &str, args: &[Value]) -> Result<VaultRequest, FuncError> {
-    between(name, args, 1, MAX_ARGUMENTS + 1)?;
+    expect_args_between(name, args, 1, MAX_ARGUMENTS + 1)?;
     if !has_vault_token() {
-        return refused(format!("{name}: listing and writing need the task's own Vault token; add vault {{}} to the task"));
+        return deny(format!("{name}: listing and writing need the task's own Vault token; add vault {{}} to the task"));
     }
-    let mut request = VaultRequest::read(&text(name, args, 0)?).or_else(|why| refused_as_far_as_known(format!("{name}: {why}")))?;
+    let mut request = VaultRequest::read(&string_arg(name, args, 0)?).or_else(|reason| deny_unless_missing(format!("{name}: {reason}")))?;
     for index in 1..args.len() {
         request.operation = VaultOperation::Write;
-        let argument = text(name, args, index)?;
+        let argument = string_arg(name, args, index)?;
         match argument.split_once('=') {
             Some((key, value)) => drop(request.parameters.insert(key.trim().to_owned(), value.trim().to_owned())),
             None if argument.is_empty() => {}
-            None => return failed(format!("{name}: argument {} is not KEY=VALUE", index + 1)),
+            None => return fail(format!("{name}: argument {} is not KEY=VALUE", index + 1)),
         }
     }
     Ok(request)
@@ -86,28 +86,28 @@ fn request(name: &str, args: &[Value]) -> Result<VaultRequest, FuncError> {
 /// Looks up the response to `request`. Rendering waits until there is one.
 fn response(name: &str, request: VaultRequest) -> Result<Option<Arc<Json>>, FuncError> {
     // Do not write, or issue a certificate, with a placeholder for a missing value as an argument.
-    let is_premature = request.operation == VaultOperation::Write && crate::lookup::misses_anything();
+    let is_premature = request.operation == VaultOperation::Write && crate::lookup::has_missing();
     let dependency = Dependency::Vault(request);
-    if is_premature && !crate::lookup::knows(&dependency) {
-        return failed(format!("{name}: waiting for the values before it"));
+    if is_premature && !crate::lookup::is_known(&dependency) {
+        return fail(format!("{name}: waiting for the values before it"));
     }
-    Ok(match look(dependency.clone()) {
+    Ok(match lookup(dependency.clone()) {
         Some(Found::Vault(response)) => Some(response),
         _ => {
-            needs(dependency);
+            mark_missing(dependency);
             None
         }
     })
 }
 
 /// An object whose fields are taken from these JSON pointers.
-fn object(response: &Json, fields: &[(&str, &str)], more: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+fn object(response: &Json, fields: &[(&str, &str)], extra: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
     let field = |(name, pointer): &(&str, &str)| ((*name).to_owned(), from_json(response.pointer(pointer).cloned().unwrap_or_default()));
-    Value::Object(fields.iter().map(field).chain(more.into_iter().map(|(name, value)| (name.to_owned(), value))).collect())
+    Value::Object(fields.iter().map(field).chain(extra.into_iter().map(|(name, value)| (name.to_owned(), value))).collect())
 }
 
 /// `secret PATH [KEY=VALUE...]`.
-pub(crate) fn secret(args: &[Value]) -> Answer {
+pub(crate) fn secret(args: &[Value]) -> FuncResult {
     const SECRET: [(&str, &str); 6] = [
         ("Data", "/data"),
         ("LeaseID", "/lease_id"),
@@ -131,15 +131,15 @@ pub(crate) fn secret(args: &[Value]) -> Answer {
 }
 
 /// `secrets PATH`: the keys directly below it.
-pub(crate) fn secrets(args: &[Value]) -> Answer {
-    exactly("secrets", args, 1)?;
+pub(crate) fn secrets(args: &[Value]) -> FuncResult {
+    expect_args("secrets", args, 1)?;
     let request = VaultRequest { operation: VaultOperation::List, ..request("secrets", args)? };
     let keys = response("secrets", request)?.and_then(|response| response.pointer("/data/keys").cloned());
     Ok(keys.map_or(Value::Array(Vec::new()), from_json))
 }
 
 /// `pkiCert PATH KEY=VALUE...`: issues a certificate. Its fields are also below `.Data`.
-pub(crate) fn pki_cert(args: &[Value]) -> Answer {
+pub(crate) fn pki_cert(args: &[Value]) -> FuncResult {
     const FIELDS: [(&str, &str); 4] =
         [("Cert", "/data/certificate"), ("Key", "/data/private_key"), ("CA", "/data/issuing_ca"), ("CAChain", "/data/ca_chain")];
     let request = VaultRequest { operation: VaultOperation::Write, ..request("pkiCert", args)? };
@@ -169,14 +169,14 @@ fn end_line(pem: &mut Json) {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::panic)]
     use super::*;
-    use crate::{Style, Values, render};
+    use crate::{RenderOptions, Values, render};
     use serde_json::json;
 
     /// Renders, giving each request this response. Returns the text and the requests in their order.
     fn run(source: &str, response: &Json) -> (String, Vec<VaultRequest>) {
         let (mut values, mut requests) = (Values { has_vault_token: true, ..Values::default() }, Vec::new());
         loop {
-            let rendered = render(source, &Style::default(), &values).unwrap();
+            let rendered = render(source, &RenderOptions::default(), &values).unwrap();
             if let Some(text) = rendered.text {
                 return (text, requests);
             }
@@ -206,15 +206,16 @@ mod tests {
     fn a_write_waits_for_its_arguments() {
         let source = "{{ (secret `pki/issue/a` (printf `name=%v` (secret `kv/a`).Data.user)).Data.user }}";
         let (_, requests) = run(source, &json!({ "data": { "user": "hunter2" } }));
-        let made: Vec<_> = requests.iter().map(|request| (request.operation, request.parameters.get("name").map(String::as_str))).collect();
-        assert_eq!(made, [(VaultOperation::Read, None), (VaultOperation::Write, Some("hunter2"))]);
+        let sent: Vec<_> = requests.iter().map(|request| (request.operation, request.parameters.get("name").map(String::as_str))).collect();
+        assert_eq!(sent, [(VaultOperation::Read, None), (VaultOperation::Write, Some("hunter2"))]);
         assert!(!format!("{requests:?}").contains("hunter2"));
     }
 
     #[test]
     fn bad_requests_are_refused() {
-        let error =
-            |source, has_vault_token| render(source, &Style::default(), &Values { has_vault_token, ..Values::default() }).unwrap_err();
+        let error = |source, has_vault_token| {
+            render(source, &RenderOptions::default(), &Values { has_vault_token, ..Values::default() }).unwrap_err()
+        };
         assert!(error("{{ secret `a` `b=c` }}", false).to_string().contains("add vault {}"));
         assert!(error("{{ secrets `a` }}", false).to_string().contains("add vault {}"));
         assert!(error("{{ secret `a/../sys` }}", true).to_string().contains("not a valid path"));

@@ -1,6 +1,6 @@
 //! Remote access to the HTTP API: bind address and TLS.
 
-use super::{ConfigFile, place::Machine};
+use super::{ConfigFile, address::Machine};
 use anyhow::bail;
 use std::{net::IpAddr, path::PathBuf};
 
@@ -64,9 +64,9 @@ mod tests {
     use super::{super::tests::load, *};
 
     #[test]
-    fn others_reach_the_api_where_that_is_said_and_by_tls() {
-        let api = |more: &str| {
-            let hcl = format!("data_dir = \"/a\"\nserver {{ enabled = true }}\naddresses {{ http = \"0.0.0.0\" }}\n{more}");
+    fn remote_api_is_opt_in_and_defaults_to_tls() {
+        let api = |extra: &str| {
+            let hcl = format!("data_dir = \"/a\"\nserver {{ enabled = true }}\naddresses {{ http = \"0.0.0.0\" }}\n{extra}");
             load(&[("a.hcl", &hcl)], |_| {}).map(|c| c.api.unwrap().tls).map_err(|e| format!("{e:#}"))
         };
         let files = |certificate: &str, key: &str| api(&format!("tls {{\n cert_file = \"{certificate}\"\n key_file = \"{key}\"\n}}"));
@@ -76,8 +76,8 @@ mod tests {
         assert!(files("/c", "").unwrap_err().contains("tls.key_file is missing"));
         assert!(api("acl { enabled = false }").unwrap_err().contains("without access control"));
         assert!(api("addresses { http = \"127.0.0.0/8\" }").is_err());
-        let alone = |more: &str| load(&[("a.hcl", &format!("data_dir = \"/a\"\nserver {{ enabled = true }}\n{more}"))], |_| {});
-        assert!(alone("").unwrap().api.is_none());
-        assert!(format!("{:#}", alone("tls { http = true }").unwrap_err()).contains("addresses.http"));
+        let local_only = |extra: &str| load(&[("a.hcl", &format!("data_dir = \"/a\"\nserver {{ enabled = true }}\n{extra}"))], |_| {});
+        assert!(local_only("").unwrap().api.is_none());
+        assert!(format!("{:#}", local_only("tls { http = true }").unwrap_err()).contains("addresses.http"));
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 /// Maximum entries in `file_folders`. Each one is mounted for every download.
-pub(super) const MAX_FILE_FOLDERS: usize = 64;
+pub(super) const MAX_FILE_DIRS: usize = 64;
 
 /// Builds the client's artifact settings.
 pub(super) fn settings(block: &ArtifactBlock) -> anyhow::Result<ArtifactSettings> {
@@ -21,7 +21,7 @@ pub(super) fn settings(block: &ArtifactBlock) -> anyhow::Result<ArtifactSettings
     };
     let size = |name: &str, value: &str, default: u64| match value {
         "" => Ok(default),
-        value => bytes(value)
+        value => size_limit(value)
             .with_context(|| format!("client.artifact.{name} {value:?} must be a size such as \"100GB\", or \"0\" for no limit")),
     };
     let limits = ArtifactLimits {
@@ -35,13 +35,13 @@ pub(super) fn settings(block: &ArtifactBlock) -> anyhow::Result<ArtifactSettings
         },
         decompression_size_limit: size("decompression_size_limit", &block.decompression_size_limit, default.decompression_size_limit)?,
     };
-    if block.file_folders.len() > MAX_FILE_FOLDERS {
-        bail!("client.artifact.file_folders: there are {}, and at most {MAX_FILE_FOLDERS} are allowed", block.file_folders.len());
+    if block.file_folders.len() > MAX_FILE_DIRS {
+        bail!("client.artifact.file_folders: there are {}, and at most {MAX_FILE_DIRS} are allowed", block.file_folders.len());
     }
-    Ok(ArtifactSettings { limits, file_folders: block.file_folders.iter().map(|f| folder(f)).collect::<anyhow::Result<_>>()? })
+    Ok(ArtifactSettings { limits, file_dirs: block.file_folders.iter().map(|f| parse_dir(f)).collect::<anyhow::Result<_>>()? })
 }
 
-fn folder(text: &str) -> anyhow::Result<PathBuf> {
+fn parse_dir(text: &str) -> anyhow::Result<PathBuf> {
     let path = Path::new(text);
     let is_plain = path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
     if !path.is_absolute() || !is_plain || path == Path::new("/") || text.contains('\0') {
@@ -51,8 +51,8 @@ fn folder(text: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// Parses a size with an optional unit. Zero means unlimited.
-pub(super) fn bytes(text: &str) -> Option<u64> {
-    parse_bytes(text).map(|bytes| if bytes == 0 { u64::MAX } else { bytes })
+pub(super) fn size_limit(text: &str) -> Option<u64> {
+    parse_bytes(text).map(|size_limit| if size_limit == 0 { u64::MAX } else { size_limit })
 }
 
 #[cfg(test)]
@@ -75,7 +75,7 @@ mod tests {
             ("1 lot", None),
             ("99999999999 TB", None),
         ] {
-            assert_eq!(bytes(text), want, "{text}");
+            assert_eq!(size_limit(text), want, "{text}");
         }
     }
 }

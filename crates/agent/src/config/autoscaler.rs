@@ -49,10 +49,11 @@ mod tests {
     }
 
     #[test]
-    fn policies_are_carried_out_unless_somebody_else_does() {
+    fn autoscaler_is_on_by_default_and_validated() {
         assert_eq!(configured("").unwrap(), Some(AutoscalerConfig::default()));
         assert_eq!(configured("autoscaler {\n enabled = false\n}").unwrap(), None);
-        let said = configured("autoscaler {\n prometheus {\n address = \"http://127.0.0.1:9090\"\n token_file = \"/run/t\"\n}\n}").unwrap();
+        let result =
+            configured("autoscaler {\n prometheus {\n address = \"http://127.0.0.1:9090\"\n token_file = \"/run/t\"\n}\n}").unwrap();
         let prometheus = PrometheusConfig {
             address: "http://127.0.0.1:9090".to_owned(),
             token_file: Some("/run/t".into()),
@@ -60,18 +61,18 @@ mod tests {
             tls: Default::default(),
             basic_auth: None,
         };
-        assert_eq!(said, Some(AutoscalerConfig { prometheus: Some(prometheus), ..Default::default() }));
+        assert_eq!(result, Some(AutoscalerConfig { prometheus: Some(prometheus), ..Default::default() }));
         let plain = configured("autoscaler {\n prometheus {\n address = \"http://a:9009/prometheus/\"\n}\n}").unwrap();
         assert_eq!(plain.unwrap().prometheus.unwrap().address, "http://a:9009/prometheus");
-        for (text, why) in [
+        for (text, expected) in [
             ("autoscaler {\n prometheus {\n address = \"http://a\"\n token_file = \"/t\"\n}\n}", "is not encrypted"),
             ("autoscaler {\n prometheus {\n address = \"http://a\"\n username = \"u\"\n password_file = \"/p\"\n}\n}", "is not encrypted"),
             ("autoscaler {\n prometheus {\n address = \"https://a\"\n username = \"u\"\n}\n}", "set both username and password_file"),
             ("autoscaler {\n prometheus {}\n}", "autoscaler.prometheus: address is missing"),
             ("autoscaler {\n prometheus {\n address = \"https://a\"\n ca_file = \"x\"\n}\n}", "ca_file \"x\" must be absolute"),
         ] {
-            let said = configured(text).unwrap_err();
-            assert!(said.contains(why), "{said}");
+            let result = configured(text).unwrap_err();
+            assert!(result.contains(expected), "{result}");
         }
         let client = load(&[("a.hcl", "data_dir = \"/a\"\nclient {\n enabled = true\n servers = [\"a\"]\n}\nautoscaler {}")], |_| {});
         assert!(format!("{:#}", client.unwrap_err()).contains("autoscaler is for servers"));

@@ -54,19 +54,19 @@ where
     T: FromStr<Err: std::error::Error + Send + Sync + 'static>,
 {
     let path = Path::new(file);
-    let what = || format!("{kind} file {}", path.display());
+    let context = || format!("{kind} file {}", path.display());
     if file.is_empty() || !path.exists() {
         return Ok(None);
     }
     // systemd grants the unit's user access to credentials through a POSIX ACL, whose mask shows up in the group bits of the mode.
-    let is_credential = std::env::var_os(CREDENTIALS_DIRECTORY).is_some_and(|folder| path.parent() == Some(Path::new(&folder)));
-    let others = if is_credential { 0o037 } else { 0o077 };
-    if path.metadata().with_context(what)?.mode() & others != 0 {
-        bail!("{} is readable by other users: chmod 0600 it, and generate a new secret if it may have been exposed", what());
+    let is_credential = std::env::var_os(CREDENTIALS_DIRECTORY).is_some_and(|dir| path.parent() == Some(Path::new(&dir)));
+    let forbidden_bits = if is_credential { 0o037 } else { 0o077 };
+    if path.metadata().with_context(context)?.mode() & forbidden_bits != 0 {
+        bail!("{} is readable by other users: chmod 0600 it, and generate a new secret if it may have been exposed", context());
     }
-    let text = Zeroizing::new(crate::files::read_text(path, MAX_SECRET_BYTES).with_context(what)?);
+    let text = Zeroizing::new(crate::files::read_text(path, MAX_SECRET_BYTES).with_context(context)?);
     if text.trim_ascii().is_empty() {
         return Ok(None);
     }
-    text.parse::<T>().map(Some).with_context(what)
+    text.parse::<T>().map(Some).with_context(context)
 }

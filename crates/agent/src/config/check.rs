@@ -11,7 +11,7 @@ use floe_model::{
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// Maximum number of CDI spec directories. They are read every ten seconds.
-pub(super) const MAX_CDI_FOLDERS: usize = 8;
+pub(super) const MAX_CDI_DIRS: usize = 8;
 
 /// Validates the `server` block.
 pub(super) fn server(server: &ServerBlock) -> anyhow::Result<()> {
@@ -21,12 +21,12 @@ pub(super) fn server(server: &ServerBlock) -> anyhow::Result<()> {
     if let Some(short) = server.root_key_rotation_threshold.filter(|t| *t < MIN_ROTATION_THRESHOLD) {
         bail!("server.root_key_rotation_threshold {short} is too short: use at least {MIN_ROTATION_THRESHOLD}");
     }
-    if let Some(wrong) = server.root_key_gc_threshold.filter(|t| *t < Nanos::ZERO) {
-        bail!("server.root_key_gc_threshold {wrong} is negative: use 0s or more");
+    if let Some(invalid) = server.root_key_gc_threshold.filter(|t| *t < Nanos::ZERO) {
+        bail!("server.root_key_gc_threshold {invalid} is negative: use 0s or more");
     }
-    let most = u16::from(Timings::MAX_FACTOR);
-    if let Some(factor) = server.raft_multiplier.filter(|factor| !(1..=most).contains(factor)) {
-        bail!("server.raft_multiplier is {factor}: use 1 for a local network, and up to {most} for slower ones");
+    let max = u16::from(Timings::MAX_FACTOR);
+    if let Some(factor) = server.raft_multiplier.filter(|factor| !(1..=max).contains(factor)) {
+        bail!("server.raft_multiplier is {factor}: use 1 for a local network, and up to {max} for slower ones");
     }
     Ok(())
 }
@@ -44,7 +44,7 @@ pub(super) fn autopilot(autopilot: &AutopilotBlock, timings: &Timings) -> anyhow
 const MAX_DRAIN_DEADLINE: Nanos = Nanos::from_mins(25);
 
 /// Paths that are private to each task, so no host path can be mounted on them.
-const TASKS_OWN: [&str; 14] = [
+const PRIVATE_TASK_PATHS: [&str; 14] = [
     "/",
     "/etc/hostname",
     "/etc/hosts",
@@ -61,17 +61,17 @@ const TASKS_OWN: [&str; 14] = [
     "/secrets",
 ];
 
-fn chroot_env(view: &BTreeMap<String, String>) -> anyhow::Result<()> {
-    for path in view.iter().flat_map(|(there, seen)| [there, seen]) {
+fn chroot_env(mounts: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    for path in mounts.iter().flat_map(|(source, target)| [source, target]) {
         if !path.starts_with('/') || path.split('/').any(|part| part == "..") {
             bail!("client.chroot_env: {path:?} must be an absolute path without \"..\"");
         }
     }
-    let seen = |path: &&String| Some(path.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
-    if let Some(path) = view.values().find(|path| TASKS_OWN.contains(&seen(path).as_str())) {
+    let target = |path: &&String| Some(path.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
+    if let Some(path) = mounts.values().find(|path| PRIVATE_TASK_PATHS.contains(&target(path).as_str())) {
         bail!("client.chroot_env: each task has its own {path:?}; list only the paths inside it that tasks need");
     }
-    if view.values().any(|path| seen(&path) == "/etc") {
+    if mounts.values().any(|path| target(&path) == "/etc") {
         bail!(
             "client.chroot_env: \"/etc\" contains the machine's keys and passwords; list only the paths that tasks need, such as \
             \"/etc/ssl/certs\""
@@ -82,11 +82,11 @@ fn chroot_env(view: &BTreeMap<String, String>) -> anyhow::Result<()> {
 
 /// Validates the `client` block.
 pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
-    if let Some(folder) = client.cdi_spec_dirs.iter().flatten().find(|f| !f.starts_with('/')) {
-        bail!("client.cdi_spec_dirs: {folder:?} must be an absolute path");
+    if let Some(dir) = client.cdi_spec_dirs.iter().flatten().find(|f| !f.starts_with('/')) {
+        bail!("client.cdi_spec_dirs: {dir:?} must be an absolute path");
     }
-    if client.cdi_spec_dirs.as_ref().is_some_and(|folders| folders.len() > MAX_CDI_FOLDERS) {
-        bail!("client.cdi_spec_dirs names more than {MAX_CDI_FOLDERS} directories: put the files into fewer");
+    if client.cdi_spec_dirs.as_ref().is_some_and(|dirs| dirs.len() > MAX_CDI_DIRS) {
+        bail!("client.cdi_spec_dirs names more than {MAX_CDI_DIRS} directories: put the files into fewer");
     }
     chroot_env(&client.chroot_env)?;
     if let Some(percent) = client.gc_disk_usage_threshold.filter(|percent| *percent > 100) {
@@ -94,8 +94,8 @@ pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
             "client.gc_disk_usage_threshold {percent}: use 0 to 100 percent; 100 keeps allocations until the servers garbage-collect them"
         );
     }
-    if let Some(wrong) = client.max_kill_timeout.filter(|most| *most <= Nanos::ZERO) {
-        bail!("client.max_kill_timeout {wrong}: use more than 0s so that tasks can shut down gracefully; the default is 30s");
+    if let Some(invalid) = client.max_kill_timeout.filter(|max| *max <= Nanos::ZERO) {
+        bail!("client.max_kill_timeout {invalid}: use more than 0s so that tasks can shut down gracefully; the default is 30s");
     }
     let deadline = client.drain_on_shutdown.as_ref().and_then(|drain| drain.deadline);
     if let Some(deadline) = deadline.filter(|deadline| !(Nanos(1)..=MAX_DRAIN_DEADLINE).contains(deadline)) {
@@ -105,11 +105,11 @@ pub(super) fn client(client: &ClientBlock) -> anyhow::Result<()> {
         );
     }
     let list = &client.reserved.reserved_ports;
-    if let Err(why) = parse_port_list(list) {
-        bail!("client.reserved.reserved_ports: {why}");
+    if let Err(reason) = parse_port_list(list) {
+        bail!("client.reserved.reserved_ports: {reason}");
     }
-    if let Err(why) = parse_core_list(&client.reserved.cores) {
-        bail!("client.reserved.cores: {why}");
+    if let Err(reason) = parse_core_list(&client.reserved.cores) {
+        bail!("client.reserved.cores: {reason}");
     }
     for (name, value) in [
         ("cpu_total_compute", client.cpu_total_compute),

@@ -3,7 +3,7 @@
 use super::file::ClientBlock;
 use anyhow::bail;
 use floe_client::{CniSettings, ContainerPolicy};
-use floe_model::{container::capabilities::is_known, task::capability};
+use floe_model::{container::capabilities::is_known, task::capability_name};
 
 pub(super) fn policy(client: &ClientBlock) -> anyhow::Result<ContainerPolicy> {
     Ok(ContainerPolicy {
@@ -18,7 +18,7 @@ fn capabilities(key: &str, names: Option<&[String]>) -> anyhow::Result<Option<Ve
     if let Some(name) = names.into_iter().flatten().find(|name| !is_known(name)) {
         bail!("{key}: {name:?} is not a Linux capability; use names such as \"net_admin\", or \"all\"");
     }
-    Ok(names.map(|names| names.iter().map(|name| capability(name)).collect()))
+    Ok(names.map(|names| names.iter().map(|name| capability_name(name)).collect()))
 }
 
 pub(super) fn cni(client: &ClientBlock) -> anyhow::Result<CniSettings> {

@@ -35,7 +35,7 @@ pub(super) fn decode(mut document: Value) -> (Option<ConfigFile>, Findings) {
             .for_each(|(name, block)| findings.classify(&format!("plugin.{name}"), block));
         plugins.retain(|name, _| name == "raw_exec");
     }
-    let file = findings.settle(document);
+    let file = findings.decode_leniently(document);
     for (reason, keys) in &findings.ignored {
         let more = if keys.len() > MAX_NAMED_KEYS { " and others" } else { "" };
         findings.warnings.push(format!("ignoring {}{more}: {reason}", keys.get(..MAX_NAMED_KEYS).unwrap_or(keys).join(", ")));
@@ -45,7 +45,7 @@ pub(super) fn decode(mut document: Value) -> (Option<ConfigFile>, Findings) {
 
 impl Findings {
     /// The decoder stops at the first wrong type, so each pass converts or removes what it reports.
-    fn settle(&mut self, mut document: Value) -> Option<ConfigFile> {
+    fn decode_leniently(&mut self, mut document: Value) -> Option<ConfigFile> {
         for _ in 0..MAX_PASSES {
             match wire::from_value::<ConfigFile>(document.clone()) {
                 Ok(decoded) if decoded.unknown.is_empty() => return Some(decoded.value),
@@ -61,7 +61,7 @@ impl Findings {
     fn unknown_key(&mut self, document: &mut Value, unknown: &str) -> Option<()> {
         let key = unknown.split_once(" (did you").map_or(unknown, |(key, _)| key);
         let value = take(document, key);
-        match (snapshot::key_in_the_open(unknown).or_else(|| stores::instead_of(unknown)), &value) {
+        match (snapshot::inline_secret_error(unknown).or_else(|| stores::inline_secret_error(unknown)), &value) {
             (Some(_), Some(value)) if value == "" => {}
             (Some(advice), _) => self.problems.push(advice),
             (None, Some(value)) if nomad::rule_for(key).is_some() => self.classify(key, value),

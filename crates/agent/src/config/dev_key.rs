@@ -9,24 +9,24 @@ use std::path::Path;
 const FILE_NAME: &str = "dev-keyring.key";
 
 /// Generates the key unless it exists.
-pub(super) fn create(data: &Path) -> anyhow::Result<()> {
-    let path = data.join(FILE_NAME);
+pub(super) fn create(data_dir: &Path) -> anyhow::Result<()> {
+    let path = data_dir.join(FILE_NAME);
     if path.exists() {
         return Ok(());
     }
-    let key = floe_keyring::draw_key_file().context("generate the development key")?;
-    crate::files::write_whole(&path, key.as_bytes(), false)
+    let key = floe_keyring::generate_key_file().context("generate the development key")?;
+    crate::files::write_atomic(&path, key.as_bytes(), false)
 }
 
 /// Opens the configured keys and the development key, if there is one. Beside configured keys it only decrypts, so that variables survive the
 /// move to a real key.
-pub(super) fn open_with(configured: &[KekConfig], data: &Path) -> anyhow::Result<Option<Keks>> {
+pub(super) fn open_with(configured: &[KekConfig], data_dir: &Path) -> anyhow::Result<Option<Keks>> {
     // This refuses configured keys inside the data directory.
-    let keks = Keks::open(configured.to_vec(), Some(data))?;
-    let path = data.join(FILE_NAME);
+    let keks = Keks::load(configured.to_vec(), Some(data_dir))?;
+    let path = data_dir.join(FILE_NAME);
     if !path.exists() {
         return Ok((!configured.is_empty()).then_some(keks));
     }
-    let own = KekConfig { active: configured.is_empty(), provider: Provider::File { path } };
-    Ok(Some(Keks::open([configured, &[own]].concat(), None)?))
+    let dev_key = KekConfig { active: configured.is_empty(), provider: Provider::File { path } };
+    Ok(Some(Keks::load([configured, &[dev_key]].concat(), None)?))
 }

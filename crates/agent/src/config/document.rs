@@ -12,7 +12,7 @@ const MAX_FILE_BYTES: usize = 1 << 20;
 pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Value> {
     let mut merged = json!({});
     for path in paths {
-        for file in files_of(path)? {
+        for file in config_files(path)? {
             merge(&mut merged, read_file(&file).with_context(|| format!("configuration file {}", file.display()))?);
         }
     }
@@ -20,13 +20,13 @@ pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Value> {
 }
 
 /// Expands a path to configuration files: the file itself, or a directory's `.hcl` and `.json` files sorted by name.
-fn files_of(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let wanted = |p: &Path| has_extension(p, &["hcl", "json"]);
+fn config_files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let is_config = |p: &Path| has_extension(p, &["hcl", "json"]);
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let entries = std::fs::read_dir(path).with_context(|| format!("read configuration directory {}", path.display()))?;
-    let mut files: Vec<PathBuf> = entries.filter_map(|e| Some(e.ok()?.path())).filter(|p| p.is_file() && wanted(p)).collect();
+    let mut files: Vec<PathBuf> = entries.filter_map(|e| Some(e.ok()?.path())).filter(|p| p.is_file() && is_config(p)).collect();
     files.sort();
     if files.is_empty() {
         bail!("configuration directory {} has no .hcl or .json file", path.display());
@@ -73,25 +73,25 @@ fn merge_repeated(value: &mut Value) {
 }
 
 /// Merges `overlay` into `base`. Objects merge key by key; any other value is replaced.
-fn merge(base: &mut Value, over: Value) {
-    match (base, over) {
-        (Value::Object(base), Value::Object(over)) => {
-            for (key, value) in over {
+fn merge(base: &mut Value, overlay: Value) {
+    match (base, overlay) {
+        (Value::Object(base), Value::Object(overlay)) => {
+            for (key, value) in overlay {
                 merge(base.entry(key).or_insert(Value::Null), value);
             }
         }
-        (base, over) => *base = over,
+        (base, overlay) => *base = overlay,
     }
 }
 
 /// The object that holds a dotted path, and the key in it. Keys match in any case, and may contain dots themselves.
 fn locate<'a>(document: &'a mut Value, path: &str) -> Option<(&'a mut Map<String, Value>, String)> {
     let block = document.as_object_mut()?;
-    let leads = |key: &&String| {
+    let is_prefix = |key: &&String| {
         path.split_at_checked(key.len())
             .is_some_and(|(head, rest)| head.eq_ignore_ascii_case(key) && (rest.is_empty() || rest.starts_with('.')))
     };
-    let key = block.keys().filter(leads).max_by_key(|key| (key.len(), path.starts_with(*key)))?.clone();
+    let key = block.keys().filter(is_prefix).max_by_key(|key| (key.len(), path.starts_with(*key)))?.clone();
     match path.get(key.len() + 1..) {
         Some(rest) => locate(block.get_mut(&key)?, rest),
         None => Some((block, key)),

@@ -2,7 +2,7 @@
 
 use super::DriverBlock;
 use anyhow::bail;
-use floe_model::validate::OWN_DRIVERS;
+use floe_model::validate::BUILTIN_DRIVERS;
 use floe_runtime::ExternalDriver;
 use std::{collections::BTreeMap, path::Path};
 
@@ -16,15 +16,15 @@ pub(super) fn configured(blocks: &BTreeMap<String, DriverBlock>) -> anyhow::Resu
     if blocks.len() > MAX_DRIVERS {
         bail!("client.driver: there are {} drivers, and at most {MAX_DRIVERS} are allowed", blocks.len());
     }
-    blocks.iter().map(|(name, block)| configured_one(name, block)).collect()
+    blocks.iter().map(|(name, block)| parse_driver(name, block)).collect()
 }
 
-fn configured_one(name: &str, DriverBlock { socket }: &DriverBlock) -> anyhow::Result<ExternalDriver> {
+fn parse_driver(name: &str, DriverBlock { socket }: &DriverBlock) -> anyhow::Result<ExternalDriver> {
     let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-');
     if name.is_empty() || name.len() > MAX_NAME_BYTES || !plain {
         bail!("client.driver {name:?}: use a name of 1 to {MAX_NAME_BYTES} letters, digits, '_' and '-'");
     }
-    if OWN_DRIVERS.contains(&name) {
+    if BUILTIN_DRIVERS.contains(&name) {
         bail!("client.driver {name:?}: this is the name of a built-in driver; choose another");
     }
     if !Path::new(socket).is_absolute() || socket.contains('\0') {
@@ -38,10 +38,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_built_in_drivers_take_no_name_from_external_ones() {
+    fn new_built_in_names_cannot_clash_with_external_drivers() {
         let released = ["exec", "raw_exec", "nix", "java", "qemu", "wasm", "docker", "podman", "oci"];
-        for name in OWN_DRIVERS.iter().filter(|name| !released.contains(name)) {
-            let refusal = configured_one(name, &DriverBlock { socket: "/a".to_owned() }).err().map(|error| error.to_string());
+        for name in BUILTIN_DRIVERS.iter().filter(|name| !released.contains(name)) {
+            let refusal = parse_driver(name, &DriverBlock { socket: "/a".to_owned() }).err().map(|error| error.to_string());
             assert!(refusal.is_some_and(|text| text.contains("use a name of")), "{name} was a valid name for an external driver");
         }
     }

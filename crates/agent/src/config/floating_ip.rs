@@ -47,16 +47,16 @@ mod tests {
     }
 
     #[test]
-    fn the_guides_block_loads_and_mistakes_are_named() {
+    fn guide_example_loads_and_errors_name_the_key() {
         assert_eq!(example("4711", "7").unwrap().servers, [("web-1".to_owned(), 7), ("web-2".to_owned(), 4712)].into());
-        for (from, to, why) in [
+        for (from, to, expected) in [
             ("= 42", "= 0", "floating_ip.id is missing"),
             ("203.0.113.80", "2001:db8::1", "is not an IPv4 address"),
             ("4711", "4712", "the same server ID"),
             ("127.0.0.1", "a.example", "floating_ip.hcloud: address"),
         ] {
-            let said = example(from, to).unwrap_err();
-            assert!(said.contains(why), "{said}");
+            let error = example(from, to).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -19,8 +19,8 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<HostNetworks> {
         named: client.host_networks.iter().map(entry).collect::<anyhow::Result<_>>()?,
         // As in Nomad: a wildcard would also take the port on the addresses of the named networks.
         binds_wildcard: client.bind_wildcard_default_host_network.unwrap_or(true) && client.host_networks.is_empty(),
-        is_wildcard_chosen: client.bind_wildcard_default_host_network.is_some(),
-        is_address_chosen: !client.advertise_ip.is_empty() || client.host_networks.contains_key(DEFAULT_HOST_NETWORK),
+        is_wildcard_explicit: client.bind_wildcard_default_host_network.is_some(),
+        is_address_explicit: !client.advertise_ip.is_empty() || client.host_networks.contains_key(DEFAULT_HOST_NETWORK),
     })
 }
 
@@ -32,7 +32,7 @@ fn host_network(name: &str, block: &HostNetworkBlock) -> anyhow::Result<HostNetw
     if cidrs.is_empty() && block.interface.is_empty() {
         bail!("set cidr, interface or both to select an address");
     }
-    parse_port_list(&block.reserved_ports).map_err(|why| anyhow!("reserved_ports: {why}"))?;
+    parse_port_list(&block.reserved_ports).map_err(|reason| anyhow!("reserved_ports: {reason}"))?;
     Ok(HostNetwork { cidrs, interface: interface(&block.interface)?, reserved_ports: block.reserved_ports.clone() })
 }
 

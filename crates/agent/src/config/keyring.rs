@@ -52,7 +52,7 @@ wire! {
 /// Returns the configured key-encryption keys, in the order in which they are tried.
 pub(super) fn configs(blocks: &BTreeMap<String, Value>, is_server: bool) -> anyhow::Result<Vec<KekConfig>> {
     if let Some(other) = blocks.keys().find(|kind| !KINDS.contains(&kind.as_str())) {
-        bail!("{}", refusal(other));
+        bail!("{}", unsupported_message(other));
     }
     if !blocks.is_empty() && !is_server {
         bail!("keyring is for servers: enable the server (server {{ enabled = true }}), or remove it");
@@ -60,16 +60,16 @@ pub(super) fn configs(blocks: &BTreeMap<String, Value>, is_server: bool) -> anyh
     let credentials = std::env::var_os(CREDENTIALS).map(PathBuf::from);
     let mut found = Vec::new();
     for kind in KINDS {
-        let here = blocks.get(kind).map(instances).unwrap_or_default();
-        for block in here {
-            let what = || format!("keyring {kind:?}");
+        let kind_blocks = blocks.get(kind).map(instances).unwrap_or_default();
+        for block in kind_blocks {
+            let context = || format!("keyring {kind:?}");
             let config = match kind {
                 "file" => file(&decode(kind, block)?),
                 "credential" => credential(&decode(kind, block)?, credentials.clone()),
                 "age" => age(&decode(kind, block)?),
                 _ => transit(&decode(kind, block)?),
             };
-            found.push(config.with_context(what)?);
+            found.push(config.with_context(context)?);
         }
     }
     Ok(found)
@@ -138,7 +138,7 @@ fn path(option: &str, text: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// The error message for an unsupported provider, with an alternative.
-fn refusal(kind: &str) -> String {
+fn unsupported_message(kind: &str) -> String {
     match kind {
         "aead" => "keyring \"aead\" would store the key next to the data it encrypts, which protects nothing: use keyring \"file\" (floe \
             server keyring-key)"
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_read_in_the_order_in_which_they_are_asked() {
+    fn local_providers_come_before_remote_ones() {
         let text = "keyring \"transit\" {\n address = \"https://vault\"\n key_name = \"floe\"\n token_file = \"/run/token\"\n namespace = \"a/b\"\n}
             keyring \"age\" {\n recipients = [\"age1x\"]\n}
             keyring \"age\" {\n active = false\n identity_file = \"/run/age\"\n}
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn mistakes_name_the_option() {
-        let why = |text: &str| format!("{:#}", keyring(text).unwrap_err());
+        let error = |text: &str| format!("{:#}", keyring(text).unwrap_err());
         for (block, expected) in [
             ("keyring \"file\" {}", "keyring \"file\": path is missing"),
             ("keyring \"file\" {\n path = \"kek\"\n}", "path \"kek\" must be absolute"),
@@ -210,7 +210,7 @@ mod tests {
             ("keyring \"vault\" {}", "use one of file, credential, age, transit"),
             ("keyring {\n path = \"/k\"\n}", "\"path\" is not a known provider"),
         ] {
-            assert!(why(block).contains(expected), "{block}: {}", why(block));
+            assert!(error(block).contains(expected), "{block}: {}", error(block));
         }
         let client = "data_dir = \"/a\"\nclient {\n enabled = true\n servers = [\"a\"]\n}\nkeyring \"file\" {\n path = \"/k\"\n}";
         assert!(format!("{:#}", load(&[("a.hcl", client)], |_| {}).unwrap_err()).contains("keyring is for servers"));

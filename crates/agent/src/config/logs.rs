@@ -1,6 +1,6 @@
 //! `client.log_forward`: task log destinations (journald, files, Loki and OpenTelemetry).
 
-use super::{LogForwardBlock, artifacts::bytes, check};
+use super::{LogForwardBlock, artifacts::size_limit, check};
 use anyhow::{Context, bail};
 use floe_client::{LogCredentials, LogForwarder, LogServer, LogSink, MAX_LINE_BYTES, RESERVED_LABELS};
 use floe_model::Nanos;
@@ -25,14 +25,14 @@ pub(super) fn forwarders(blocks: &BTreeMap<String, LogForwardBlock>) -> anyhow::
     if blocks.len() > MAX_FORWARDERS {
         bail!("client.log_forward: there are {} forwarders, and at most {MAX_FORWARDERS} are allowed", blocks.len());
     }
-    let one = |(name, block): (&String, &LogForwardBlock)| {
+    let parse = |(name, block): (&String, &LogForwardBlock)| {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         if name.is_empty() || name.len() > 64 || !name.chars().all(is_plain) {
             bail!("client.log_forward {name:?}: use a name of 1 to 64 letters, digits, - and _");
         }
         Ok((name.clone(), forwarder(block).with_context(|| format!("client.log_forward {name:?}"))?))
     };
-    blocks.iter().map(one).collect()
+    blocks.iter().map(parse).collect()
 }
 
 fn forwarder(block: &LogForwardBlock) -> anyhow::Result<LogForwarder> {
@@ -44,16 +44,16 @@ fn forwarder(block: &LogForwardBlock) -> anyhow::Result<LogForwarder> {
         "" => bail!("type is missing: use journald, file, loki or otlp"),
         other => bail!("not supported yet: type {other:?}; use journald, file, loki or otlp"),
     };
-    refuse_what_is_for_others(block, keys)?;
+    reject_inapplicable_keys(block, keys)?;
     Ok(LogForwarder { sink: sink?, labels: labels(&block.labels)? })
 }
 
 /// Rejects keys that do not apply to the forwarder's type.
-fn refuse_what_is_for_others(block: &LogForwardBlock, keys: &[&str]) -> anyhow::Result<()> {
+fn reject_inapplicable_keys(block: &LogForwardBlock, keys: &[&str]) -> anyhow::Result<()> {
     let (given, default) = (serde_json::to_value(block)?, serde_json::to_value(LogForwardBlock::default())?);
-    let is_for_others = |key: &&String| given.get(*key) != default.get(*key) && !keys.contains(&key.as_str());
-    let of_all = |key: &&String| !["type", "labels"].contains(&key.as_str());
-    match given.as_object().and_then(|given| given.keys().filter(of_all).find(is_for_others)) {
+    let is_inapplicable = |key: &&String| given.get(*key) != default.get(*key) && !keys.contains(&key.as_str());
+    let is_type_specific = |key: &&String| !["type", "labels"].contains(&key.as_str());
+    match given.as_object().and_then(|given| given.keys().filter(is_type_specific).find(is_inapplicable)) {
         Some(key) => bail!("{key} does not apply to type {:?}: remove it", block.kind),
         None => Ok(()),
     }
@@ -71,10 +71,10 @@ fn file(block: &LogForwardBlock) -> anyhow::Result<LogSink> {
     Ok(LogSink::File { path, max_files: files, max_file_bytes: size << 20 })
 }
 
-fn server(block: &LogForwardBlock, path_of_api: &str) -> anyhow::Result<LogServer> {
+fn server(block: &LogForwardBlock, api_path: &str) -> anyhow::Result<LogServer> {
     let batch = match block.batch_size.as_str() {
         "" => 1 << 20,
-        text => bytes(text)
+        text => size_limit(text)
             .and_then(|bytes| usize::try_from(bytes).ok())
             .with_context(|| format!("batch_size {text:?} must be a size such as \"1MiB\""))?,
     };
@@ -96,7 +96,7 @@ fn server(block: &LogForwardBlock, path_of_api: &str) -> anyhow::Result<LogServe
         }
     }
     Ok(LogServer {
-        url: url(&block.address, path_of_api, credentials.is_some())?,
+        url: url(&block.address, api_path, credentials.is_some())?,
         ca_cert: check::path("ca_cert", &block.ca_cert)?,
         headers: block.headers.clone(),
         credentials,
@@ -115,7 +115,7 @@ fn credentials(block: &LogForwardBlock) -> anyhow::Result<Option<LogCredentials>
 }
 
 /// Builds the full API URL. Log lines may be sent in plaintext over a private network, but credentials may not.
-fn url(address: &str, path_of_api: &str, has_secret: bool) -> anyhow::Result<String> {
+fn url(address: &str, api_path: &str, has_secret: bool) -> anyhow::Result<String> {
     let example = "write https://HOST:PORT";
     if address.is_empty() {
         bail!("address is missing: {example}");
@@ -124,7 +124,7 @@ fn url(address: &str, path_of_api: &str, has_secret: bool) -> anyhow::Result<Str
     if address.contains('@') {
         bail!("address contains a username or password: use username and password_file instead");
     }
-    let address = address.trim_end_matches('/').trim_end_matches(path_of_api);
+    let address = address.trim_end_matches('/').trim_end_matches(api_path);
     let rest = address.strip_prefix("https://").or_else(|| address.strip_prefix("http://"));
     let is_plain = |c: char| c.is_ascii_graphic() && !"?#\"<>\\^`{|}".contains(c);
     let Some(host) =
@@ -133,11 +133,11 @@ fn url(address: &str, path_of_api: &str, has_secret: bool) -> anyhow::Result<Str
         bail!("address {address:?} is invalid: {example}");
     };
     let bare = host.rsplit_once(':').map_or(host, |(name, port)| if port.parse::<u16>().is_ok() { name } else { host });
-    let is_here = bare == "localhost" || bare.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    if has_secret && !address.starts_with("https://") && !is_here {
+    let is_local = bare == "localhost" || bare.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    if has_secret && !address.starts_with("https://") && !is_local {
         bail!("address {address:?} is not encrypted: credentials would be sent in plaintext; use https://, or remove them");
     }
-    Ok(format!("{address}{path_of_api}"))
+    Ok(format!("{address}{api_path}"))
 }
 
 /// Validates labels, which become field and column names at the destination.
@@ -171,27 +171,29 @@ mod tests {
         load(&[("a.hcl", &hcl)], |_| {}).map(|config| config.log_forwarders).map_err(|error| format!("{error:#}"))
     }
 
-    fn one(text: &str) -> Result<LogForwarder, String> {
+    fn load_forwarder(text: &str) -> Result<LogForwarder, String> {
         client(&format!("log_forward \"x\" {{\n{text}\n}}")).map(|mut found| found.remove("x").unwrap())
     }
 
     #[test]
     fn each_type_has_its_keys() {
         assert!(client("").unwrap().is_empty());
-        let journal = one("type = \"journald\"\nlabels { site = \"a\" }").unwrap();
+        let journal = load_forwarder("type = \"journald\"\nlabels { site = \"a\" }").unwrap();
         assert_eq!((journal.sink, journal.labels["site"].as_str()), (LogSink::Journald { socket: JOURNAL.into() }, "a"));
-        let file = one("type = \"file\"\npath = \"/x\"\nmax_files = 2").unwrap().sink;
+        let file = load_forwarder("type = \"file\"\npath = \"/x\"\nmax_files = 2").unwrap().sink;
         assert_eq!(file, LogSink::File { path: "/x".into(), max_files: 2, max_file_bytes: 100 << 20 });
-        let LogSink::Loki(loki) = one("type = \"loki\"\naddress = \"http://10.0.0.9:3100/\"").unwrap().sink else { unreachable!() };
+        let LogSink::Loki(loki) = load_forwarder("type = \"loki\"\naddress = \"http://10.0.0.9:3100/\"").unwrap().sink else {
+            unreachable!()
+        };
         assert_eq!((loki.url.as_str(), loki.batch_bytes), ("http://10.0.0.9:3100/loki/api/v1/push", 1 << 20));
-        let whole = "type = \"otlp\"\naddress = \"https://otel.example/x/v1/logs\"\ntoken_file = \"/t\"\nbatch_size = \"64KiB\"\nbatch_wait = \"5s\"";
-        let LogSink::Otlp(otlp) = one(whole).unwrap().sink else { unreachable!() };
+        let full = "type = \"otlp\"\naddress = \"https://otel.example/x/v1/logs\"\ntoken_file = \"/t\"\nbatch_size = \"64KiB\"\nbatch_wait = \"5s\"";
+        let LogSink::Otlp(otlp) = load_forwarder(full).unwrap().sink else { unreachable!() };
         assert_eq!((otlp.url.as_str(), otlp.batch_wait.as_secs()), ("https://otel.example/x/v1/logs", 5));
         assert_eq!(otlp.credentials, Some(LogCredentials::Token("/t".into())));
     }
 
     #[test]
-    fn mistakes_say_what_to_do() {
+    fn errors_suggest_a_fix() {
         for (text, expected) in [
             ("", "client.log_forward \"x\": type is missing: use journald"),
             ("type = \"syslog\"", "not supported yet: type \"syslog\""),
@@ -212,13 +214,13 @@ mod tests {
             ("type = \"journald\"\nlabels { Site = \"a\" }", "lower-case"),
             ("type = \"journald\"\nlabel = 1", "client.log_forward"),
         ] {
-            let why = one(text).unwrap_err();
-            assert!(why.contains(expected) && !why.contains("hunter2"), "{text}: {why}");
+            let error = load_forwarder(text).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
         }
         let many = |count: usize| (0..count).map(|i| format!("log_forward \"x{i}\" {{ type = \"journald\" }}\n")).collect::<String>();
         assert!(client(&many(MAX_FORWARDERS)).is_ok() && client(&many(MAX_FORWARDERS + 1)).unwrap_err().contains("at most 8"));
         let labels = |count: usize| (0..count).map(|i| format!("l{i} = \"x\"\n")).collect::<String>();
-        let with = |count: usize| one(&format!("type = \"journald\"\nlabels {{\n{}\n}}", labels(count)));
+        let with = |count: usize| load_forwarder(&format!("type = \"journald\"\nlabels {{\n{}\n}}", labels(count)));
         assert!(with(MAX_LABELS).is_ok() && with(MAX_LABELS + 1).unwrap_err().contains("at most 16"));
         assert!(client("log_forward \"a/b\" { type = \"journald\" }").unwrap_err().contains("1 to 64 letters"));
     }

@@ -9,7 +9,7 @@ fn read(text: &str) -> Result<AgentConfig, String> {
     std::fs::write(&file, text).unwrap();
     let args =
         AgentArgs { config: vec![file.path().to_owned()], server: true, client: true, data_dir: Some("/a".into()), ..AgentArgs::default() };
-    AgentConfig::read(&args, &Machine::Another).map_err(|error| format!("{error:#}"))
+    AgentConfig::read(&args, &Machine::Other).map_err(|error| format!("{error:#}"))
 }
 
 const HCL1: &str = r#"
@@ -38,7 +38,7 @@ fn nomad_keys_take_effect() {
 }
 
 #[test]
-fn a_file_cut_inside_a_block_is_refused() {
+fn truncated_file_is_rejected() {
     for cut in (0..HCL1.len()).map(|end| &HCL1[..end]).filter(|cut| cut.matches('{').count() > cut.matches('}').count()) {
         assert!(read(cut).is_err(), "{cut}");
     }
@@ -54,7 +54,7 @@ fn json_may_wrap_blocks_in_lists_and_floes_own_key_wins() {
 }
 
 #[test]
-fn nomads_certificate_serves_the_api_only_if_it_did_there() {
+fn nomad_certificate_is_used_only_for_remote_https() {
     let api = |more: &str| {
         read(&format!(r#"bind_addr = "10.0.0.1" tls {{ ca_file = "/ca" cert_file = "/c" key_file = "/k" }} {more}"#)).unwrap().api
     };

@@ -56,9 +56,9 @@ pub(super) fn policies(blocks: &BTreeMap<String, PoolScalingBlock>, has_hcloud: 
 fn policy(name: &str, block: &PoolScalingBlock, has_hcloud: bool) -> anyhow::Result<PoolPolicy> {
     ensure!(matches!(block.kind.as_str(), "" | "cluster"), "type must be \"cluster\"; a group's policy belongs in its job");
     let max = block.max.context("max is missing: set the most machines that may exist at once")?;
-    let policy = PoolPolicy::read(name, (block.min.into(), max.into()), block.policy.clone()).map_err(|why| anyhow!(why))?;
-    if let Some(why) = floe_control::autoscaler::schedule::problem(&policy.policy) {
-        bail!("policy -> {why}");
+    let policy = PoolPolicy::parse(name, (block.min.into(), max.into()), block.policy.clone()).map_err(|reason| anyhow!(reason))?;
+    if let Some(reason) = floe_control::autoscaler::schedule::problem(&policy.policy) {
+        bail!("policy -> {reason}");
     }
     ensure!(has_hcloud || !matches!(policy.target, Target::Hcloud(_)), "target \"hcloud\" needs the block autoscaler.hcloud");
     Ok(policy)
@@ -72,7 +72,7 @@ pub(super) fn warnings(policy: &PoolPolicy) -> Vec<String> {
     let labels = target.labels.iter().filter(|(key, value)| !is_label(key, value)).map(|(key, value)| {
         format!("Hetzner refuses the label {key:?} = {value:?}, so no server can be created: use up to 63 letters, digits and inner - _ .")
     });
-    group.into_iter().chain(labels).map(|why| format!("autoscaler.scaling of node pool {:?}: {why}", policy.pool)).collect()
+    group.into_iter().chain(labels).map(|reason| format!("autoscaler.scaling of node pool {:?}: {reason}", policy.pool)).collect()
 }
 
 /// A key may have a prefix, as in `example.com/team`, and a value may be empty.
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hetzner_will_refuse_is_a_warning() {
+    fn warns_about_settings_that_hetzner_rejects() {
         let warnings = |max: usize, extra: &str| {
             let policy = example("locations ", &format!("{extra}\nlocations ")).unwrap().pools.remove(0);
             super::warnings(&floe_model::scaling::PoolPolicy { max, ..policy }).join("\n")
@@ -118,12 +118,12 @@ mod tests {
     }
 
     #[test]
-    fn the_guides_policy_loads_and_mistakes_are_named() {
+    fn guide_example_loads_and_errors_name_the_key() {
         let pools = example("max = 5", "max = 1000").unwrap().pools;
         assert_eq!((pools[0].pool.as_str(), pools[0].max, pools[0].policy.checks.len()), ("workers", 1000, 1));
         assert_eq!(example("max = 5", "max = 5\nenabled = false").unwrap().pools, []);
         let long_data = format!("{}{{{{join_token}}}}", "x".repeat(30 << 10));
-        for (from, to, why) in [
+        for (from, to, reason) in [
             ("max = 5", "", "max is missing"),
             ("max = 5", "max = 1001", "min <= max <= 1000"),
             ("min = 0", "min = 6", "min <= max"),
@@ -140,8 +140,8 @@ mod tests {
             ("https://api.hetzner.cloud/v1", "", "address is missing"),
             ("https://api.hetzner.cloud/v1", "http://a.example", "is not encrypted"),
         ] {
-            let said = example(from, to).unwrap_err();
-            assert!(said.contains(why), "{said}");
+            let error = example(from, to).unwrap_err();
+            assert!(error.contains(reason), "{error}");
         }
     }
 }

@@ -45,23 +45,23 @@ pub(super) fn check(snapshot: &SnapshotBlock, is_server: bool) -> anyhow::Result
 }
 
 /// The error message if the unknown key is an inline S3 credential, otherwise `None`.
-pub(super) fn key_in_the_open(unknown: &str) -> Option<String> {
+pub(super) fn inline_secret_error(unknown: &str) -> Option<String> {
     let name = unknown.strip_prefix("snapshot.aws_storage.")?;
     let name = ["access_key_id", "secret_access_key"].into_iter().find(|key| name.split(' ').next() == Some(*key))?;
     Some(format!("credentials are not allowed in the configuration: write the {name} to a file and set snapshot.aws_storage.{name}_file"))
 }
 
 /// Builds the snapshot settings from a validated block.
-pub(super) fn config(wanted: &SnapshotBlock) -> Option<SnapshotConfig> {
+pub(super) fn config(block: &SnapshotBlock) -> Option<SnapshotConfig> {
     let default = Schedule::default();
     let schedule = Schedule {
-        interval: wanted.interval.unwrap_or(default.interval),
-        retain: wanted.retain.map_or(default.retain, usize::from),
-        prefix: if wanted.prefix.is_empty() { default.prefix } else { wanted.prefix.clone() },
+        interval: block.interval.unwrap_or(default.interval),
+        retain: block.retain.map_or(default.retain, usize::from),
+        prefix: if block.prefix.is_empty() { default.prefix } else { block.prefix.clone() },
     };
-    let folder = Some(&wanted.local_storage.path).filter(|path| !path.is_empty()).map(|path| Target::Folder(PathBuf::from(path)));
-    let bucket = bucket(&wanted.aws_storage).ok().flatten().map(|bucket| Target::Bucket(Box::new(bucket)));
-    let targets: Vec<Target> = folder.into_iter().chain(bucket).collect();
+    let dir = Some(&block.local_storage.path).filter(|path| !path.is_empty()).map(|path| Target::Dir(PathBuf::from(path)));
+    let bucket = bucket(&block.aws_storage).ok().flatten().map(|bucket| Target::Bucket(Box::new(bucket)));
+    let targets: Vec<Target> = dir.into_iter().chain(bucket).collect();
     (!targets.is_empty()).then_some(SnapshotConfig { targets, schedule })
 }
 
@@ -108,10 +108,10 @@ fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
 
 /// Locates the S3 credentials, in one file or two.
 fn credentials(block: &AwsStorageBlock) -> anyhow::Result<CredentialFiles> {
-    let (one, id, secret) = (&block.credentials_file, &block.access_key_id_file, &block.secret_access_key_file);
-    match (one.is_empty(), id.is_empty(), secret.is_empty()) {
-        (false, true, true) => Ok(CredentialFiles::One(credential(one)?)),
-        (true, false, false) => Ok(CredentialFiles::Two { access_key_id: credential(id)?, secret_access_key: credential(secret)? }),
+    let (combined, id, secret) = (&block.credentials_file, &block.access_key_id_file, &block.secret_access_key_file);
+    match (combined.is_empty(), id.is_empty(), secret.is_empty()) {
+        (false, true, true) => Ok(CredentialFiles::Combined(credential(combined)?)),
+        (true, false, false) => Ok(CredentialFiles::Separate { access_key_id: credential(id)?, secret_access_key: credential(secret)? }),
         _ => bail!("set either credentials_file, or access_key_id_file and secret_access_key_file"),
     }
 }
@@ -124,9 +124,9 @@ fn credential(path: &str) -> anyhow::Result<PathBuf> {
     if path.contains('/') {
         bail!("{path:?} is neither absolute nor a systemd credential name: start it with /");
     }
-    let folder = env::var_os(CREDENTIALS_DIRECTORY);
-    let folder = folder.with_context(|| {
+    let dir = env::var_os(CREDENTIALS_DIRECTORY);
+    let dir = dir.with_context(|| {
         format!("{path:?} is a systemd credential name, but the unit has no credentials: add LoadCredential={path}:FILE to the unit")
     })?;
-    Ok(Path::new(&folder).join(path))
+    Ok(Path::new(&dir).join(path))
 }

@@ -2,18 +2,18 @@
 
 use super::{ConsulBlock, VaultBlock, check};
 use anyhow::{Context, bail};
-use floe_client::{JOB_PART, NAMESPACE_PART, Store, StoreSettings, store_address};
+use floe_client::{JOB_PLACEHOLDER, NAMESPACE_PLACEHOLDER, Store, StoreSettings, store_address};
 use floe_model::Nanos;
 use std::collections::BTreeMap;
 
 /// By default, a job may read only the paths under its own namespace and name.
 const DEFAULT_PATHS: [(Store, &str); 2] = [(Store::Vault, "secret/data/{{namespace}}/{{job}}"), (Store::Consul, "{{namespace}}/{{job}}")];
 /// The address of the local Consul agent.
-const CONSUL: &str = "http://127.0.0.1:8500";
+const DEFAULT_CONSUL_ADDRESS: &str = "http://127.0.0.1:8500";
 /// How often values are polled by default.
-const POLL_INTERVAL: Nanos = Nanos::from_secs(30);
+const DEFAULT_POLL_INTERVAL: Nanos = Nanos::from_secs(30);
 /// The allowed range of `poll_interval`.
-const POLL_INTERVALS: std::ops::RangeInclusive<Nanos> = Nanos::from_secs(1)..=Nanos::from_mins(60);
+const POLL_INTERVAL_RANGE: std::ops::RangeInclusive<Nanos> = Nanos::from_secs(1)..=Nanos::from_mins(60);
 /// Maximum entries in a store's `paths`.
 const MAX_PATHS: usize = 64;
 
@@ -23,8 +23,8 @@ pub(super) fn configured(
     consul: Option<&ConsulBlock>,
     is_client: bool,
 ) -> anyhow::Result<BTreeMap<Store, StoreSettings>> {
-    let vault = vault.filter(|block| block.enabled != Some(false)).map(|block| (Store::Vault, of_vault(block)));
-    let consul = consul.map(|block| (Store::Consul, of_consul(block)));
+    let vault = vault.filter(|block| block.enabled != Some(false)).map(|block| (Store::Vault, vault_settings(block)));
+    let consul = consul.map(|block| (Store::Consul, consul_settings(block)));
     let mut stores = BTreeMap::new();
     for (store, settings) in vault.into_iter().chain(consul).filter(|_| is_client) {
         let block = store.block();
@@ -33,7 +33,7 @@ pub(super) fn configured(
     Ok(stores)
 }
 
-fn of_vault(block: &VaultBlock) -> anyhow::Result<StoreSettings> {
+fn vault_settings(block: &VaultBlock) -> anyhow::Result<StoreSettings> {
     let VaultBlock { enabled: _, address, namespace, token_file, ca_file, paths, poll_interval, .. } = block;
     if address.is_empty() {
         bail!("address is missing: write https://HOST:PORT");
@@ -47,44 +47,44 @@ fn of_vault(block: &VaultBlock) -> anyhow::Result<StoreSettings> {
         token_file: check::path("token_file", token_file)?,
         namespace: Some(namespace.trim_matches('/').to_owned()).filter(|n| !n.is_empty()),
         ca_file: check::path("ca_file", ca_file)?,
-        paths: folders(Store::Vault, paths.as_deref())?,
+        paths: allowed_paths(Store::Vault, paths.as_deref())?,
         tls: floe_https::TlsOptions::new(address, [&block.cert_file, &block.key_file, &block.tls_server_name])
             .map_err(anyhow::Error::msg)?,
         poll_interval: interval(*poll_interval)?,
     })
 }
 
-fn of_consul(block: &ConsulBlock) -> anyhow::Result<StoreSettings> {
+fn consul_settings(block: &ConsulBlock) -> anyhow::Result<StoreSettings> {
     let ConsulBlock { address, token_file, ca_file, paths, poll_interval, .. } = block;
     let address = match address.as_str() {
-        "" => CONSUL.to_owned(),
+        "" => DEFAULT_CONSUL_ADDRESS.to_owned(),
         // Consul's own tools omit the scheme.
         bare if !bare.contains("://") => format!("http://{bare}"),
-        whole => whole.to_owned(),
+        url => url.to_owned(),
     };
     Ok(StoreSettings {
         address: store_address(&address).map_err(anyhow::Error::msg)?,
         token_file: check::path("token_file", token_file)?,
         namespace: None,
         ca_file: check::path("ca_file", ca_file)?,
-        paths: folders(Store::Consul, paths.as_deref())?,
+        paths: allowed_paths(Store::Consul, paths.as_deref())?,
         tls: floe_https::TlsOptions::new(&address, [&block.cert_file, &block.key_file, &block.tls_server_name])
             .map_err(anyhow::Error::msg)?,
         poll_interval: interval(*poll_interval)?,
     })
 }
 
-fn folders(store: Store, paths: Option<&[String]>) -> anyhow::Result<Vec<String>> {
+fn allowed_paths(store: Store, paths: Option<&[String]>) -> anyhow::Result<Vec<String>> {
     let Some(paths) = paths else {
-        return Ok(DEFAULT_PATHS.iter().filter(|(of, _)| *of == store).map(|(_, path)| (*path).to_owned()).collect());
+        return Ok(DEFAULT_PATHS.iter().filter(|(kind, _)| *kind == store).map(|(_, path)| (*path).to_owned()).collect());
     };
     if paths.len() > MAX_PATHS {
         bail!("paths: there are {}, and at most {MAX_PATHS} are allowed", paths.len());
     }
-    paths.iter().map(|path| folder(path)).collect()
+    paths.iter().map(|path| parse_path(path)).collect()
 }
 
-fn folder(text: &str) -> anyhow::Result<String> {
+fn parse_path(text: &str) -> anyhow::Result<String> {
     if text == "/" {
         return Ok(String::new());
     }
@@ -94,25 +94,27 @@ fn folder(text: &str) -> anyhow::Result<String> {
     }
     for part in path.split('/') {
         if matches!(part, "" | "." | "..") || part.contains(char::is_control) {
-            bail!("paths: {text:?} is not a valid path; use one such as \"secret/data/{NAMESPACE_PART}/{JOB_PART}\"");
+            bail!("paths: {text:?} is not a valid path; use one such as \"secret/data/{NAMESPACE_PLACEHOLDER}/{JOB_PLACEHOLDER}\"");
         }
-        if part.contains(['{', '}']) && ![NAMESPACE_PART, JOB_PART].contains(&part) {
-            bail!("paths: {text:?}: {part:?} is not a placeholder; use {NAMESPACE_PART} or {JOB_PART} as a whole path segment");
+        if part.contains(['{', '}']) && ![NAMESPACE_PLACEHOLDER, JOB_PLACEHOLDER].contains(&part) {
+            bail!(
+                "paths: {text:?}: {part:?} is not a placeholder; use {NAMESPACE_PLACEHOLDER} or {JOB_PLACEHOLDER} as a whole path segment"
+            );
         }
     }
     Ok(path.to_owned())
 }
 
-fn interval(wanted: Option<Nanos>) -> anyhow::Result<std::time::Duration> {
-    let wanted = wanted.unwrap_or(POLL_INTERVAL);
-    if !POLL_INTERVALS.contains(&wanted) {
-        bail!("poll_interval {wanted}: use {} to {}", POLL_INTERVALS.start(), POLL_INTERVALS.end());
+fn interval(value: Option<Nanos>) -> anyhow::Result<std::time::Duration> {
+    let value = value.unwrap_or(DEFAULT_POLL_INTERVAL);
+    if !POLL_INTERVAL_RANGE.contains(&value) {
+        bail!("poll_interval {value}: use {} to {}", POLL_INTERVAL_RANGE.start(), POLL_INTERVAL_RANGE.end());
     }
-    Ok(wanted.to_std())
+    Ok(value.to_std())
 }
 
 /// The error message if the unknown key is an inline token, which Nomad allows, otherwise `None`.
-pub(super) fn instead_of(unknown: &str) -> Option<String> {
+pub(super) fn inline_secret_error(unknown: &str) -> Option<String> {
     let key = unknown.split(' ').next()?;
     match key {
         "vault.token" | "consul.token" => {
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_say_where_and_what_is_open_to_whom() {
+    fn blocks_set_address_and_allowed_paths() {
         assert!(stores("").unwrap().is_empty());
         assert!(stores("vault {\n enabled = false\n}").unwrap().is_empty());
         let found = stores("vault {\n enabled = true\n address = \"https://Vault.example\"\n token_file = \"/run/t\"\n namespace = \"team/\"\n}\nconsul {}").unwrap();
@@ -150,18 +152,18 @@ mod tests {
         assert_eq!(found[&Store::Vault], vault);
         assert_eq!(
             (found[&Store::Consul].address.as_str(), found[&Store::Consul].paths.as_slice()),
-            (CONSUL, ["{{namespace}}/{{job}}".to_owned()].as_slice())
+            (DEFAULT_CONSUL_ADDRESS, ["{{namespace}}/{{job}}".to_owned()].as_slice())
         );
-        let said = stores(
+        let custom = stores(
             "consul {\n address = \"127.0.0.1:8501\"\n paths = [\"/app/{{job}}/\", \"/\"]\n poll_interval = \"1s\"\n ca_file = \"/ca\"\n}",
         )
         .unwrap();
-        let said = &said[&Store::Consul];
+        let custom = &custom[&Store::Consul];
         assert_eq!(
-            (said.address.as_str(), said.paths.as_slice()),
+            (custom.address.as_str(), custom.paths.as_slice()),
             ("http://127.0.0.1:8501", ["app/{{job}}".to_owned(), String::new()].as_slice())
         );
-        assert_eq!((said.poll_interval, said.ca_file.clone()), (Duration::from_secs(1), Some("/ca".into())));
+        assert_eq!((custom.poll_interval, custom.ca_file.clone()), (Duration::from_secs(1), Some("/ca".into())));
     }
 
     #[test]
@@ -178,17 +180,17 @@ mod tests {
                 );
             }
             let text = text.iter().map(|l| l.trim_start_matches("# ")).collect::<Vec<_>>().join("\n");
-            let (said, less) =
+            let (example, minimal) =
                 (stores(&format!("{text}\n}}")).unwrap(), stores(&format!("{name} {{ address = \"https://vault:8200\" }}")).unwrap());
-            let shown =
+            let defaults =
                 |stores: &BTreeMap<Store, StoreSettings>| stores.values().map(|s| (s.paths.clone(), s.poll_interval)).collect::<Vec<_>>();
-            assert_eq!(shown(&said), shown(&less));
+            assert_eq!(defaults(&example), defaults(&minimal));
         }
     }
 
     #[test]
     fn mistakes_name_the_option() {
-        for (text, why) in [
+        for (text, expected) in [
             ("vault {}", "vault: address is missing"),
             ("vault { address = \"http://vault:8200\" }", "is not encrypted: secrets would be sent in plaintext"),
             ("vault { address = \"https://me:hunter2@vault\" }", "a username or password"),
@@ -210,8 +212,8 @@ mod tests {
             ("consul { paths = [\"a/x-{{job}}\"] }", "is not a placeholder"),
             ("consul { paths = [\"{{group}}\"] }", "is not a placeholder"),
         ] {
-            let said = stores(text).unwrap_err();
-            assert!(said.contains(why) && !said.contains("hunter2"), "{text}: {said}");
+            let error = stores(text).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
         }
         let paths = |count: usize| stores(&format!("consul {{ paths = {:?} }}", vec!["a"; count]));
         assert!(paths(MAX_PATHS).is_ok() && paths(MAX_PATHS + 1).unwrap_err().contains("at most 64"));

@@ -17,10 +17,10 @@ pub(super) fn configured(blocks: &BTreeMap<String, HostVolumeBlock>) -> anyhow::
     if blocks.len() > MAX_HOST_VOLUMES {
         bail!("client.host_volume: there are {} volumes, and at most {MAX_HOST_VOLUMES} are allowed", blocks.len());
     }
-    blocks.iter().map(|(name, block)| Ok((name.clone(), configured_one(name, block)?))).collect()
+    blocks.iter().map(|(name, block)| Ok((name.clone(), parse_volume(name, block)?))).collect()
 }
 
-fn configured_one(name: &str, block: &HostVolumeBlock) -> anyhow::Result<HostVolume> {
+fn parse_volume(name: &str, block: &HostVolumeBlock) -> anyhow::Result<HostVolume> {
     if name.is_empty() || name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
         bail!("client.host_volume {name:?}: use a name of 1 to {MAX_NAME_BYTES} bytes, without control characters");
     }
@@ -32,9 +32,9 @@ fn configured_one(name: &str, block: &HostVolumeBlock) -> anyhow::Result<HostVol
 }
 
 /// Parses `client.host_volumes_dir`. Inside the data directory, only the default location is allowed.
-pub(super) fn made_in(text: &str, data: Option<&Path>) -> anyhow::Result<Option<PathBuf>> {
-    let path = folder("client.host_volumes_dir", text)?;
-    let is_inside = |path: &PathBuf| data.is_some_and(|data| path.starts_with(data) && *path != data.join("host_volumes"));
+pub(super) fn dynamic_dir(text: &str, data_dir: Option<&Path>) -> anyhow::Result<Option<PathBuf>> {
+    let path = optional_dir("client.host_volumes_dir", text)?;
+    let is_inside = |path: &PathBuf| data_dir.is_some_and(|data_dir| path.starts_with(data_dir) && *path != data_dir.join("host_volumes"));
     if path.as_ref().is_some_and(is_inside) {
         bail!(
             "client.host_volumes_dir {text:?} is reserved for the agent: use a directory outside data_dir, or omit it for the default \
@@ -45,15 +45,15 @@ pub(super) fn made_in(text: &str, data: Option<&Path>) -> anyhow::Result<Option<
 }
 
 /// Parses an optional directory path.
-pub(super) fn folder(what: &str, text: &str) -> anyhow::Result<Option<PathBuf>> {
-    if text.is_empty() { Ok(None) } else { absolute(what, text).map(Some) }
+pub(super) fn optional_dir(option: &str, text: &str) -> anyhow::Result<Option<PathBuf>> {
+    if text.is_empty() { Ok(None) } else { absolute(option, text).map(Some) }
 }
 
-fn absolute(what: &str, text: &str) -> anyhow::Result<PathBuf> {
+fn absolute(option: &str, text: &str) -> anyhow::Result<PathBuf> {
     let path = Path::new(text);
     let is_plain = path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
     if !path.is_absolute() || !is_plain || path == Path::new("/") || text.contains('\0') {
-        bail!("{what} {text:?} must be an absolute path of a directory, without \"..\", and not /");
+        bail!("{option} {text:?} must be an absolute path of a directory, without \"..\", and not /");
     }
     // Normalizes the path: "//a/./b/" becomes /a/b.
     Ok(path.components().collect())

@@ -2,21 +2,21 @@
 //!
 //! [`floe_control::bootstrap`] makes the decisions. This module polls the peers and responds to them on the RPC port.
 
-use super::{AgentConfig, CERTIFICATE_LIFETIME, IdentityFile, Meanwhile, Record, name, now};
+use super::{AgentConfig, CERTIFICATE_LIFETIME, IdentityFile, PendingJoin, Record, name, now};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use floe_api::rpc::{BOOTSTRAP, Standing};
 use floe_control::{
-    autopilot::warn_of_even,
-    bootstrap::{Founder, Obstacle, Seen, Step},
+    autopilot::even_voters_warning,
+    bootstrap::{PeerStatus, Step, WaitReason, WaitingServer},
 };
 use floe_pki::{
-    AgentId, Authority, BootstrapSecret, Clock, ClusterId, Credentials, HostSecret, Keypair, Request, Role, Trust, unpinned_client_config,
+    AgentId, BootstrapSecret, Ca, Clock, ClusterId, Credentials, HostSecret, Keypair, Request, Role, Trust, unpinned_client_config,
 };
 use floe_rpc::{Acceptor, CallError, Channels, Security, read_body};
 use floe_server::{
     Serving,
-    rpc::{open_answer, seal_question, waiting_router},
+    rpc::{decrypt_response, encrypt_request, waiting_router},
     serve,
 };
 use http_body_util::Full;
@@ -27,32 +27,32 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 
 /// Delay between polling rounds.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a peer may take to respond.
-const ANSWER: Duration = Duration::from_secs(5);
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+const TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// The initial and maximum interval between repeats of the same log message.
-const SAY_AGAIN: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+const LOG_BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 
 /// The result of waiting.
 pub(super) enum Outcome {
     /// This server bootstraps the cluster with these servers, including itself.
-    First(BTreeSet<AgentId>),
+    Bootstrap(BTreeSet<AgentId>),
     /// `server` admits this server with `token`.
-    LetIn { token: String, server: String },
+    Admitted { token: String, server: String },
     /// The cluster exists already, and this server joins it with its host secret.
     Enroll(HostSecret),
 }
 
 /// The state of a server that is waiting to bootstrap.
-struct Waiting<'a> {
+struct Bootstrapper<'a> {
     file: &'a IdentityFile,
     secret: BootstrapSecret,
     host_secret: Option<HostSecret>,
-    own: watch::Sender<Founder<AgentId>>,
-    others: Vec<String>,
+    state: watch::Sender<WaitingServer<AgentId>>,
+    peers: Vec<String>,
     channels: Channels,
-    notice: Notice<'a>,
+    reporter: StatusReporter<'a>,
 }
 
 /// Waits until this server may bootstrap a cluster or join one.
@@ -61,7 +61,7 @@ pub(super) async fn wait(
     file: &IdentityFile,
     key: &Keypair,
     record: &Record,
-    meanwhile: &Meanwhile<'_>,
+    pending: &PendingJoin<'_>,
 ) -> anyhow::Result<Outcome> {
     let expect = config.bootstrap_expect;
     let secret = config.bootstrap_secret.clone().with_context(|| {
@@ -73,150 +73,160 @@ pub(super) async fn wait(
              token (join_token_file)"
         )
     })?;
-    let own_address = config.advertised(meanwhile.rpc.address);
-    let others: Vec<String> = config.retry_join.iter().filter(|address| **address != own_address).cloned().collect();
-    if others.is_empty() {
+    let own_address = config.advertised(pending.rpc.address);
+    let peers: Vec<String> = config.retry_join.iter().filter(|address| **address != own_address).cloned().collect();
+    if peers.is_empty() {
         bail!("bootstrap_expect is {expect}, but server.retry_join names no other server: list all initial servers on each of them");
     }
     let supports = (!record.supports.is_empty()).then(|| record.supports.parse()).transpose().context("identity file")?;
-    let (own, told) = watch::channel(Founder { id: key.id(), expect, supports });
-    let serving = serve_meanwhile(config, key, meanwhile, (secret.clone(), told))?;
+    let (state, state_rx) = watch::channel(WaitingServer { id: key.id(), expect, supports });
+    let serving = serve_while_waiting(config, key, pending, (secret.clone(), state_rx))?;
     // Report readiness now, because the other servers may only be started after this one.
-    meanwhile.wait_for(&format!("waiting to bootstrap a cluster of {expect} servers"))?;
-    tracing::info!(server = %key.id(), servers = others.join(", "), "waiting to bootstrap a cluster of {expect} servers");
-    if let Some(warning) = warn_of_even(usize::from(expect)) {
+    pending.wait_for(&format!("waiting to bootstrap a cluster of {expect} servers"))?;
+    tracing::info!(server = %key.id(), servers = peers.join(", "), "waiting to bootstrap a cluster of {expect} servers");
+    if let Some(warning) = even_voters_warning(usize::from(expect)) {
         tracing::warn!("bootstrap_expect: {warning}");
     }
     let channels = Channels::with_config(unpinned_client_config(&Clock::new(now)));
-    let waiting = Waiting { file, secret, host_secret: config.host_secret.clone(), own, others, channels, notice: Notice::new(meanwhile) };
-    let outcome = waiting.run().await;
+    let bootstrapper = Bootstrapper {
+        file,
+        secret,
+        host_secret: config.host_secret.clone(),
+        state,
+        peers,
+        channels,
+        reporter: StatusReporter::new(pending),
+    };
+    let outcome = bootstrapper.run().await;
     serving.stop().await;
     outcome
 }
 
 /// Serves the RPC port while waiting. The certificate comes from a throwaway CA; it authenticates nothing and does not need to.
-fn serve_meanwhile(
+fn serve_while_waiting(
     config: &AgentConfig,
     key: &Keypair,
-    meanwhile: &Meanwhile<'_>,
-    (secret, told): (BootstrapSecret, watch::Receiver<Founder<AgentId>>),
+    pending: &PendingJoin<'_>,
+    (secret, state_rx): (BootstrapSecret, watch::Receiver<WaitingServer<AgentId>>),
 ) -> anyhow::Result<Serving> {
-    let authority = Authority::create(ClusterId::draw(), now(), CERTIFICATE_LIFETIME).context("issue a temporary certificate")?;
+    let ca = Ca::create(ClusterId::generate(), now(), CERTIFICATE_LIFETIME).context("issue a temporary certificate")?;
     let request = Request::verify(&key.request(&name(config)?)).context("issue a temporary certificate")?;
-    let certificate = authority.issue(&request, Role::Server, now(), CERTIFICATE_LIFETIME).context("issue a temporary certificate")?;
-    let trust = Trust::new(vec![authority.certificate().clone()])?;
+    let certificate = ca.issue(&request, Role::Server, now(), CERTIFICATE_LIFETIME).context("issue a temporary certificate")?;
+    let trust = Trust::new(vec![ca.certificate().clone()])?;
     let credentials = Credentials::new(key.clone(), certificate, trust, Clock::new(now))?;
-    let rpc = meanwhile.rpc.share().context("share the RPC port")?;
-    Ok(serve(rpc, waiting_router(secret, told), Acceptor::new(Security::Tls(credentials))))
+    let rpc = pending.rpc.share().context("share the RPC port")?;
+    Ok(serve(rpc, waiting_router(secret, state_rx), Acceptor::new(Security::Tls(credentials))))
 }
 
-impl Waiting<'_> {
+impl Bootstrapper<'_> {
     async fn run(mut self) -> anyhow::Result<Outcome> {
         loop {
-            let own = self.own.borrow().clone();
-            let answers = futures::future::join_all(self.others.iter().map(|other| self.ask(other, own.id))).await;
-            let is_too_late = answers.iter().any(|answer| matches!(answer, Ok((_, Standing::Refused { .. }))));
+            let state = self.state.borrow().clone();
+            let responses = futures::future::join_all(self.peers.iter().map(|peer| self.query(peer, state.id))).await;
+            let is_too_late = responses.iter().any(|response| matches!(response, Ok((_, Standing::Refused { .. }))));
             if let Some(secret) = self.host_secret.take_if(|_| is_too_late) {
                 return Ok(Outcome::Enroll(secret));
             }
             let mut tokens = BTreeMap::new();
             let mut seen = BTreeMap::new();
-            for (address, answer) in self.others.iter().zip(answers) {
-                seen.insert(address.clone(), interpret(address, answer, &mut tokens)?);
+            for (address, response) in self.peers.iter().zip(responses) {
+                seen.insert(address.clone(), interpret(address, response, &mut tokens)?);
             }
-            match own.step(&seen) {
-                Step::Wait(obstacles) => self.notice.tell(&obstacles),
+            match state.step(&seen) {
+                Step::Wait(obstacles) => self.reporter.report(&obstacles),
                 Step::Support(first) => {
                     self.file.edit(|record| record.supports = first.to_string())?;
-                    self.own.send_modify(|own| own.supports = Some(first));
+                    self.state.send_modify(|state| state.supports = Some(first));
                     continue;
                 }
-                Step::Begin(founders) => return Ok(Outcome::First(founders)),
+                Step::Bootstrap(initial_servers) => return Ok(Outcome::Bootstrap(initial_servers)),
                 Step::Join(server) => {
                     let token = tokens.remove(&server).context("invariant: whoever is joined gave a token")?;
-                    return Ok(Outcome::LetIn { token, server });
+                    return Ok(Outcome::Admitted { token, server });
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Queries a peer's bootstrap status.
-    async fn ask(&self, address: &str, own: AgentId) -> Result<(AgentId, Standing), String> {
-        let (question, message) = seal_question(&self.secret, own)?;
+    async fn query(&self, address: &str, own_id: AgentId) -> Result<(AgentId, Standing), String> {
+        let (question, message) = encrypt_request(&self.secret, own_id)?;
         let request = hyper::Request::post(self.channels.uri(address, BOOTSTRAP)).body(Full::new(Bytes::from(message)));
         let request = request.map_err(|e| format!("invalid address: {e}"))?;
-        let response = self.channels.call(address, request, ANSWER).await.map_err(|error| match error {
+        let response = self.channels.call(address, request, TIMEOUT).await.map_err(|error| match error {
             CallError::Connect { source, .. } => source.to_string(),
-            other => other.to_string(),
+            other_error => other_error.to_string(),
         })?;
         let status = response.status();
-        let body = read_body(response.into_body(), MAX_ANSWER_BYTES, ANSWER).await.map_err(|e| e.to_string())?;
+        let body = read_body(response.into_body(), MAX_RESPONSE_BYTES, TIMEOUT).await.map_err(|e| e.to_string())?;
         if !status.is_success() {
             return Err(String::from_utf8_lossy(&body).into_owned());
         }
-        open_answer(&self.secret, &question, &body)
+        decrypt_response(&self.secret, &question, &body)
     }
 }
 
 /// Converts a peer's response into an observation. A rejection is permanent, so it is an error.
 fn interpret(
     address: &str,
-    answer: Result<(AgentId, Standing), String>,
+    response: Result<(AgentId, Standing), String>,
     tokens: &mut BTreeMap<String, String>,
-) -> anyhow::Result<Seen<AgentId>> {
-    Ok(match answer {
-        Err(why) => Seen::Nothing(why),
+) -> anyhow::Result<PeerStatus<AgentId>> {
+    Ok(match response {
+        Err(reason) => PeerStatus::Unreachable(reason),
         Ok((id, Standing::Waiting { expect, supports })) => match Some(supports).filter(|s| !s.is_empty()).map(|s| s.parse()).transpose() {
-            Ok(supports) => Seen::Waiting(Founder { id, expect, supports }),
-            Err(error) => Seen::Nothing(error.to_string()),
+            Ok(supports) => PeerStatus::Waiting(WaitingServer { id, expect, supports }),
+            Err(error) => PeerStatus::Unreachable(error.to_string()),
         },
         Ok((_, Standing::Member { token })) => {
             tokens.insert(address.to_owned(), token);
-            Seen::Member
+            PeerStatus::Member
         }
-        Ok((_, Standing::NotNow { why })) => Seen::Nothing(format!("it is in a cluster and cannot admit this server right now: {why}")),
-        Ok((_, Standing::Refused { why })) => bail!("server {address} is in a cluster and rejected the join request: {why}"),
+        Ok((_, Standing::NotNow { why: reason })) => {
+            PeerStatus::Unreachable(format!("it is in a cluster and cannot admit this server right now: {reason}"))
+        }
+        Ok((_, Standing::Refused { why: reason })) => bail!("server {address} is in a cluster and rejected the join request: {reason}"),
     })
 }
 
 /// Reports what the server is waiting for: in the log on each change and then with exponential backoff, and to API callers at any time.
-struct Notice<'a> {
-    meanwhile: &'a Meanwhile<'a>,
+struct StatusReporter<'a> {
+    pending: &'a PendingJoin<'a>,
     last: String,
-    pause: Duration,
+    backoff: Duration,
     next: Instant,
 }
 
-impl<'a> Notice<'a> {
-    fn new(meanwhile: &'a Meanwhile<'a>) -> Self {
-        Self { meanwhile, last: String::new(), pause: SAY_AGAIN.0, next: Instant::now() }
+impl<'a> StatusReporter<'a> {
+    fn new(pending: &'a PendingJoin<'a>) -> Self {
+        Self { pending, last: String::new(), backoff: LOG_BACKOFF.0, next: Instant::now() }
     }
 
-    fn tell(&mut self, obstacles: &[Obstacle<AgentId>]) {
-        let text = words(obstacles);
+    fn report(&mut self, obstacles: &[WaitReason<AgentId>]) {
+        let text = describe(obstacles);
         if text != self.last {
-            self.pause = SAY_AGAIN.0;
-            self.meanwhile.say(format!("this server has not joined a cluster yet: {text}"));
+            self.backoff = LOG_BACKOFF.0;
+            self.pending.report(format!("this server has not joined a cluster yet: {text}"));
         } else if Instant::now() < self.next {
             return;
         }
-        let is_patient = obstacles.iter().all(|o| matches!(o, Obstacle::Silent { .. } | Obstacle::First { .. }));
-        if is_patient {
+        let is_expected = obstacles.iter().all(|o| matches!(o, WaitReason::Unreachable { .. } | WaitReason::Imminent { .. }));
+        if is_expected {
             tracing::info!("{text}");
         } else {
             tracing::warn!("{text}");
         }
         self.last = text;
-        self.next = Instant::now() + self.pause;
-        self.pause = (self.pause * 2).min(SAY_AGAIN.1);
+        self.next = Instant::now() + self.backoff;
+        self.backoff = (self.backoff * 2).min(LOG_BACKOFF.1);
     }
 }
 
-fn words(obstacles: &[Obstacle<AgentId>]) -> String {
-    let silent = obstacles.iter().filter(|o| matches!(o, Obstacle::Silent { .. })).count();
-    let list = obstacles.iter().map(Obstacle::to_string).collect::<Vec<_>>().join("; ");
-    match silent {
+fn describe(obstacles: &[WaitReason<AgentId>]) -> String {
+    let unreachable = obstacles.iter().filter(|o| matches!(o, WaitReason::Unreachable { .. })).count();
+    let list = obstacles.iter().map(WaitReason::to_string).collect::<Vec<_>>().join("; ");
+    match unreachable {
         0 => format!("waiting: {list}"),
         1 => format!("waiting for 1 more server: {list}"),
         n => format!("waiting for {n} more servers: {list}"),

@@ -1,17 +1,17 @@
 //! Joining with a host secret: a server exchanges it for a join token. Servers may start, or declare this host, at any later time.
 
-use super::{AgentConfig, Meanwhile, Record, join, now};
+use super::{AgentConfig, PendingJoin, Record, join, now};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use floe_api::rpc::{ENROLL, Enroll, Standing};
 use floe_pki::{AgentId, Clock, HostSecret, Keypair, unpinned_client_config};
 use floe_rpc::{Channels, read_body};
-use floe_server::rpc::{open_answer, seal_question};
+use floe_server::rpc::{decrypt_response, encrypt_request};
 use http_body_util::Full;
 use std::time::Duration;
 
 /// The pause before all servers are asked again.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a server may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
@@ -21,11 +21,11 @@ pub(super) async fn join(
     config: &AgentConfig,
     secret: &HostSecret,
     key: &Keypair,
-    meanwhile: &Meanwhile<'_>,
+    pending: &PendingJoin<'_>,
 ) -> anyhow::Result<(Record, Vec<String>)> {
-    let own = config.advertised(meanwhile.rpc.address);
+    let own_address = config.advertised(pending.rpc.address);
     let configured = if config.server { &config.retry_join } else { &config.file.client.servers };
-    let servers: Vec<&str> = configured.iter().map(String::as_str).filter(|server| *server != own).collect();
+    let servers: Vec<&str> = configured.iter().map(String::as_str).filter(|server| *server != own_address).collect();
     if servers.is_empty() {
         bail!("a host secret is set, but server.retry_join names no other server: list the servers' RPC addresses (host:port)");
     }
@@ -35,26 +35,32 @@ pub(super) async fn join(
     loop {
         let mut obstacles = Vec::new();
         for server in &servers {
-            match ask(&channels, server, config, secret, key.id()).await {
-                Ok(Standing::Member { token }) => return join::join(config, &token, key, &[(*server).to_owned()], meanwhile).await,
-                Ok(Standing::Refused { why }) => bail!("server {server} rejected the join request: {why}"),
+            match request_token(&channels, server, config, secret, key.id()).await {
+                Ok(Standing::Member { token }) => return join::join(config, &token, key, &[(*server).to_owned()], pending).await,
+                Ok(Standing::Refused { why: reason }) => bail!("server {server} rejected the join request: {reason}"),
                 Ok(Standing::Waiting { .. }) => obstacles.push(format!("{server}: it has not joined a cluster yet")),
-                Ok(Standing::NotNow { why }) | Err(why) => obstacles.push(format!("{server}: {why}")),
+                Ok(Standing::NotNow { why: reason }) | Err(reason) => obstacles.push(format!("{server}: {reason}")),
             }
         }
         let obstacles = obstacles.join("; ");
-        meanwhile.wait_for(&format!("waiting to join the cluster through {}", servers.join(", ")))?;
+        pending.wait_for(&format!("waiting to join the cluster through {}", servers.join(", ")))?;
         if obstacles != logged {
             tracing::warn!("not joined yet: {obstacles}");
-            meanwhile.say(format!("this machine has not joined a cluster yet: {obstacles}"));
+            pending.report(format!("this machine has not joined a cluster yet: {obstacles}"));
             logged = obstacles;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-async fn ask(channels: &Channels, server: &str, config: &AgentConfig, secret: &HostSecret, id: AgentId) -> Result<Standing, String> {
-    let (sealed, question) = seal_question(secret.key(), id)?;
+async fn request_token(
+    channels: &Channels,
+    server: &str,
+    config: &AgentConfig,
+    secret: &HostSecret,
+    id: AgentId,
+) -> Result<Standing, String> {
+    let (challenge, question) = encrypt_request(secret.key(), id)?;
     let enroll = Enroll { name: config.name.clone(), server: config.server, serial: secret.serial().to_vec(), question };
     let body = rmp_serde::to_vec_named(&enroll).map_err(|e| e.to_string())?;
     let request = hyper::Request::post(channels.uri(server, ENROLL)).body(Full::new(Bytes::from(body)));
@@ -65,5 +71,5 @@ async fn ask(channels: &Channels, server: &str, config: &AgentConfig, secret: &H
     if !status.is_success() {
         return Err(String::from_utf8_lossy(&body).into_owned());
     }
-    open_answer(secret.key(), &sealed, &body).map(|(_, standing)| standing)
+    decrypt_response(secret.key(), &challenge, &body).map(|(_, standing)| standing)
 }

@@ -1,7 +1,7 @@
 //! The identity file. Everything is in one file so that updates are atomic.
 
 use anyhow::{Context, bail};
-use floe_pki::{Authority, CertificateDer, Clock, Credentials, Keypair, Role, Trust};
+use floe_pki::{Ca, CertificateDer, Clock, Credentials, Keypair, Role, Trust};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{File, OpenOptions},
@@ -13,7 +13,7 @@ use std::{
 use zeroize::Zeroizing;
 
 /// The file name in the data directory.
-const NAME: &str = "identity";
+const FILE_NAME: &str = "identity";
 /// Far larger than any valid record.
 const MAX_BYTES: usize = 64 << 10;
 
@@ -51,18 +51,18 @@ impl Record {
     }
 
     /// The CAs whose keys this server holds, the signing CA first. Empty on clients.
-    pub(super) fn keys(&self) -> anyhow::Result<Vec<Authority>> {
+    pub(super) fn ca_keys(&self) -> anyhow::Result<Vec<Ca>> {
         let first =
             self.authorities.first().filter(|_| !self.authority_key.is_empty()).map(|certificate| (certificate, &self.authority_key));
         let others = self.other_keys.iter().map(|(certificate, key)| (certificate, key));
-        Ok(first.into_iter().chain(others).map(|(certificate, key)| Authority::from_parts(certificate, key)).collect::<Result<_, _>>()?)
+        Ok(first.into_iter().chain(others).map(|(certificate, key)| Ca::from_parts(certificate, key)).collect::<Result<_, _>>()?)
     }
 
     /// Replaces the stored CA keys.
-    pub(super) fn set_keys(&mut self, keys: &[Arc<Authority>]) {
+    pub(super) fn set_ca_keys(&mut self, ca_keys: &[Arc<Ca>]) {
         self.authority_key.clear();
         self.other_keys.clear();
-        for key in keys {
+        for key in ca_keys {
             let (certificate, key) = (key.certificate().to_vec(), key.key().to_vec());
             if self.authorities.first() == Some(&certificate) {
                 self.authority_key = key;
@@ -82,12 +82,12 @@ impl Record {
 pub(crate) struct IdentityFile {
     path: PathBuf,
     /// Serializes edits.
-    turn: Arc<Mutex<()>>,
+    edit_lock: Arc<Mutex<()>>,
 }
 
 impl IdentityFile {
-    pub(crate) fn at(data: &Path) -> Self {
-        Self { path: data.join(NAME), turn: Arc::default() }
+    pub(crate) fn at(data_dir: &Path) -> Self {
+        Self { path: data_dir.join(FILE_NAME), edit_lock: Arc::default() }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -96,20 +96,20 @@ impl IdentityFile {
 
     /// Reads the file; `None` if it does not exist.
     pub(super) fn load(&self) -> anyhow::Result<Option<Record>> {
-        let what = || format!("identity file {}", self.path.display());
+        let context = || format!("identity file {}", self.path.display());
         let metadata = match std::fs::symlink_metadata(&self.path) {
             Ok(metadata) => metadata,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).with_context(what),
+            Err(error) => return Err(error).with_context(context),
         };
         if metadata.mode() & 0o077 != 0 {
-            bail!("{} is readable by other users: chmod 0600 it, and check whether the key was exposed", what());
+            bail!("{} is readable by other users: chmod 0600 it, and check whether the key was exposed", context());
         }
-        let bytes = Zeroizing::new(crate::files::read_bounded(&self.path, MAX_BYTES).with_context(what)?);
+        let bytes = Zeroizing::new(crate::files::read_bounded(&self.path, MAX_BYTES).with_context(context)?);
         let damaged = || {
             format!(
                 "{} is damaged: restore it, or stop the agent and run `floe operator reset -data-dir DIR` to join the cluster again",
-                what()
+                context()
             )
         };
         floe_model::msgpack::from_slice(&bytes).map(Some).with_context(damaged)
@@ -117,28 +117,28 @@ impl IdentityFile {
 
     /// Replaces the file atomically, so a crash leaves either the old or the new contents.
     pub(super) fn save(&self, record: &Record) -> anyhow::Result<()> {
-        let what = || format!("write identity file {}", self.path.display());
-        let bytes = Zeroizing::new(rmp_serde::to_vec_named(record).with_context(what)?);
-        let fresh = self.path.with_extension("new");
+        let context = || format!("write identity file {}", self.path.display());
+        let bytes = Zeroizing::new(rmp_serde::to_vec_named(record).with_context(context)?);
+        let temp = self.path.with_extension("new");
         // A file left by a crash may have different permissions.
-        let _ = std::fs::remove_file(&fresh);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh).with_context(what)?;
-        file.write_all(&bytes).and_then(|()| file.sync_all()).with_context(what)?;
-        std::fs::rename(&fresh, &self.path).with_context(what)?;
-        let folder = self.path.parent().unwrap_or(Path::new("/"));
-        File::open(folder).and_then(|f| f.sync_all()).with_context(what)
+        let _ = std::fs::remove_file(&temp);
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp).with_context(context)?;
+        file.write_all(&bytes).and_then(|()| file.sync_all()).with_context(context)?;
+        std::fs::rename(&temp, &self.path).with_context(context)?;
+        let dir = self.path.parent().unwrap_or(Path::new("/"));
+        File::open(dir).and_then(|f| f.sync_all()).with_context(context)
     }
 
     /// Reads, modifies and saves the record.
     pub(super) fn edit(&self, change: impl FnOnce(&mut Record)) -> anyhow::Result<()> {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.edit_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut record = self.load()?.with_context(|| format!("identity file {} is missing", self.path.display()))?;
         change(&mut record);
         self.save(&record)
     }
 
     /// Records that this server is a Raft member.
-    pub(crate) fn note_membership(&self) -> anyhow::Result<()> {
+    pub(crate) fn record_membership(&self) -> anyhow::Result<()> {
         if self.was_member()? {
             return Ok(());
         }
@@ -146,7 +146,7 @@ impl IdentityFile {
     }
 
     /// Lets this server rejoin under its ID without a log. For a server whose Raft membership ended with its old cluster.
-    pub(crate) fn forget_membership(&self) -> anyhow::Result<()> {
+    pub(crate) fn clear_membership(&self) -> anyhow::Result<()> {
         self.edit(|record| (record.was_member, record.is_founder) = (false, false))
     }
 
@@ -163,24 +163,24 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn what_was_saved_is_loaded_and_only_its_owner_can_read_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = IdentityFile::at(folder.path());
+    fn record_round_trips_and_is_private() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = IdentityFile::at(dir.path());
         assert!(file.load().unwrap().is_none());
-        std::fs::write(folder.path().join("identity.new"), "left by a crash").unwrap();
+        std::fs::write(dir.path().join("identity.new"), "left by a crash").unwrap();
         file.save(&Record { key: vec![1, 2], ..Record::default() }).unwrap();
         assert_eq!(std::fs::metadata(file.path()).unwrap().permissions().mode() & 0o777, 0o600);
         assert!(!file.was_member().unwrap());
-        file.note_membership().unwrap();
+        file.record_membership().unwrap();
         let loaded = file.load().unwrap().unwrap();
         assert_eq!((loaded.key, loaded.was_member), (vec![1, 2], true));
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn a_file_that_others_can_read_or_that_is_damaged_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = IdentityFile::at(folder.path());
+    fn exposed_or_corrupt_file_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = IdentityFile::at(dir.path());
         file.save(&Record::default()).unwrap();
         std::fs::set_permissions(file.path(), std::fs::Permissions::from_mode(0o640)).unwrap();
         assert!(file.load().err().unwrap().to_string().contains("chmod 0600"));

@@ -1,6 +1,6 @@
 //! Joining a cluster: a server exchanges a join token and a certificate request for a certificate.
 
-use super::{AgentConfig, Meanwhile, Record, name, now};
+use super::{AgentConfig, PendingJoin, Record, name, now};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use floe_api::rpc::{self, Join, Joined};
@@ -12,18 +12,18 @@ use hyper::{Request, StatusCode};
 use std::time::Duration;
 
 /// How long a server may take to respond.
-const ANSWER: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before all servers are tried again.
-const PAUSE: Duration = Duration::from_secs(1);
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The result of one join attempt.
-enum Answer {
+enum Attempt {
     Joined(Box<Joined>),
     /// A permanent rejection.
-    Refused(String),
+    Rejected(String),
     /// A temporary failure: another server, or a later attempt, may succeed.
-    NotNow(String),
+    Retry(String),
 }
 
 /// Tries each server in turn until one admits or rejects this machine, `first` before the configured ones.
@@ -34,14 +34,14 @@ pub(super) async fn join(
     token: &str,
     key: &Keypair,
     first: &[String],
-    meanwhile: &Meanwhile<'_>,
+    pending: &PendingJoin<'_>,
 ) -> anyhow::Result<(Record, Vec<String>)> {
     let token: JoinToken = token.parse().context("join token")?;
     let configured = if config.server { &config.retry_join } else { &config.file.client.servers };
     let mut servers = first.to_vec();
     // All servers may share one list, and this server is not serving RPC yet.
-    let own = config.advertised(meanwhile.rpc.address);
-    servers.extend(configured.iter().filter(|s| !first.contains(s) && **s != own).cloned());
+    let own_address = config.advertised(pending.rpc.address);
+    servers.extend(configured.iter().filter(|s| !first.contains(s) && **s != own_address).cloned());
     if servers.is_empty() {
         let setting = if config.server { "server.retry_join" } else { "client.servers" };
         bail!("a join token is set, but no server address: list the servers' RPC addresses (host:port) in {setting}");
@@ -52,18 +52,18 @@ pub(super) async fn join(
     tracing::info!(servers = servers.join(", "), id = %key.id(), "joining the cluster");
     loop {
         for server in &servers {
-            match ask(&channels, server, &join).await? {
-                Answer::Joined(joined) => return Ok(take(key, *joined)),
-                Answer::Refused(why) => bail!("server {server} rejected the join request: {why}"),
-                Answer::NotNow(why) => tracing::warn!(server, why, "not joined yet"),
+            match try_join(&channels, server, &join).await? {
+                Attempt::Joined(joined) => return Ok(to_record(key, *joined)),
+                Attempt::Rejected(why) => bail!("server {server} rejected the join request: {why}"),
+                Attempt::Retry(why) => tracing::warn!(server, why, "not joined yet"),
             }
         }
-        meanwhile.wait_for(&format!("waiting to join the cluster through {}", servers.join(", ")))?;
-        tokio::time::sleep(PAUSE).await;
+        pending.wait_for(&format!("waiting to join the cluster through {}", servers.join(", ")))?;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-fn take(key: &Keypair, joined: Joined) -> (Record, Vec<String>) {
+fn to_record(key: &Keypair, joined: Joined) -> (Record, Vec<String>) {
     let record = Record {
         key: key.pkcs8().to_vec(),
         certificate: joined.certificate,
@@ -74,26 +74,26 @@ fn take(key: &Keypair, joined: Joined) -> (Record, Vec<String>) {
     (record, joined.servers)
 }
 
-async fn ask(channels: &Channels, server: &str, join: &Join) -> anyhow::Result<Answer> {
+async fn try_join(channels: &Channels, server: &str, join: &Join) -> anyhow::Result<Attempt> {
     let body = Bytes::from(rmp_serde::to_vec_named(join).context("encode the join request")?);
     let request =
         Request::post(channels.uri(server, rpc::JOIN)).body(Full::new(body)).with_context(|| format!("server address {server:?}"))?;
-    let response = match channels.call(server, request, ANSWER).await {
+    let response = match channels.call(server, request, TIMEOUT).await {
         Ok(response) => response,
-        Err(error) => return Ok(Answer::NotNow(error.to_string())),
+        Err(error) => return Ok(Attempt::Retry(error.to_string())),
     };
     let status = response.status();
-    let body = match read_body(response.into_body(), MAX_ANSWER_BYTES, ANSWER).await {
+    let body = match read_body(response.into_body(), MAX_RESPONSE_BYTES, TIMEOUT).await {
         Ok(body) => body,
-        Err(error) => return Ok(Answer::NotNow(error.to_string())),
+        Err(error) => return Ok(Attempt::Retry(error.to_string())),
     };
     let text = || String::from_utf8_lossy(&body).into_owned();
     Ok(match status {
         StatusCode::OK => match floe_model::msgpack::from_slice(&body) {
-            Ok(joined) => Answer::Joined(Box::new(joined)),
-            Err(error) => Answer::Refused(format!("cannot decode its response ({error}): is it running a newer version?")),
+            Ok(joined) => Attempt::Joined(Box::new(joined)),
+            Err(error) => Attempt::Rejected(format!("cannot decode its response ({error}): is it running a newer version?")),
         },
-        status if status.is_client_error() => Answer::Refused(text()),
-        _ => Answer::NotNow(text()),
+        status if status.is_client_error() => Attempt::Rejected(text()),
+        _ => Attempt::Retry(text()),
     })
 }

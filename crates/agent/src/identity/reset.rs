@@ -3,7 +3,7 @@
 
 use super::IdentityFile;
 use anyhow::bail;
-use floe_pki::{Authority, Keypair};
+use floe_pki::{Ca, Keypair};
 use std::path::Path;
 
 /// The marker's file name.
@@ -12,13 +12,13 @@ pub const REJOIN_MARKER: &str = "rejoin-required";
 pub const BACKUP_PREFIX: &str = "before-reset.";
 
 /// The agent ID and the CA keys in the identity file of `dir`, if it is readable. Only servers have CA keys.
-pub fn identity_in(dir: &Path) -> Option<(String, Vec<Authority>)> {
+pub fn identity_in(dir: &Path) -> Option<(String, Vec<Ca>)> {
     let record = IdentityFile::at(dir).load().ok()??;
-    Some((Keypair::from_pkcs8(&record.key).ok()?.id().to_string(), record.keys().ok()?))
+    Some((Keypair::from_pkcs8(&record.key).ok()?.id().to_string(), record.ca_keys().ok()?))
 }
 
 /// The CA keys of a reset identity in `data` that belonged to one of these servers.
-pub fn former_ca_keys(data: &Path, servers: &[String]) -> Option<Vec<Authority>> {
+pub fn former_ca_keys(data: &Path, servers: &[String]) -> Option<Vec<Ca>> {
     let backups = std::fs::read_dir(data).ok()?.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(BACKUP_PREFIX));
     backups.filter_map(|entry| identity_in(&entry.path())).find(|(id, _)| servers.contains(id)).map(|(_, keys)| keys)
 }

@@ -1,6 +1,6 @@
 //! Child jobs, namespaces and node pools.
 
-use super::{ANSWER_TIMEOUT, ApiClient, ApiError, Body, answer, escape};
+use super::{ApiClient, ApiError, Body, RESPONSE_TIMEOUT, decode, escape};
 use crate::types::{JobDispatchRequest, JobDispatchResponse};
 use floe_model::tenancy::{NamespaceSpec, NodePool};
 use reqwest::Method;
@@ -43,7 +43,7 @@ impl ApiClient {
         let path = format!("/v1/job/{}/dispatch", escape(request.job_id.as_str()));
         let query: Vec<_> = token.map(|token| ("idempotency_token", token.to_owned())).into_iter().collect();
         let response = self.write(Method::PUT, &path, &query, Some(Body::json(&path, request)?)).await?;
-        Ok(answer(&path, response).await?.value)
+        Ok(decode(&path, response).await?.value)
     }
 
     /// Launches a periodic job now.
@@ -51,7 +51,7 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn force_periodic_job(&self, id: &str) -> Result<JobDispatchResponse, ApiError> {
-        Ok(self.put_once(&format!("/v1/job/{}/periodic/force", escape(id)), &()).await?.value)
+        Ok(self.put_idempotent(&format!("/v1/job/{}/periodic/force", escape(id)), &()).await?.value)
     }
 
     /// Creates or replaces a namespace.
@@ -67,7 +67,7 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn delete_namespace(&self, name: &str) -> Result<(), ApiError> {
-        self.send(Method::DELETE, &format!("/v1/namespace/{}", escape(name)), &[], None, Some(ANSWER_TIMEOUT)).await.map(drop)
+        self.send(Method::DELETE, &format!("/v1/namespace/{}", escape(name)), &[], None, Some(RESPONSE_TIMEOUT)).await.map(drop)
     }
 
     /// Creates or replaces a node pool.
@@ -83,6 +83,6 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn delete_node_pool(&self, name: &str) -> Result<(), ApiError> {
-        self.send(Method::DELETE, &format!("/v1/node/pool/{}", escape(name)), &[], None, Some(ANSWER_TIMEOUT)).await.map(drop)
+        self.send(Method::DELETE, &format!("/v1/node/pool/{}", escape(name)), &[], None, Some(RESPONSE_TIMEOUT)).await.map(drop)
     }
 }

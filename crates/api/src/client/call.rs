@@ -1,6 +1,6 @@
 //! Typed calls of any route in the table.
 
-use super::{ANSWER_TIMEOUT, Answer, ApiClient, ApiError, Body, answer};
+use super::{Answer, ApiClient, ApiError, Body, RESPONSE_TIMEOUT, decode};
 use crate::{
     Method,
     query::MAX_WAIT,
@@ -23,7 +23,7 @@ impl ApiClient {
     {
         let path = endpoint.path();
         let body = Some(Body::json(&path, body)?).filter(|body| body.bytes != "null");
-        answer(&path, self.send_to(E::SPEC, &path, query, body).await?).await
+        decode(&path, self.send_to(E::SPEC, &path, query, body).await?).await
     }
 
     /// Calls a route and returns its response body as it arrives, without a deadline.
@@ -77,7 +77,7 @@ impl ApiClient {
         let wait = parameter("index").map(|_| parameter("wait").and_then(|wait| Nanos::parse(wait).ok()).unwrap_or(MAX_WAIT).to_std());
         // A CSI plugin has two minutes for each call, and a request may make several.
         let wait = wait.or_else(|| spec.options.slow.then_some(std::time::Duration::from_secs(5 * 60)));
-        self.send(http_method(spec.method), path, query, body, Some(ANSWER_TIMEOUT + wait.unwrap_or_default())).await
+        self.send(http_method(spec.method), path, query, body, Some(RESPONSE_TIMEOUT + wait.unwrap_or_default())).await
     }
 }
 

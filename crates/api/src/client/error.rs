@@ -47,7 +47,7 @@ impl ApiError {
     }
 
     /// Whether this is a transport or server error, which says nothing about the request itself.
-    pub(super) fn is_no_verdict(&self) -> bool {
+    pub(super) fn is_inconclusive(&self) -> bool {
         matches!(self, ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. })
     }
 

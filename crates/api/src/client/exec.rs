@@ -35,7 +35,7 @@ impl ApiClient {
     /// # Errors
     /// If the agent is unreachable or rejects the request.
     pub async fn exec(&self, alloc: &str, query: &[(&str, String)]) -> Result<(ExecSender, ExecReceiver), ApiError> {
-        self.converse(format!("/v1/client/allocation/{}/exec", escape(alloc)), query).await
+        self.open_session(format!("/v1/client/allocation/{}/exec", escape(alloc)), query).await
     }
 
     /// Runs a job action in a task and returns once it has started. `query` has `action`, and optionally `group`, `task`, `allocID` and
@@ -44,23 +44,27 @@ impl ApiClient {
     /// # Errors
     /// If the agent is unreachable or rejects the request.
     pub async fn run_action(&self, job: &str, query: &[(&str, String)]) -> Result<(ExecSender, ExecReceiver), ApiError> {
-        self.converse(format!("/v1/job/{}/action", escape(job)), query).await
+        self.open_session(format!("/v1/job/{}/action", escape(job)), query).await
     }
 
-    async fn converse(&self, path: String, query: &[(&str, String)]) -> Result<(ExecSender, ExecReceiver), ApiError> {
+    async fn open_session(&self, path: String, query: &[(&str, String)]) -> Result<(ExecSender, ExecReceiver), ApiError> {
         let key = generate_key();
         let request = self.request(Method::GET, &path, query);
         let request = request.header(header::CONNECTION, "Upgrade").header(header::UPGRADE, "websocket");
         let request = request.header(header::SEC_WEBSOCKET_VERSION, "13").header(header::SEC_WEBSOCKET_KEY, &key);
         let response = request.send().await.map_err(|source| self.unreachable(source))?;
-        let bad = |cause: &str| ApiError::BadAnswer { path: path.clone(), cause: cause.to_owned() };
+        let invalid = |cause: &str| ApiError::BadAnswer { path: path.clone(), cause: cause.to_owned() };
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(if response.status().is_success() { bad("not a websocket") } else { super::refusal(response, &path).await });
+            return Err(if response.status().is_success() {
+                invalid("not a websocket")
+            } else {
+                super::error_from_response(response, &path).await
+            });
         }
         let accepted =
             response.headers().get(header::SEC_WEBSOCKET_ACCEPT).is_some_and(|accept| *accept == *derive_accept_key(key.as_bytes()));
         if !accepted {
-            return Err(bad("the websocket handshake does not match the request"));
+            return Err(invalid("the websocket handshake does not match the request"));
         }
         let upgraded = response.upgrade().await.map_err(|source| self.unreachable(source))?;
         // Base64 encoding makes a message larger than its payload.
@@ -85,16 +89,16 @@ impl ExecReceiver {
     /// # Errors
     /// If the connection fails or the peer reports an error.
     pub async fn next(&mut self) -> Result<Option<ExecOutput>, ApiError> {
-        let bad = |cause: String| ApiError::BadAnswer { path: self.path.clone(), cause };
+        let invalid = |cause: String| ApiError::BadAnswer { path: self.path.clone(), cause };
         loop {
             let text = match self.stream.next().await {
                 Some(Ok(Message::Text(text))) => text,
-                Some(Ok(Message::Close(Some(close)))) if !close.reason.is_empty() => return Err(bad(close.reason.to_string())),
+                Some(Ok(Message::Close(Some(close)))) if !close.reason.is_empty() => return Err(invalid(close.reason.to_string())),
                 None | Some(Ok(Message::Close(_))) => return Ok(None),
                 Some(Ok(_)) => continue,
-                Some(Err(error)) => return Err(bad(error.to_string())),
+                Some(Err(error)) => return Err(invalid(error.to_string())),
             };
-            return serde_json::from_str(&text).map(Some).map_err(|e| bad(e.to_string()));
+            return serde_json::from_str(&text).map(Some).map_err(|e| invalid(e.to_string()));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Allocation file system access.
 
-use super::{ANSWER_TIMEOUT, ApiClient, ApiError, answer, escape};
+use super::{ApiClient, ApiError, RESPONSE_TIMEOUT, decode, escape};
 use crate::node::AllocFileInfo;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -20,9 +20,9 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn file_info(&self, alloc: &str, path: &str) -> Result<AllocFileInfo, ApiError> {
-        let at = format!("/v1/client/fs/stat/{}", escape(alloc));
-        let response = self.send(Method::GET, &at, &[("path", path.to_owned())], None, Some(ANSWER_TIMEOUT)).await?;
-        Ok(answer(&at, response).await?.value)
+        let url_path = format!("/v1/client/fs/stat/{}", escape(alloc));
+        let response = self.send(Method::GET, &url_path, &[("path", path.to_owned())], None, Some(RESPONSE_TIMEOUT)).await?;
+        Ok(decode(&url_path, response).await?.value)
     }
 
     /// Streams a file of an allocation, starting `offset` bytes from its start or end, and following it as it grows.
@@ -38,6 +38,6 @@ impl ApiClient {
         let mut query = query.to_vec();
         query.push(("plain", "true".to_owned()));
         let response = self.send(Method::GET, &path, &query, None, None).await?;
-        Ok(response.bytes_stream().map(move |piece| piece.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() })))
+        Ok(response.bytes_stream().map(move |chunk| chunk.map_err(|e| ApiError::BadAnswer { path: path.clone(), cause: e.to_string() })))
     }
 }

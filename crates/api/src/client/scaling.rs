@@ -10,7 +10,7 @@ impl ApiClient {
     /// # Errors
     /// As [`ApiClient::get`].
     pub async fn scale_job(&self, id: &str, request: &JobScaleRequest) -> Result<JobRegisterResponse, ApiError> {
-        Ok(self.put_once(&format!("/v1/job/{}/scale", escape(id)), request).await?.value)
+        Ok(self.put_idempotent(&format!("/v1/job/{}/scale", escape(id)), request).await?.value)
     }
 
     /// Reads the counts and scaling events of a job's task groups.

@@ -1,6 +1,6 @@
 //! Saving and restoring cluster snapshots.
 
-use super::{ApiClient, ApiError, Body, answer};
+use super::{ApiClient, ApiError, Body, decode};
 use crate::types::SnapshotRestoreResponse;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -18,7 +18,7 @@ impl ApiClient {
     /// If the agent is unreachable or rejects the request. Each chunk may fail too.
     pub async fn save_snapshot(&self) -> Result<impl Stream<Item = Result<Bytes, ApiError>> + use<>, ApiError> {
         let response = self.send(Method::GET, PATH, &[], None, None).await?;
-        Ok(response.bytes_stream().map(|piece| piece.map_err(|e| ApiError::BadAnswer { path: PATH.to_owned(), cause: e.to_string() })))
+        Ok(response.bytes_stream().map(|chunk| chunk.map_err(|e| ApiError::BadAnswer { path: PATH.to_owned(), cause: e.to_string() })))
     }
 
     /// Restores the cluster state from a snapshot. `force` allows a redacted snapshot, or one from another cluster, to replace jobs.
@@ -28,6 +28,6 @@ impl ApiClient {
     pub async fn restore_snapshot(&self, bytes: Vec<u8>, force: bool) -> Result<SnapshotRestoreResponse, ApiError> {
         let body = Body { content_type: "application/octet-stream", bytes: bytes.into() };
         let response = self.send(Method::PUT, PATH, &[("force", force.to_string())], Some(body), Some(RESTORE_TIMEOUT)).await?;
-        Ok(answer(PATH, response).await?.value)
+        Ok(decode(PATH, response).await?.value)
     }
 }

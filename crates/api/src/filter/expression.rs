@@ -9,7 +9,7 @@ pub(super) enum Expression {
     Or(Vec<Expression>),
     Not(Box<Expression>),
     Match { selector: Selector, test: Test },
-    Each { quantifier: Quantifier, over: Selector, names: Names, body: Box<Expression> },
+    Each { quantifier: Quantifier, over: Selector, names: Bindings, body: Box<Expression> },
 }
 
 /// The test applied to a selected value. Negated operators wrap it in `Not`.
@@ -27,7 +27,7 @@ pub(super) enum Test {
 pub(super) struct Literal {
     pub(super) text: String,
     /// Byte offset in the expression.
-    pub(super) at: usize,
+    pub(super) offset: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(super) enum Quantifier {
 
 /// The number of names that `any` or `all` binds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Names {
+pub(super) enum Bindings {
     One,
     Two,
 }

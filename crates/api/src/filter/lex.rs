@@ -1,6 +1,6 @@
 //! The filter lexer.
 
-use super::Problem;
+use super::SpannedError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -21,15 +21,17 @@ pub(super) struct Token {
 }
 
 impl Token {
-    pub(super) fn unexpected(&self, wanted: &str) -> Problem {
+    pub(super) fn unexpected(&self, expected: &str) -> SpannedError {
         let found = match &self.kind {
-            Kind::Sign(order @ ("<" | "<=" | ">" | ">=")) => return Problem::new(self.span.0, format!("not supported: operator {order}")),
+            Kind::Sign(order @ ("<" | "<=" | ">" | ">=")) => {
+                return SpannedError::new(self.span.0, format!("not supported: operator {order}"));
+            }
             Kind::Sign(sign) => format!("{sign:?}"),
             Kind::Word(word) => format!("{word:?}"),
             Kind::Text(_) => "a quoted string".to_owned(),
             Kind::End => "the end".to_owned(),
         };
-        Problem::new(self.span.0, format!("expected {wanted}, found {found}"))
+        SpannedError::new(self.span.0, format!("expected {expected}, found {found}"))
     }
     pub(super) fn is_sign(&self, sign: &str) -> bool {
         matches!(self.kind, Kind::Sign(s) if s == sign)
@@ -45,25 +47,25 @@ impl Token {
 const SIGNS: &[&str] = &["==", "!=", "<=", ">=", "<", ">", "(", ")", "{", "}", "[", "]", ","];
 
 /// Splits `text` into tokens. The last token is always `End`.
-pub(super) fn tokens(text: &str) -> Result<Vec<Token>, Problem> {
+pub(super) fn tokens(text: &str) -> Result<Vec<Token>, SpannedError> {
     let mut tokens = Vec::new();
-    let mut at = 0;
-    while let Some(rest) = text.get(at..).filter(|r| !r.is_empty()) {
+    let mut offset = 0;
+    while let Some(rest) = text.get(offset..).filter(|r| !r.is_empty()) {
         let trimmed = rest.trim_start_matches([' ', '\t', '\r', '\n']);
         if trimmed.len() < rest.len() {
-            at += rest.len() - trimmed.len();
+            offset += rest.len() - trimmed.len();
             continue;
         }
-        let (kind, length) = token(rest, at)?;
-        tokens.push(Token { kind, span: (at, at + length) });
-        at += length;
+        let (kind, length) = token(rest, offset)?;
+        tokens.push(Token { kind, span: (offset, offset + length) });
+        offset += length;
     }
     tokens.push(Token { kind: Kind::End, span: (text.len(), text.len()) });
     Ok(tokens)
 }
 
 /// Returns the first token of `rest` and its length in bytes.
-fn token(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
+fn token(rest: &str, offset: usize) -> Result<(Kind, usize), SpannedError> {
     if let Some(sign) = SIGNS.iter().find(|s| rest.starts_with(**s)) {
         return Ok((Kind::Sign(sign), sign.len()));
     }
@@ -73,18 +75,20 @@ fn token(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
     }
     match rest.chars().next() {
         Some('`') => {
-            let raw = rest.get(1..).and_then(|r| r.split_once('`')).ok_or_else(|| Problem::new(at, "unterminated string"))?.0;
+            let raw = rest.get(1..).and_then(|r| r.split_once('`')).ok_or_else(|| SpannedError::new(offset, "unterminated string"))?.0;
             Ok((Kind::Text(raw.to_owned()), raw.len() + 2))
         }
-        Some('"') => quoted(rest, at),
-        Some('=') => Err(Problem::new(at, "unexpected \"=\": equality is ==")),
-        Some(other) => Err(Problem::new(at, format!("unexpected {other:?}; a value with such characters is written in double quotes"))),
-        None => Err(Problem::new(at, "expected an expression")),
+        Some('"') => quoted(rest, offset),
+        Some('=') => Err(SpannedError::new(offset, "unexpected \"=\": equality is ==")),
+        Some(other) => {
+            Err(SpannedError::new(offset, format!("unexpected {other:?}; a value with such characters is written in double quotes")))
+        }
+        None => Err(SpannedError::new(offset, "expected an expression")),
     }
 }
 
 /// Lexes a double-quoted string, with the escapes that Go and JSON share.
-fn quoted(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
+fn quoted(rest: &str, offset: usize) -> Result<(Kind, usize), SpannedError> {
     let mut text = String::new();
     let mut chars = rest.char_indices().skip(1);
     while let Some((i, c)) = chars.next() {
@@ -95,10 +99,12 @@ fn quoted(rest: &str, at: usize) -> Result<(Kind, usize), Problem> {
                 Some((_, 't')) => '\t',
                 Some((_, 'r')) => '\r',
                 Some((_, same @ ('\\' | '"'))) => same,
-                _ => return Err(Problem::new(at + i, "unknown escape; write \\\\ for a backslash, or put the text in backquotes")),
+                _ => {
+                    return Err(SpannedError::new(offset + i, "unknown escape; write \\\\ for a backslash, or put the text in backquotes"));
+                }
             },
             c => c,
         });
     }
-    Err(Problem::new(at, "unterminated string"))
+    Err(SpannedError::new(offset, "unterminated string"))
 }

@@ -70,28 +70,28 @@ pub struct FilterError {
 
 /// An error message with its byte offset in the expression.
 #[derive(Debug)]
-struct Problem {
+struct SpannedError {
     message: String,
-    at: usize,
+    offset: usize,
 }
 
-impl Problem {
-    fn new(at: usize, message: impl Into<String>) -> Self {
-        Problem { message: message.into(), at }
+impl SpannedError {
+    fn new(offset: usize, message: impl Into<String>) -> Self {
+        SpannedError { message: message.into(), offset }
     }
 }
 
 /// Number of characters shown before and after the error position.
-const SHOWN: (usize, usize) = (60, 20);
+const ERROR_CONTEXT: (usize, usize) = (60, 20);
 
 impl fmt::Display for FilterError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = self.position.saturating_sub(1);
-        let from = at.saturating_sub(SHOWN.0);
-        let window = self.text.chars().skip(from).take(at - from + SHOWN.1);
+        let offset = self.position.saturating_sub(1);
+        let from = offset.saturating_sub(ERROR_CONTEXT.0);
+        let window = self.text.chars().skip(from).take(offset - from + ERROR_CONTEXT.1);
         // A line break would separate the caret from the character it points at.
-        let shown: String = window.map(|c| if c.is_control() { ' ' } else { c }).collect();
-        write!(f, "filter: {} at character {}\n  {shown}\n  {:>width$}", self.message, self.position, '^', width = at - from + 1)
+        let excerpt: String = window.map(|c| if c.is_control() { ' ' } else { c }).collect();
+        write!(f, "filter: {} at character {}\n  {excerpt}\n  {:>width$}", self.message, self.position, '^', width = offset - from + 1)
     }
 }
 
@@ -101,13 +101,13 @@ impl Filter {
     /// # Errors
     /// If the expression is invalid or exceeds one of this module's limits.
     pub fn parse(text: &str) -> Result<Filter, FilterError> {
-        let (root, fields) = parse::parse(text).map_err(|p| located(text, p))?;
+        let (root, fields) = parse::parse(text).map_err(|p| to_filter_error(text, p))?;
         Ok(Filter { text: text.to_owned(), root, fields })
     }
 
     /// Starts filtering a list.
     pub fn selection(&self) -> Selection<'_> {
-        Selection { filter: self, left: MAX_STEPS, missing: self.fields.iter().collect(), last: Value::Null }
+        Selection { filter: self, steps_left: MAX_STEPS, missing: self.fields.iter().collect(), last: Value::Null }
     }
 }
 
@@ -116,7 +116,7 @@ impl Filter {
 pub struct Selection<'f> {
     filter: &'f Filter,
     /// Remaining step budget.
-    left: u64,
+    steps_left: u64,
     /// Top-level fields that no object has had so far.
     missing: Vec<&'f (String, usize)>,
     last: Value,
@@ -130,9 +130,9 @@ impl Selection<'_> {
     pub fn keeps(&mut self, object: &impl Serialize) -> Result<bool, FilterError> {
         let text = &self.filter.text;
         let object = serde_json::to_value(object);
-        self.last = object.map_err(|e| located(text, Problem::new(0, format!("write an object of the list as JSON: {e}"))))?;
+        self.last = object.map_err(|e| to_filter_error(text, SpannedError::new(0, format!("write an object of the list as JSON: {e}"))))?;
         self.missing.retain(|(name, _)| self.last.get(name).is_none());
-        evaluate::holds(&self.filter.root, text, &self.last, &mut self.left).map_err(|p| located(text, p))
+        evaluate::evaluate(&self.filter.root, text, &self.last, &mut self.steps_left).map_err(|p| to_filter_error(text, p))
     }
 
     /// Finishes the list, or the requested page of it.
@@ -141,21 +141,23 @@ impl Selection<'_> {
     /// If the list was not empty and no object had a selector's top-level field.
     pub fn finish(self) -> Result<(), FilterError> {
         match self.missing.first() {
-            Some((name, at)) if !self.last.is_null() => Err(located(&self.filter.text, Problem::new(*at, unknown(name, &self.last)))),
+            Some((name, offset)) if !self.last.is_null() => {
+                Err(to_filter_error(&self.filter.text, SpannedError::new(*offset, unknown_field_message(name, &self.last))))
+            }
             _ => Ok(()),
         }
     }
 }
 
-fn located(text: &str, problem: Problem) -> FilterError {
-    let before = text.get(..problem.at).unwrap_or(text).chars().count();
-    FilterError { message: problem.message, position: before + 1, text: text.to_owned() }
+fn to_filter_error(text: &str, error: SpannedError) -> FilterError {
+    let before = text.get(..error.offset).unwrap_or(text).chars().count();
+    FilterError { message: error.message, position: before + 1, text: text.to_owned() }
 }
 
-fn unknown(name: &str, object: &Value) -> String {
+fn unknown_field_message(name: &str, object: &Value) -> String {
     let names: Vec<&str> = object.as_object().map(|o| o.keys().map(String::as_str).collect()).unwrap_or_default();
-    let near = floe_model::wire::nearest(name, &names).map(|n| format!(" (did you mean {n}?)")).unwrap_or_default();
-    format!("no object of this list has a field {name:?}{near}")
+    let suggestion = floe_model::wire::nearest(name, &names).map(|n| format!(" (did you mean {n}?)")).unwrap_or_default();
+    format!("no object of this list has a field {name:?}{suggestion}")
 }
 
 #[cfg(test)]

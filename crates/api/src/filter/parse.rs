@@ -1,8 +1,8 @@
 //! Recursive descent parser for filters.
 
 use super::{
-    MAX_DEPTH, MAX_LENGTH, MAX_PATTERNS, MAX_TERMS, Problem,
-    expression::{Base, Expression, Literal, Names, Quantifier, Selector, Test},
+    MAX_DEPTH, MAX_LENGTH, MAX_PATTERNS, MAX_TERMS, SpannedError,
+    expression::{Base, Bindings, Expression, Literal, Quantifier, Selector, Test},
     lex::{Kind, Token, tokens},
     pattern::Pattern,
 };
@@ -13,9 +13,9 @@ const RESERVED: &[&str] = &["and", "or", "not", "in"];
 const OPERATORS: &[&str] = &["contains", "matches", "is", "in", "not"];
 
 /// Returns the expression, and the top-level field of each selector with its byte offset.
-pub(super) fn parse(text: &str) -> Result<(Expression, Vec<(String, usize)>), Problem> {
+pub(super) fn parse(text: &str) -> Result<(Expression, Vec<(String, usize)>), SpannedError> {
     if text.len() > MAX_LENGTH {
-        return Err(Problem::new(0, format!("the expression is longer than {MAX_LENGTH} bytes")));
+        return Err(SpannedError::new(0, format!("the expression is longer than {MAX_LENGTH} bytes")));
     }
     let mut parser =
         Parser { text, tokens: tokens(text)?, next: 0, depth: 0, terms: 0, patterns: 0, scope: Vec::new(), fields: Vec::new() };
@@ -63,11 +63,11 @@ impl Parser<'_> {
         self.next += usize::from(found);
         found
     }
-    fn need_sign(&mut self, sign: &str) -> Result<(), Problem> {
+    fn expect_sign(&mut self, sign: &str) -> Result<(), SpannedError> {
         if self.eat_sign(sign) { Ok(()) } else { Err(self.peek().unexpected(&format!("{sign:?}"))) }
     }
 
-    fn or(&mut self) -> Result<Expression, Problem> {
+    fn or(&mut self) -> Result<Expression, SpannedError> {
         let first = self.and()?;
         let mut rest = Vec::new();
         while self.eat_word("or") {
@@ -76,7 +76,7 @@ impl Parser<'_> {
         Ok(chain(first, rest, Expression::Or))
     }
 
-    fn and(&mut self) -> Result<Expression, Problem> {
+    fn and(&mut self) -> Result<Expression, SpannedError> {
         let first = self.not()?;
         let mut rest = Vec::new();
         while self.eat_word("and") {
@@ -85,7 +85,7 @@ impl Parser<'_> {
         Ok(chain(first, rest, Expression::And))
     }
 
-    fn not(&mut self) -> Result<Expression, Problem> {
+    fn not(&mut self) -> Result<Expression, SpannedError> {
         let mut negated = false;
         while self.eat_word("not") {
             negated = !negated;
@@ -94,7 +94,7 @@ impl Parser<'_> {
         Ok(if negated { Expression::Not(Box::new(operand)) } else { operand })
     }
 
-    fn operand(&mut self) -> Result<Expression, Problem> {
+    fn operand(&mut self) -> Result<Expression, SpannedError> {
         if self.peek().is_sign("(") {
             return self.nested("(", ")");
         }
@@ -111,34 +111,34 @@ impl Parser<'_> {
     }
 
     /// Parses an expression between two delimiters, one nesting level deeper.
-    fn nested(&mut self, open: &str, close: &str) -> Result<Expression, Problem> {
-        let at = self.peek().span.0;
-        self.need_sign(open)?;
+    fn nested(&mut self, open: &str, close: &str) -> Result<Expression, SpannedError> {
+        let offset = self.peek().span.0;
+        self.expect_sign(open)?;
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(Problem::new(at, format!("nested deeper than {MAX_DEPTH} levels")));
+            return Err(SpannedError::new(offset, format!("nested deeper than {MAX_DEPTH} levels")));
         }
         let inner = self.or()?;
-        self.need_sign(close)?;
+        self.expect_sign(close)?;
         self.depth -= 1;
         Ok(inner)
     }
 
-    fn each(&mut self, quantifier: Quantifier) -> Result<Expression, Problem> {
+    fn each(&mut self, quantifier: Quantifier) -> Result<Expression, SpannedError> {
         self.take();
-        let over = self.selector()?;
+        let collection = self.selector()?;
         if !self.eat_word("as") {
             return Err(self.peek().unexpected("as"));
         }
         let first = self.name()?;
-        let (names, frame) = if self.eat_sign(",") { (Names::Two, [first, self.name()?]) } else { (Names::One, [first, None]) };
+        let (names, frame) = if self.eat_sign(",") { (Bindings::Two, [first, self.name()?]) } else { (Bindings::One, [first, None]) };
         self.scope.push(frame);
         let body = Box::new(self.nested("{", "}")?);
         self.scope.pop();
-        Ok(Expression::Each { quantifier, over, names, body })
+        Ok(Expression::Each { quantifier, over: collection, names, body })
     }
 
-    fn name(&mut self) -> Result<Option<String>, Problem> {
+    fn name(&mut self) -> Result<Option<String>, SpannedError> {
         let token = self.take();
         match token.word() {
             Some("_") => Ok(None),
@@ -147,11 +147,11 @@ impl Parser<'_> {
         }
     }
 
-    fn comparison(&mut self) -> Result<Expression, Problem> {
+    fn comparison(&mut self) -> Result<Expression, SpannedError> {
         let first = self.peek().clone();
         self.terms += 1;
         if self.terms > MAX_TERMS {
-            return Err(Problem::new(first.span.0, format!("more than {MAX_TERMS} comparisons")));
+            return Err(SpannedError::new(first.span.0, format!("more than {MAX_TERMS} comparisons")));
         }
         // `value in selector` can only be recognized by the token after the value.
         let after = self.ahead(1);
@@ -182,34 +182,34 @@ impl Parser<'_> {
         }
     }
 
-    fn value(&mut self) -> Result<Literal, Problem> {
+    fn value(&mut self) -> Result<Literal, SpannedError> {
         let token = self.take();
-        let at = token.span.0;
+        let offset = token.span.0;
         match token.kind {
             Kind::Word(word) if RESERVED.contains(&word.as_str()) => {
-                Err(Problem::new(at, format!("expected a value, found {word:?}; put it in double quotes if it is meant as text")))
+                Err(SpannedError::new(offset, format!("expected a value, found {word:?}; put it in double quotes if it is meant as text")))
             }
-            Kind::Word(text) | Kind::Text(text) => Ok(Literal { text, at }),
+            Kind::Word(text) | Kind::Text(text) => Ok(Literal { text, offset }),
             _ => Err(token.unexpected("a value")),
         }
     }
 
-    fn pattern(&mut self) -> Result<Pattern, Problem> {
-        let Literal { text, at } = self.value()?;
+    fn pattern(&mut self) -> Result<Pattern, SpannedError> {
+        let Literal { text, offset } = self.value()?;
         self.patterns += 1;
         if self.patterns > MAX_PATTERNS {
-            return Err(Problem::new(at, format!("more than {MAX_PATTERNS} patterns")));
+            return Err(SpannedError::new(offset, format!("more than {MAX_PATTERNS} patterns")));
         }
-        Pattern::compile(&text).map_err(|message| Problem::new(at, message))
+        Pattern::compile(&text).map_err(|message| SpannedError::new(offset, message))
     }
 
-    fn selector(&mut self) -> Result<Selector, Problem> {
+    fn selector(&mut self) -> Result<Selector, SpannedError> {
         let token = self.take();
         let (from, mut to) = token.span;
         let mut path = match &token.kind {
             Kind::Text(pointer) => {
                 let path = pointer_path(pointer).ok_or_else(|| token.unexpected("a field (a JSON pointer begins with \"/\")"))?;
-                return self.resolved(path, token.span, false);
+                return self.resolve(path, token.span, false);
             }
             Kind::Word(word) => word.split('.').map(str::to_owned).collect::<Vec<_>>(),
             _ => return Err(token.unexpected("a field or a value")),
@@ -219,23 +219,26 @@ impl Parser<'_> {
             let Kind::Text(key) = index.kind else { return Err(index.unexpected("a quoted key")) };
             path.push(key);
             to = self.peek().span.1;
-            self.need_sign("]")?;
+            self.expect_sign("]")?;
             if let Some(tail) = self.peek().word().and_then(|w| w.strip_prefix('.')) {
                 path.extend(tail.split('.').map(str::to_owned));
                 to = self.take().span.1;
             }
         }
-        let written = self.text.get(from..to).unwrap_or_default();
-        if !path.first().is_some_and(|name| is_name(name)) || written.ends_with('.') || written.contains("..") {
-            return Err(Problem::new(from, format!("{written:?} is not a field; use a selector such as Name, Meta.key or Meta[\"key\"]")));
+        let source = self.text.get(from..to).unwrap_or_default();
+        if !path.first().is_some_and(|name| is_name(name)) || source.ends_with('.') || source.contains("..") {
+            return Err(SpannedError::new(
+                from,
+                format!("{source:?} is not a field; use a selector such as Name, Meta.key or Meta[\"key\"]"),
+            ));
         }
-        self.resolved(path, (from, to), true)
+        self.resolve(path, (from, to), true)
     }
 
     /// Builds a selector, resolving its first segment to a bound name or to a field of the object.
-    fn resolved(&mut self, mut path: Vec<String>, span: (usize, usize), may_be_name: bool) -> Result<Selector, Problem> {
-        let first = path.first().ok_or_else(|| Problem::new(span.0, "the path of a field is empty"))?;
-        let bound = if may_be_name { self.bound(first) } else { None };
+    fn resolve(&mut self, mut path: Vec<String>, span: (usize, usize), may_be_name: bool) -> Result<Selector, SpannedError> {
+        let first = path.first().ok_or_else(|| SpannedError::new(span.0, "the path of a field is empty"))?;
+        let bound = if may_be_name { self.find_binding(first) } else { None };
         let base = match bound {
             Some((depth, second)) => {
                 path.remove(0);
@@ -250,7 +253,7 @@ impl Parser<'_> {
     }
 
     /// Finds the innermost binding of `name`. Returns its depth and whether it is the quantifier's second name.
-    fn bound(&self, name: &str) -> Option<(usize, bool)> {
+    fn find_binding(&self, name: &str) -> Option<(usize, bool)> {
         self.scope.iter().enumerate().rev().find_map(|(depth, [first, second])| {
             let is = |named: &Option<String>| named.as_deref() == Some(name);
             if is(first) { Some((depth, false)) } else { is(second).then_some((depth, true)) }
@@ -258,12 +261,12 @@ impl Parser<'_> {
     }
 }
 
-fn chain(first: Expression, mut rest: Vec<Expression>, all: fn(Vec<Expression>) -> Expression) -> Expression {
+fn chain(first: Expression, mut rest: Vec<Expression>, combine: fn(Vec<Expression>) -> Expression) -> Expression {
     if rest.is_empty() {
         return first;
     }
     rest.insert(0, first);
-    all(rest)
+    combine(rest)
 }
 
 fn matching(selector: Selector, test: Test, negated: bool) -> Expression {

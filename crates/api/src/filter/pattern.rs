@@ -29,8 +29,8 @@ impl Pattern {
                 Err(regex::Error::CompiledTooBig(_)) => return Err(format!("the pattern needs more than {MAX_PATTERN_BYTES} bytes")),
                 // The error's last line has the reason; the earlier lines repeat the pattern.
                 Err(other) => {
-                    let story = other.to_string();
-                    let reason = story.lines().last().unwrap_or(&story).trim().trim_start_matches("error: ");
+                    let message = other.to_string();
+                    let reason = message.lines().last().unwrap_or(&message).trim().trim_start_matches("error: ");
                     return Err(format!("invalid pattern: {reason}"));
                 }
             }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_mean_what_they_mean_in_go() {
+    fn character_classes_match_go() {
         for (pattern, text, expected) in [
             (r"^\w+$", "web_1", true),
             (r"^\w+$", "wéb", false),
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_costs_what_its_size_is() {
+    fn cost_grows_with_compiled_size() {
         let steps = |pattern: &str| Pattern::compile(pattern).unwrap().steps("0123456789");
         assert_eq!(steps("^web"), 10);
         assert!((20..=80).contains(&steps(r"^(web|db|cache)-[0-9a-f]{8}$")));

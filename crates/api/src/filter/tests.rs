@@ -35,11 +35,11 @@ impl Filter {
     }
 }
 
-fn holds(text: &str) -> Result<bool, FilterError> {
+fn evaluate(text: &str) -> Result<bool, FilterError> {
     Filter::parse(text)?.select(vec![object()]).map(|kept| !kept.is_empty())
 }
 
-const TABLE: &[(&str, bool)] = &[
+const CASES: &[(&str, bool)] = &[
     // Equality, by the type of the selected value.
     (r#"Status == "running""#, true),
     (r#"Status == "dead""#, false),
@@ -161,17 +161,17 @@ const TABLE: &[(&str, bool)] = &[
 ];
 
 #[test]
-fn expressions_mean_what_they_say() {
-    assert!(TABLE.len() >= 60);
-    for (text, expected) in TABLE {
-        match holds(text) {
+fn expressions_evaluate_as_expected() {
+    assert!(CASES.len() >= 60);
+    for (text, expected) in CASES {
+        match evaluate(text) {
             Ok(found) => assert_eq!(found, *expected, "{text}"),
             Err(e) => panic!("{text}: {e}"),
         }
     }
 }
 
-const WRONG: &[(&str, usize, &str)] = &[
+const ERROR_CASES: &[(&str, usize, &str)] = &[
     ("", 1, "expected a field or a value, found the end"),
     ("Name", 5, "expected an operator (==, !=, contains, matches, in, is empty), found the end"),
     ("Name ==", 8, "expected a value, found the end"),
@@ -214,39 +214,39 @@ const WRONG: &[(&str, usize, &str)] = &[
 ];
 
 #[test]
-fn mistakes_are_explained_at_their_place() {
-    for (text, position, message) in WRONG {
-        let error = holds(text).expect_err(text);
+fn errors_have_message_and_position() {
+    for (text, position, message) in ERROR_CASES {
+        let error = evaluate(text).expect_err(text);
         assert_eq!((error.position, error.message.as_str()), (*position, *message), "{text}");
     }
 }
 
 /// The examples in the reference page are valid.
 #[test]
-fn the_documented_expressions_are_read() {
+fn documented_expressions_are_valid() {
     let page = include_str!("../../../../docs/reference/lists.md");
-    let shown = page.split("```bexpr\n").nth(1).unwrap().split("```").next().unwrap();
-    assert!(shown.lines().count() > 5);
-    for text in shown.lines() {
-        assert!(holds(text).is_ok(), "{text}: {:?}", holds(text));
+    let examples = page.split("```bexpr\n").nth(1).unwrap().split("```").next().unwrap();
+    assert!(examples.lines().count() > 5);
+    for text in examples.lines() {
+        assert!(evaluate(text).is_ok(), "{text}: {:?}", evaluate(text));
     }
     let error = Filter::parse("Status = running").unwrap_err().to_string();
     assert!(page.contains(&error), "{error}");
 }
 
 #[test]
-fn an_error_shows_the_place() {
-    let error = holds("Name == web and\nPriority < 3").unwrap_err().to_string();
+fn error_display_points_at_position() {
+    let error = evaluate("Name == web and\nPriority < 3").unwrap_err().to_string();
     assert_eq!(error, "filter: not supported: operator < at character 26\n  Name == web and Priority < 3\n                           ^");
     let long = format!("{}Name =", "Name == web and ".repeat(100));
-    let error = holds(&long).unwrap_err().to_string();
-    let (shown, caret) = (error.lines().nth(1).unwrap(), error.lines().nth(2).unwrap());
-    assert_eq!(shown.chars().nth(caret.chars().count() - 1), Some('='), "{error}");
-    assert!(shown.len() < 100, "{error}");
+    let error = evaluate(&long).unwrap_err().to_string();
+    let (excerpt, caret) = (error.lines().nth(1).unwrap(), error.lines().nth(2).unwrap());
+    assert_eq!(excerpt.chars().nth(caret.chars().count() - 1), Some('='), "{error}");
+    assert!(excerpt.len() < 100, "{error}");
 }
 
 #[test]
-fn lists_are_filtered_in_order_and_empty_ones_take_any_field() {
+fn filtering_keeps_order_and_empty_list_accepts_any_field() {
     let rows: Vec<Value> = (0..10).map(|n| json!({"N": n, "Even": n % 2 == 0})).collect();
     let kept = Filter::parse("Even == true and N != 4").unwrap().select(rows.clone()).unwrap();
     assert_eq!(kept.iter().map(|r| r["N"].as_u64().unwrap()).collect::<Vec<_>>(), [0, 2, 6, 8]);
@@ -268,32 +268,32 @@ fn the_length_is_bounded() {
 #[test]
 fn the_depth_is_bounded() {
     let parentheses = |depth: usize| format!("{}Name == web{}", "(".repeat(depth), ")".repeat(depth));
-    assert_eq!(holds(&parentheses(MAX_DEPTH)), Ok(true));
-    assert!(holds(&parentheses(MAX_DEPTH + 1)).unwrap_err().message.contains("nested deeper than 32 levels"));
+    assert_eq!(evaluate(&parentheses(MAX_DEPTH)), Ok(true));
+    assert!(evaluate(&parentheses(MAX_DEPTH + 1)).unwrap_err().message.contains("nested deeper than 32 levels"));
     let bodies = |depth: usize| format!("{}Name == web{}", "any None as x { ".repeat(depth), " }".repeat(depth));
-    assert_eq!(holds(&bodies(MAX_DEPTH)), Ok(false));
-    assert!(holds(&bodies(MAX_DEPTH + 1)).unwrap_err().message.contains("nested deeper than 32 levels"));
+    assert_eq!(evaluate(&bodies(MAX_DEPTH)), Ok(false));
+    assert!(evaluate(&bodies(MAX_DEPTH + 1)).unwrap_err().message.contains("nested deeper than 32 levels"));
     // Repeated `not` does not count as nesting.
-    assert_eq!(holds(&format!("{}Name == x", "not ".repeat(501))), Ok(true));
+    assert_eq!(evaluate(&format!("{}Name == x", "not ".repeat(501))), Ok(true));
 }
 
 #[test]
 fn the_number_of_comparisons_is_bounded() {
     let terms = |n: usize| vec!["Name == web"; n].join(" and ");
-    assert_eq!(holds(&terms(MAX_TERMS)), Ok(true));
-    assert!(holds(&terms(MAX_TERMS + 1)).unwrap_err().message.contains("more than 128 comparisons"));
+    assert_eq!(evaluate(&terms(MAX_TERMS)), Ok(true));
+    assert!(evaluate(&terms(MAX_TERMS + 1)).unwrap_err().message.contains("more than 128 comparisons"));
 }
 
 #[test]
 fn patterns_are_bounded_in_number_and_size() {
     let patterns = |n: usize| vec!["Name matches w"; n].join(" and ");
-    assert_eq!(holds(&patterns(MAX_PATTERNS)), Ok(true));
-    assert!(holds(&patterns(MAX_PATTERNS + 1)).unwrap_err().message.contains("more than 16 patterns"));
+    assert_eq!(evaluate(&patterns(MAX_PATTERNS)), Ok(true));
+    assert!(evaluate(&patterns(MAX_PATTERNS + 1)).unwrap_err().message.contains("more than 16 patterns"));
     // The largest pattern that fits, and the next size.
-    let sized = |n: usize| holds(&format!("Name matches `(?:[01]*1){{{n}}}`"));
-    let most = (1..1000).take_while(|n| sized(*n).is_ok()).count();
-    assert!((150..500).contains(&most), "{most}");
-    let error = sized(most + 1).unwrap_err();
+    let sized = |n: usize| evaluate(&format!("Name matches `(?:[01]*1){{{n}}}`"));
+    let max = (1..1000).take_while(|n| sized(*n).is_ok()).count();
+    assert!((150..500).contains(&max), "{max}");
+    let error = sized(max + 1).unwrap_err();
     assert_eq!(error.message, format!("the pattern needs more than {MAX_PATTERN_BYTES} bytes"));
 }
 
@@ -350,17 +350,17 @@ fn select(text: &str, rows: &[Value]) -> Vec<Value> {
 
 proptest! {
     #[test]
-    fn any_text_is_read_or_refused(text in "\\PC{0,60}") {
-        let _ = holds(&text);
+    fn arbitrary_text_never_panics(text in "\\PC{0,60}") {
+        let _ = evaluate(&text);
     }
 
     #[test]
-    fn any_row_of_tokens_is_read_or_refused(tokens in prop::collection::vec(prop::sample::select(vec![
+    fn arbitrary_tokens_never_panic(tokens in prop::collection::vec(prop::sample::select(vec![
         "Name", "Meta", "TaskGroups", "any", "all", "as", "g", "{", "}", "(", ")", "[", "]", ",", "==", "!=", "<", "in", "is", "not",
         "empty", "contains", "matches", "and", "or", "\"/Meta/a\"", "`x`", "1", ".a", "_",
     ]), 0..14)) {
         let text = tokens.join(" ");
-        if let Err(error) = holds(&text) {
+        if let Err(error) = evaluate(&text) {
             prop_assert!(error.position >= 1 && error.position <= text.chars().count() + 1);
             let _ = error.to_string();
         }
@@ -374,7 +374,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_not_any_is_all_not(c in "[abc]", rows in prop::collection::vec(row(), 1..5)) {
+    fn not_any_equals_all_not(c in "[abc]", rows in prop::collection::vec(row(), 1..5)) {
         let both = |l: &str, r: &str| (select(l, &rows), select(r, &rows));
         let (any, all) = both(&format!("not any L as l {{ l == {c} }}"), &format!("all L as l {{ l != {c} }}"));
         prop_assert_eq!(any, all);
@@ -385,7 +385,7 @@ proptest! {
     }
 
     #[test]
-    fn a_filter_and_its_negation_part_the_list(a in expression(), rows in prop::collection::vec(row(), 1..6)) {
+    fn filter_and_negation_partition_the_list(a in expression(), rows in prop::collection::vec(row(), 1..6)) {
         prop_assert_eq!(select(&a, &rows).len() + select(&format!("not {a}"), &rows).len(), rows.len());
     }
 }

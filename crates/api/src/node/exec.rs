@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_those_of_other_clients() {
+    fn frames_match_nomad_format() {
         let json = |value: &ExecOutput| serde_json::to_string(value).unwrap();
         assert_eq!(serde_json::to_string(&ExecInput::stdin("hi")).unwrap(), r#"{"stdin":{"data":"aGk="}}"#);
         assert_eq!(serde_json::to_string(&ExecInput::end()).unwrap(), r#"{"stdin":{"close":true}}"#);

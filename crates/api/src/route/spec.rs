@@ -41,9 +41,11 @@ impl std::fmt::Display for Permission {
         match self {
             Self::Public => f.write_str("none"),
             Self::Handler => f.write_str("see description"),
-            Self::Namespace(wanted) | Self::Alloc(wanted) | Self::Eval(wanted) | Self::Deployment(wanted) => write!(f, "`{wanted}`"),
+            Self::Namespace(capability) | Self::Alloc(capability) | Self::Eval(capability) | Self::Deployment(capability) => {
+                write!(f, "`{capability}`")
+            }
             Self::Area(area, level) => f.write_str(&format!("`{area:?}:{level}`").to_lowercase()),
-            Self::Variable(wanted) => write!(f, "variable `{wanted}`"),
+            Self::Variable(capability) => write!(f, "variable `{capability}`"),
             Self::LocalOrMember => f.write_str("loopback or cluster member"),
             Self::Management => f.write_str("management token"),
         }

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_variable_holds_is_not_printed() {
+    fn debug_omits_variable_items() {
         let items = [("password".to_owned(), "hunter2".to_owned())].into();
         let value = Value { variable: Some(VariableValue { items, ..VariableValue::default() }), ..Value::default() };
         let printed = format!("{value:?} {:?}", value.variable);

@@ -23,7 +23,7 @@ pub(super) fn respond(status: u16, body: &str) -> Value {
     json!({ "handler": "static_response", "status_code": status, "body": body })
 }
 
-pub(super) fn moved(status: i64, location: &str) -> Value {
+pub(super) fn redirect_response(status: i64, location: &str) -> Value {
     json!({ "handler": "static_response", "status_code": status, "headers": { "Location": [location] } })
 }
 
@@ -31,11 +31,11 @@ fn strip(prefix: &str) -> Value {
     json!({ "handler": "rewrite", "strip_path_prefix": literal(prefix) })
 }
 
-pub(super) fn of(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
+pub(super) fn build(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
     let ((host, path), settings) = (key, &route.settings);
     let mut steps = Vec::new();
     // Caddy matches the cleaned path but forwards the raw one, in which a service could see the prefix of another route.
-    if inputs.routes.range((host.clone(), String::new())..).take_while(|((own, _), _)| own == host).any(|((_, path), _)| path != ROOT) {
+    if inputs.routes.range((host.clone(), String::new())..).take_while(|((other, _), _)| other == host).any(|((_, path), _)| path != ROOT) {
         let dots = json!({ "vars_regexp": { "{http.request.uri.path}": { "pattern": DOT_SEGMENT } } });
         steps.push(json!({ "match": [dots], "handle": [respond(400, "the path has a . or .. segment\n")] }));
     }
@@ -49,15 +49,15 @@ pub(super) fn of(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
         set(&mut changes, "deferred", json!(true));
         steps.push(json!({ "handle": [{ "handler": "headers", "response": changes }] }));
     }
-    steps.extend(settings.redirects.iter().filter(|one| one.host.is_empty() || one.host == *host).flat_map(redirect));
-    let login = (!settings.basic_auth.is_empty()).then(|| basic_auth(host, &settings.basic_auth));
+    steps.extend(settings.redirects.iter().filter(|rule| rule.host.is_empty() || rule.host == *host).flat_map(redirect));
+    let auth = (!settings.basic_auth.is_empty()).then(|| basic_auth(host, &settings.basic_auth));
     let rewrite = (settings.strip_path && path != ROOT).then(|| strip(path));
-    steps.push(json!({ "handle": login.into_iter().chain(rewrite).chain([proxy(key, route, inputs)]).collect::<Vec<_>>() }));
-    let mut requests = json!({ "host": [host] });
+    steps.push(json!({ "handle": auth.into_iter().chain(rewrite).chain([proxy(key, route, inputs)]).collect::<Vec<_>>() }));
+    let mut matcher = json!({ "host": [host] });
     if path != ROOT {
-        set(&mut requests, "path", json!(["", "/*", ";*"].map(|rest| literal(path) + rest)));
+        set(&mut matcher, "path", json!(["", "/*", ";*"].map(|rest| literal(path) + rest)));
     }
-    json!({ "match": [requests], "handle": [{ "handler": "subroute", "routes": steps }], "terminal": true })
+    json!({ "match": [matcher], "handle": [{ "handler": "subroute", "routes": steps }], "terminal": true })
 }
 
 fn header_changes(headers: &StringMap) -> Value {
@@ -71,8 +71,8 @@ fn header_changes(headers: &StringMap) -> Value {
 fn redirect(Redirect { host: _, path, exact, to, status }: &Redirect) -> impl Iterator<Item = Value> {
     let to = format!("{}{}", if to.starts_with('/') { "https://{http.request.hostport}" } else { "" }, literal(to));
     let below = format!("{}/", path.trim_end_matches('/'));
-    let same = moved(*status, &format!("{to}{{http.request.uri.prefixed_query}}"));
-    let rest = moved(*status, &format!("{}/{{http.request.uri}}", to.trim_end_matches('/')));
+    let same = redirect_response(*status, &format!("{to}{{http.request.uri.prefixed_query}}"));
+    let rest = redirect_response(*status, &format!("{}/{{http.request.uri}}", to.trim_end_matches('/')));
     let same = json!({ "match": [{ "path": [literal(path), literal(&below)] }], "handle": [same] });
     let rest = json!({ "match": [{ "path": [format!("{}*", literal(&below))] }], "handle": [strip(&below), rest] });
     [same].into_iter().chain((!exact).then_some(rest))

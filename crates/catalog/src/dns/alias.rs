@@ -26,10 +26,10 @@ impl Alias {
     }
 
     /// Builds the final response from the response to [`Self::query`], if there was one.
-    pub fn complete(&self, of_target: Option<&[u8]>) -> Option<Vec<u8>> {
+    pub fn complete(&self, target_response: Option<&[u8]>) -> Option<Vec<u8>> {
         let mut response = Message::from_vec(&self.response).ok()?;
-        let of_target = of_target.and_then(|packet| Message::from_vec(packet).ok());
-        match of_target.filter(|found| matches!(found.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain)) {
+        let target_response = target_response.and_then(|packet| Message::from_vec(packet).ok());
+        match target_response.filter(|found| matches!(found.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain)) {
             Some(found) => {
                 response.metadata.response_code = found.metadata.response_code;
                 response.metadata.truncation = found.metadata.truncation;

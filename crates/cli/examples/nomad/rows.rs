@@ -65,13 +65,13 @@ impl Run {
     /// Repeats a request, then records and returns its mean latency.
     async fn time(&mut self, label: &str, method: &str, path: &str, body: fn(u64) -> Value) -> f64 {
         self.api.call(method, path, body(0)).await;
-        let (began, mut requests) = (Instant::now(), 0.0);
-        while began.elapsed() < self.seconds(3) {
+        let (start, mut requests) = (Instant::now(), 0.0);
+        while start.elapsed() < self.seconds(3) {
             self.writes += 1;
             self.api.call(method, path, body(self.writes)).await;
             requests += 1.0;
         }
-        let mean = milliseconds(began.elapsed()) / requests;
+        let mean = milliseconds(start.elapsed()) / requests;
         self.record(format!("{label} (ms)"), mean);
         mean
     }
@@ -155,7 +155,7 @@ impl Run {
         parent["Job"]["ParameterizedJob"] = json!({ "Payload": "optional" });
         parent["Job"]["Datacenters"] = json!(["elsewhere"]);
         self.api.call("PUT", "/v1/jobs", parent).await;
-        let (before, each, began) = (self.subject.memory(), self.count(5000 / DISPATCH_CLIENTS), Instant::now());
+        let (before, each, start) = (self.subject.memory(), self.count(5000 / DISPATCH_CLIENTS), Instant::now());
         let client = async |_| {
             let mut api = Api::new();
             for _ in 0..each {
@@ -164,7 +164,7 @@ impl Run {
         };
         for count in [each * DISPATCH_CLIENTS, 2 * each * DISPATCH_CLIENTS] {
             futures::future::join_all((0..DISPATCH_CLIENTS).map(client)).await;
-            self.record(format!("accept {count} dispatches, {DISPATCH_CLIENTS} clients (s)"), began.elapsed().as_secs_f64());
+            self.record(format!("accept {count} dispatches, {DISPATCH_CLIENTS} clients (s)"), start.elapsed().as_secs_f64());
             self.record_growth("  memory per dispatch", before, count);
         }
     }

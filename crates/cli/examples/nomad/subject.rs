@@ -36,8 +36,9 @@ impl Subject {
         let args = ["CHECKPOINT_DISABLE=1", program.to_str().unwrap(), "agent", "-log-level", "error", "-config", file.to_str().unwrap()];
         let subject = Self { process: Process::start("env", args.map(str::to_owned).into()), dir, program: program.to_owned() };
         until("the node to be ready", async || {
-            let answer = Api::new().0.send("GET", "/v1/nodes", "application/json", Vec::new()).await;
-            answer.is_some_and(|answer| serde_json::from_slice::<Value>(&answer.body).is_ok_and(|nodes| nodes[0]["Status"] == "ready"))
+            let response = Api::new().0.send("GET", "/v1/nodes", "application/json", Vec::new()).await;
+            response
+                .is_some_and(|response| serde_json::from_slice::<Value>(&response.body).is_ok_and(|nodes| nodes[0]["Status"] == "ready"))
         })
         .await;
         subject
@@ -117,10 +118,10 @@ impl Api {
     /// Panics unless the request succeeds.
     pub(crate) async fn call(&mut self, method: &str, path: &str, body: Value) -> Bytes {
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-        let answer = tokio::time::timeout(DEADLINE, self.0.send(method, path, "application/json", body)).await.ok().flatten();
-        let answer = answer.unwrap_or_else(|| panic!("{method} {path}: no response"));
-        assert!(answer.is_ok, "{method} {path}: {}", String::from_utf8_lossy(&answer.body));
-        answer.body
+        let response = tokio::time::timeout(DEADLINE, self.0.send(method, path, "application/json", body)).await.ok().flatten();
+        let response = response.unwrap_or_else(|| panic!("{method} {path}: no response"));
+        assert!(response.is_ok, "{method} {path}: {}", String::from_utf8_lossy(&response.body));
+        response.body
     }
 
     pub(crate) async fn json(&mut self, method: &str, path: &str, body: Value) -> Value {
@@ -142,9 +143,9 @@ pub(crate) async fn hold(paths: Vec<String>) -> JoinSet<()> {
 }
 
 pub(crate) async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
+    let start = Instant::now();
     while !is_done().await {
-        assert!(began.elapsed() < DEADLINE, "timed out waiting for {what}");
+        assert!(start.elapsed() < DEADLINE, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

@@ -22,17 +22,17 @@ fn peer(server: usize) -> String {
 /// Encodes a length-delimited protobuf field.
 fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
-    let mut left = bytes.len();
-    while left >= 0x80 {
-        out.push(u8::try_from(left & 0x7f).unwrap() | 0x80);
-        left >>= 7;
+    let mut remaining = bytes.len();
+    while remaining >= 0x80 {
+        out.push(u8::try_from(remaining & 0x7f).unwrap() | 0x80);
+        remaining >>= 7;
     }
-    out.push(u8::try_from(left).unwrap());
+    out.push(u8::try_from(remaining).unwrap());
     out.extend(bytes);
     out
 }
 
-fn ctl(args: &[&str]) -> Option<Vec<u8>> {
+fn etcdctl(args: &[&str]) -> Option<Vec<u8>> {
     let all: Vec<String> = (0..SERVERS).map(client).collect();
     let out = Command::new("etcdctl").env("ETCDCTL_API", "3").arg(format!("--endpoints={}", all.join(","))).args(args).output().unwrap();
     // With one endpoint down, etcdctl fails but still prints the other endpoints' responses.
@@ -41,17 +41,17 @@ fn ctl(args: &[&str]) -> Option<Vec<u8>> {
 
 /// Returns the index, member ID and current leader ID of each reachable server.
 fn status() -> Vec<(usize, u64, u64)> {
-    let Some(out) = ctl(&["endpoint", "status", "-w", "json"]) else { return Vec::new() };
+    let Some(out) = etcdctl(&["endpoint", "status", "-w", "json"]) else { return Vec::new() };
     let all: Vec<serde_json::Value> = serde_json::from_slice(&out).unwrap_or_default();
-    let one = |v: &serde_json::Value| {
+    let parse = |v: &serde_json::Value| {
         let server = (0..SERVERS).find(|n| v["Endpoint"] == client(*n))?;
         Some((server, v["Status"]["header"]["member_id"].as_u64()?, v["Status"]["leader"].as_u64()?))
     };
-    all.iter().filter_map(one).collect()
+    all.iter().filter_map(parse).collect()
 }
 
 impl Etcd {
-    pub(crate) async fn begin(dir: &Path) -> Self {
+    pub(crate) async fn bootstrap(dir: &Path) -> Self {
         let cluster: Vec<String> = (0..SERVERS).map(|n| format!("e{n}={}", peer(n))).collect();
         let start = |n: usize| {
             let url = format!("http://{}", client(n));
@@ -79,8 +79,8 @@ impl Etcd {
         let mut body = vec![0];
         body.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
         body.extend(message);
-        let answer = connection.send("POST", &format!("/etcdserverpb.KV/{method}"), "application/grpc", body).await;
-        answer.is_some_and(|a| a.is_ok)
+        let response = connection.send("POST", &format!("/etcdserverpb.KV/{method}"), "application/grpc", body).await;
+        response.is_some_and(|a| a.is_ok)
     }
 }
 
@@ -106,16 +106,16 @@ impl Cluster for Etcd {
         .boxed()
     }
     fn transfer(&self, to: usize) -> BoxFuture<'_, ()> {
-        let hand_over = move || {
+        let move_leader = move || {
             let id = status().into_iter().find(|(server, ..)| *server == to).unwrap().1;
-            ctl(&["move-leader", &format!("{id:x}")]);
+            etcdctl(&["move-leader", &format!("{id:x}")]);
         };
-        async move { tokio::task::spawn_blocking(hand_over).await.unwrap() }.boxed()
+        async move { tokio::task::spawn_blocking(move_leader).await.unwrap() }.boxed()
     }
     fn kill(&self, server: usize) {
         self.servers[server].kill();
     }
     fn start(&self, server: usize) {
-        self.servers[server].again();
+        self.servers[server].spawn();
     }
 }

@@ -16,38 +16,38 @@ pub(crate) const VALUE_BYTES: usize = 256;
 
 /// The kind of object that is written and read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Things {
+pub(crate) enum Workload {
     Variables,
     Jobs,
 }
 
 pub(crate) struct Floe {
-    things: Things,
+    workload: Workload,
     servers: Vec<Process>,
     /// Counter that makes every write differ from the previous one.
-    edition: AtomicU64,
+    revision: AtomicU64,
 }
 
 fn client(server: usize) -> Connection {
-    Connection::new(format!("127.0.0.1:{}", http(server)), Protocol::Http1)
+    Connection::new(format!("127.0.0.1:{}", http_port(server)), Protocol::Http1)
 }
 
-fn http(server: usize) -> u16 {
+fn http_port(server: usize) -> u16 {
     u16::try_from(4646 + 10 * server).unwrap()
 }
 
-async fn ask(server: usize, method: &str, path: &str, body: &Value) -> Option<Value> {
-    let answer = client(server).send(method, path, "application/json", body.to_string().into_bytes()).await?;
-    answer.is_ok.then(|| serde_json::from_slice(&answer.body).unwrap_or_default())
+async fn request(server: usize, method: &str, path: &str, body: &Value) -> Option<Value> {
+    let response = client(server).send(method, path, "application/json", body.to_string().into_bytes()).await?;
+    response.is_ok.then(|| serde_json::from_slice(&response.body).unwrap_or_default())
 }
 
 async fn members(server: usize) -> Option<Vec<Value>> {
-    let all = ask(server, "GET", "/v1/operator/raft/configuration?stale", &Value::Null).await?;
+    let all = request(server, "GET", "/v1/operator/raft/configuration?stale", &Value::Null).await?;
     all["Servers"].as_array().cloned()
 }
 
 impl Floe {
-    pub(crate) async fn begin(dir: &Path, things: Things) -> Self {
+    pub(crate) async fn bootstrap(dir: &Path, workload: Workload) -> Self {
         let kek = dir.join("kek");
         fs::write(&kek, (0..32).collect::<Vec<u8>>()).unwrap();
         fs::set_permissions(&kek, fs::Permissions::from_mode(0o600)).unwrap();
@@ -56,24 +56,24 @@ impl Floe {
             let mut config = json!({
                 "name": format!("s{n}"),
                 "data_dir": dir.join(format!("s{n}")),
-                "ports": { "http": http(n), "rpc": http(n) + 1 },
+                "ports": { "http": http_port(n), "rpc": http_port(n) + 1 },
                 "server": { "enabled": true },
                 "keyring": { "file": { "path": kek } },
                 "autopilot": { "server_stabilization_time": "1s" },
             });
             if n > 0 {
-                let token = ask(0, "PUT", "/v1/operator/join-token", &json!({ "Role": "server" })).await.unwrap();
+                let token = request(0, "PUT", "/v1/operator/join-token", &json!({ "Role": "server" })).await.unwrap();
                 let path = dir.join(format!("s{n}.token"));
                 fs::write(&path, token["Token"].as_str().unwrap()).unwrap();
                 config["join_token_file"] = json!(path);
-                config["server"]["retry_join"] = json!([format!("127.0.0.1:{}", http(0) + 1)]);
+                config["server"]["retry_join"] = json!([format!("127.0.0.1:{}", http_port(0) + 1)]);
             }
             let path = dir.join(format!("s{n}.json"));
             fs::write(&path, config.to_string()).unwrap();
             let program = namespace::floe();
             let args = ["agent", "-config", path.to_str().unwrap()].map(str::to_owned).to_vec();
             servers.push(Process::start(program.to_str().unwrap(), args));
-            while ask(n, "GET", "/v1/status/leader", &Value::Null).await.is_none_or(|leader| leader == "") {
+            while request(n, "GET", "/v1/status/leader", &Value::Null).await.is_none_or(|leader| leader == "") {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
@@ -81,13 +81,14 @@ impl Floe {
         while members(0).await.is_none_or(|all| all.iter().filter(is_voter).count() < SERVERS) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        let opens = |keys: Value| keys.as_array().is_some_and(|keys| keys.iter().any(|k| k["State"] == "active" && k["Closed"] == ""));
+        let has_usable_key =
+            |keys: Value| keys.as_array().is_some_and(|keys| keys.iter().any(|k| k["State"] == "active" && k["Closed"] == ""));
         for n in 0..SERVERS {
-            while !ask(n, "GET", "/v1/operator/keyring/keys", &Value::Null).await.is_some_and(opens) {
+            while !request(n, "GET", "/v1/operator/keyring/keys", &Value::Null).await.is_some_and(has_usable_key) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
-        Self { things, servers, edition: AtomicU64::new(0) }
+        Self { workload, servers, revision: AtomicU64::new(0) }
     }
 }
 
@@ -99,9 +100,9 @@ impl Cluster for Floe {
         client(server)
     }
     fn write<'a>(&'a self, connection: &'a mut Connection, key: u64) -> BoxFuture<'a, bool> {
-        let edition = self.edition.fetch_add(1, Ordering::Relaxed);
-        if self.things == Things::Variables {
-            let items = json!({ "Items": { "value": format!("{edition:0VALUE_BYTES$}") } });
+        let revision = self.revision.fetch_add(1, Ordering::Relaxed);
+        if self.workload == Workload::Variables {
+            let items = json!({ "Items": { "value": format!("{revision:0VALUE_BYTES$}") } });
             return async move {
                 let (path, body) = (format!("/v1/var/k{key}"), items.to_string().into_bytes());
                 connection.send("PUT", &path, "application/json", body).await.is_some_and(|a| a.is_ok)
@@ -110,7 +111,7 @@ impl Cluster for Floe {
         }
         let task = json!({ "Name": "t", "Driver": "exec", "Config": { "command": "/bin/true" } });
         let group = json!({ "Name": "g", "Count": 0, "Tasks": [task] });
-        let job = json!({ "ID": format!("k{key}"), "Type": "service", "Meta": { "edition": edition.to_string() }, "TaskGroups": [group] });
+        let job = json!({ "ID": format!("k{key}"), "Type": "service", "Meta": { "edition": revision.to_string() }, "TaskGroups": [group] });
         async move {
             let body = json!({ "Job": job }).to_string().into_bytes();
             connection.send("PUT", "/v1/jobs", "application/json", body).await.is_some_and(|a| a.is_ok)
@@ -118,7 +119,7 @@ impl Cluster for Floe {
         .boxed()
     }
     fn read<'a>(&'a self, connection: &'a mut Connection, key: u64) -> BoxFuture<'a, bool> {
-        let kind = if self.things == Things::Variables { "var" } else { "job" };
+        let kind = if self.workload == Workload::Variables { "var" } else { "job" };
         async move { connection.send("GET", &format!("/v1/{kind}/k{key}"), "application/json", Vec::new()).await.is_some_and(|a| a.is_ok) }
             .boxed()
     }
@@ -140,7 +141,7 @@ impl Cluster for Floe {
             let all = members(to).await.unwrap();
             let target = all.iter().find(|m| m["Node"] == format!("s{to}")).unwrap();
             let path = format!("/v1/operator/raft/transfer-leadership?id={}", target["ID"].as_str().unwrap());
-            ask(to, "PUT", &path, &Value::Null).await.unwrap();
+            request(to, "PUT", &path, &Value::Null).await.unwrap();
         }
         .boxed()
     }
@@ -148,6 +149,6 @@ impl Cluster for Floe {
         self.servers[server].kill();
     }
     fn start(&self, server: usize) {
-        self.servers[server].again();
+        self.servers[server].spawn();
     }
 }

@@ -22,11 +22,11 @@ pub(crate) struct Agent {
 impl Agent {
     /// Starts a combined server and client.
     pub(crate) fn start() -> Self {
-        Self::with(namespace::floe(), json!({ "server": { "enabled": true }, "client": client() }))
+        Self::with_config(namespace::floe(), json!({ "server": { "enabled": true }, "client": client() }))
     }
 
     /// Starts the binary `program` with the given configuration.
-    pub(crate) fn with(program: PathBuf, mut settings: Value) -> Self {
+    pub(crate) fn with_config(program: PathBuf, mut settings: Value) -> Self {
         let dir = tempfile::tempdir().unwrap();
         settings["data_dir"] = json!(dir.path().join("data"));
         fs::write(dir.path().join("agent.json"), settings.to_string()).unwrap();
@@ -39,24 +39,24 @@ impl Agent {
     }
 
     /// Kills the agent with SIGKILL and starts a new one on the same data directory.
-    #[allow(dead_code, reason = "not every bench kills it")]
-    pub(crate) fn replace(&mut self) {
+    #[allow(dead_code, reason = "not every benchmark kills the agent")]
+    pub(crate) fn kill_and_restart(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         self.child = Self::spawn(&self.program, &self.dir);
     }
 
     /// Waits until the agent's server and client, whichever are enabled, are healthy.
-    pub(crate) async fn ready(&self, client: &ApiClient) {
-        let began = Instant::now();
+    pub(crate) async fn wait_ready(&self, client: &ApiClient) {
+        let start = Instant::now();
         while !client.agent_health().await.is_ok_and(|h| [h.server, h.client].iter().flatten().all(|part| part.ok)) {
-            assert!(began.elapsed() < Duration::from_secs(30), "the agent did not get ready");
+            assert!(start.elapsed() < Duration::from_secs(30), "the agent did not become ready");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
     /// Stops the agent with SIGTERM and waits for it to exit.
-    pub(crate) fn end(mut self) {
+    pub(crate) fn terminate(mut self) {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.child.id().cast_signed()), nix::sys::signal::Signal::SIGTERM).unwrap();
         self.child.wait().unwrap();
     }

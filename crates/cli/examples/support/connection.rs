@@ -32,7 +32,7 @@ pub(crate) struct Connection {
 }
 
 /// A fully read response.
-pub(crate) struct Answer {
+pub(crate) struct Reply {
     /// Whether the request succeeded, by HTTP status and, if present, the `grpc-status` header or trailer.
     pub(crate) is_ok: bool,
     pub(crate) body: Bytes,
@@ -81,7 +81,7 @@ impl Connection {
     }
 
     /// Sends a request. Returns `None` if the connection broke or could not be established.
-    pub(crate) async fn send(&mut self, method: &str, path: &str, content: &str, body: Vec<u8>) -> Option<Answer> {
+    pub(crate) async fn send(&mut self, method: &str, path: &str, content_type: &str, body: Vec<u8>) -> Option<Reply> {
         // Take the sender out, so that a request cancelled mid-response does not leave an unusable connection behind.
         let mut sender = match self.sender.take().filter(|sender| !sender.is_closed()) {
             Some(sender) => sender,
@@ -92,7 +92,7 @@ impl Connection {
                 sender
             }
         };
-        let request = Request::builder().method(method).header("content-type", content);
+        let request = Request::builder().method(method).header("content-type", content_type);
         let request = match &self.token {
             Some(token) => request.header("x-nomad-token", token),
             None => request,
@@ -102,17 +102,17 @@ impl Connection {
             Protocol::Http2 => request.uri(format!("http://{}{path}", self.address)).header("te", "trailers"),
         };
         let response = sender.send(request.body(Full::new(body.into())).ok()?).await.ok()?;
-        let answer = Self::read(response).await?;
+        let reply = Self::read(response).await?;
         self.sender = Some(sender);
-        Some(answer)
+        Some(reply)
     }
 
-    async fn read(response: Response<Incoming>) -> Option<Answer> {
-        let is_found = response.status() == hyper::StatusCode::OK;
+    async fn read(response: Response<Incoming>) -> Option<Reply> {
+        let is_http_ok = response.status() == hyper::StatusCode::OK;
         let text = |v: &hyper::header::HeaderValue| v.to_str().ok().map(str::to_owned);
-        let head = response.headers().get("grpc-status").and_then(text);
+        let header_status = response.headers().get("grpc-status").and_then(text);
         let body = response.into_body().collect().await.ok()?;
-        let grpc = body.trailers().and_then(|t| t.get("grpc-status")).and_then(text).or(head);
-        Some(Answer { is_ok: is_found && grpc.is_none_or(|status| status == "0"), body: body.to_bytes() })
+        let grpc = body.trailers().and_then(|t| t.get("grpc-status")).and_then(text).or(header_status);
+        Some(Reply { is_ok: is_http_ok && grpc.is_none_or(|status| status == "0"), body: body.to_bytes() })
     }
 }

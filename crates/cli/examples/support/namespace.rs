@@ -21,5 +21,5 @@ pub(crate) fn enter(args: &[String]) {
 /// Path of the built floe binary, in the parent of this example's directory.
 pub(crate) fn floe() -> PathBuf {
     let exe = std::env::current_exe().expect("this program has a path");
-    exe.ancestors().nth(2).expect("an example lies in target/PROFILE/examples").join("floe")
+    exe.ancestors().nth(2).expect("examples are in target/PROFILE/examples").join("floe")
 }

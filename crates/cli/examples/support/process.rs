@@ -15,11 +15,11 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn start(program: impl Into<String>, args: Vec<String>) -> Self {
         let process = Self { program: program.into(), args, child: Mutex::default() };
-        process.again();
+        process.spawn();
         process
     }
 
-    pub(crate) fn again(&self) {
+    pub(crate) fn spawn(&self) {
         let child = Command::new(&self.program).args(&self.args).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         *self.child.lock().unwrap() = Some(child.expect("the program is installed"));
     }

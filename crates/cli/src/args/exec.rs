@@ -4,7 +4,7 @@ use clap::Args;
 
 /// How a command is talked with.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct TalkArgs {
+pub(crate) struct SessionArgs {
     /// Forward standard input
     #[arg(short = 'i', num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) stdin: bool,
@@ -12,14 +12,14 @@ pub(crate) struct TalkArgs {
     #[arg(short = 't', num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) tty: Option<bool>,
     /// Escape character: at the start of a line and followed by a dot, it closes the session; "none" disables it
-    #[arg(short = 'e', value_name = "CHARACTER", default_value = "~", value_parser = escape)]
+    #[arg(short = 'e', value_name = "CHARACTER", default_value = "~", value_parser = parse_escape)]
     pub(crate) escape: Escape,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct JobActionArgs {
     #[command(flatten)]
-    pub(crate) talk: TalkArgs,
+    pub(crate) talk: SessionArgs,
     /// Job ID or prefix
     #[arg(long, value_name = "JOB")]
     pub(crate) job: String,
@@ -39,7 +39,7 @@ pub(crate) struct JobActionArgs {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AllocExecArgs {
     #[command(flatten)]
-    pub(crate) talk: TalkArgs,
+    pub(crate) talk: SessionArgs,
     /// Task name; required if the group has several tasks
     #[arg(long, value_name = "NAME")]
     pub(crate) task: Option<String>,
@@ -57,10 +57,10 @@ pub(crate) struct AllocExecArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Escape(pub(crate) Option<u8>);
 
-fn escape(text: &str) -> Result<Escape, String> {
+fn parse_escape(text: &str) -> Result<Escape, String> {
     match text.as_bytes() {
         b"none" => Ok(Escape(None)),
-        [one] if one.is_ascii_graphic() => Ok(Escape(Some(*one))),
+        [byte] if byte.is_ascii_graphic() => Ok(Escape(Some(*byte))),
         _ => Err("give one character, or none".to_owned()),
     }
 }
@@ -70,9 +70,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_character_lets_go() {
-        assert_eq!(escape("~"), Ok(Escape(Some(b'~'))));
-        assert_eq!(escape("none"), Ok(Escape(None)));
-        assert!(escape("").is_err() && escape("ab").is_err() && escape("ü").is_err());
+    fn escape_is_one_character_or_none() {
+        assert_eq!(parse_escape("~"), Ok(Escape(Some(b'~'))));
+        assert_eq!(parse_escape("none"), Ok(Escape(None)));
+        assert!(parse_escape("").is_err() && parse_escape("ab").is_err() && parse_escape("ü").is_err());
     }
 }

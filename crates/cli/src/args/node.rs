@@ -6,7 +6,7 @@ use floe_model::Nanos;
 /// A node: the one of the agent that is asked, or another.
 #[derive(Clone, Debug, Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct WhichNode {
+pub(crate) struct NodeSelector {
     /// Node ID, ID prefix or name
     pub(crate) node: Option<String>,
     /// Use the node of the queried agent
@@ -18,7 +18,7 @@ pub(crate) struct WhichNode {
 #[command(group = clap::ArgGroup::new("what").args(["enable", "disable", "monitor"]).required(true))]
 pub(crate) struct NodeDrainArgs {
     #[command(flatten)]
-    pub(crate) which: WhichNode,
+    pub(crate) which: NodeSelector,
     /// Start a drain, or update the current one
     #[arg(long)]
     pub(crate) enable: bool,
@@ -61,7 +61,7 @@ pub(crate) struct NodeDrainArgs {
 #[command(group = clap::ArgGroup::new("what").args(["enable", "disable"]).required(true))]
 pub(crate) struct NodeEligibilityArgs {
     #[command(flatten)]
-    pub(crate) which: WhichNode,
+    pub(crate) which: NodeSelector,
     /// Mark the node eligible for new allocations
     #[arg(long)]
     pub(crate) enable: bool,

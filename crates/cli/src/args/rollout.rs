@@ -4,7 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use floe_model::Nanos;
 
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct Follow {
+pub(crate) struct FollowArgs {
     /// Return without monitoring the result
     #[arg(long)]
     pub(crate) detach: bool,
@@ -14,7 +14,7 @@ pub(crate) struct Follow {
 }
 
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct Show {
+pub(crate) struct OutputArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -28,7 +28,7 @@ pub(crate) struct DeploymentTarget {
     /// Deployment ID or prefix
     pub(crate) deployment: String,
     #[command(flatten)]
-    pub(crate) follow: Follow,
+    pub(crate) follow: FollowArgs,
 }
 
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ pub(crate) struct JobTarget {
     /// Job ID or prefix
     pub(crate) job: String,
     #[command(flatten)]
-    pub(crate) follow: Follow,
+    pub(crate) follow: FollowArgs,
 }
 
 #[derive(Debug, Args)]
@@ -47,7 +47,7 @@ pub(crate) struct JobListing {
     #[arg(long)]
     pub(crate) all: bool,
     #[command(flatten)]
-    pub(crate) show: Show,
+    pub(crate) show: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -58,7 +58,7 @@ pub(crate) enum DeploymentCommand {
         #[arg(long, value_name = "EXPRESSION")]
         filter: Option<String>,
         #[command(flatten)]
-        show: Show,
+        show: OutputArgs,
     },
     /// Show a deployment
     Status {
@@ -71,7 +71,7 @@ pub(crate) enum DeploymentCommand {
         #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = Nanos::parse)]
         wait: Nanos,
         #[command(flatten)]
-        show: Show,
+        show: OutputArgs,
     },
     /// Promote healthy canaries and continue the update
     Promote {
@@ -114,7 +114,7 @@ pub(crate) enum EvalCommand {
         #[arg(long, conflicts_with = "json")]
         monitor: bool,
         #[command(flatten)]
-        show: Show,
+        show: OutputArgs,
     },
     /// Delete evaluations without allocations. The eval broker must be paused
     Delete {
@@ -148,7 +148,7 @@ pub(crate) struct EvalListArgs {
     #[arg(long, value_name = "TOKEN")]
     pub(crate) page_token: Option<String>,
     #[command(flatten)]
-    pub(crate) show: Show,
+    pub(crate) show: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]

@@ -18,7 +18,7 @@ pub(crate) enum VarCommand {
         filter: Option<String>,
         /// Output format
         #[arg(long, value_name = "FORMAT", default_value = "table")]
-        out: ListForm,
+        out: ListFormat,
     },
     /// Write an example variable specification
     Init {
@@ -57,7 +57,7 @@ pub(crate) struct VarPutArgs {
     pub(crate) force: bool,
     /// Output format; the default is a table without the values
     #[arg(long, value_name = "FORMAT")]
-    pub(crate) out: Option<VarForm>,
+    pub(crate) out: Option<VarFormat>,
 }
 
 #[derive(Debug, Args)]
@@ -90,12 +90,12 @@ pub(crate) struct VarGetArgs {
     pub(crate) item: Option<String>,
     /// Output format
     #[arg(long, value_name = "FORMAT", default_value = "table")]
-    pub(crate) out: VarForm,
+    pub(crate) out: VarFormat,
 }
 
 /// How a variable is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum VarForm {
+pub(crate) enum VarFormat {
     Table,
     Json,
     None,
@@ -103,7 +103,7 @@ pub(crate) enum VarForm {
 
 /// How a list of variables is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ListForm {
+pub(crate) enum ListFormat {
     Table,
     /// Paths only
     Terse,

@@ -41,9 +41,9 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
             }
             let [job_id, group, task] = [job, group, task].map(|name| name.clone().unwrap_or_default());
             let job_acl = namespace.filter(|_| attaches).map(|namespace| JobAcl { namespace: namespace.to_owned(), job_id, group, task });
-            let attached = job_acl.as_ref().map(|acl| format!("It is attached to the tasks of {}.", selection(acl)));
+            let attached = job_acl.as_ref().map(|acl| format!("It is attached to the tasks of {}.", describe_scope(acl)));
             let job_acl = job_acl.map(serde_json::to_value).transpose()?;
-            let rules = read(file)?;
+            let rules = read_policy(file)?;
             let policy = AclPolicy { name: name.clone(), description: description.clone(), rules, job_acl, ..AclPolicy::default() };
             client.put::<()>(&path(name), &[], &policy).await?;
             output::line(format!("Successfully wrote {name:?} ACL policy!"));
@@ -56,9 +56,9 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
             if *json {
                 return output::json(&found);
             }
-            let head = ["Name", "Description"].map(output::bold).to_vec();
+            let header = ["Name", "Description"].map(output::bold).to_vec();
             let rows = found.into_iter().map(|p| vec![p.name, p.description]);
-            output::line(columns(&std::iter::once(head).chain(rows).collect::<Vec<_>>()));
+            output::line(columns(&std::iter::once(header).chain(rows).collect::<Vec<_>>()));
         }
         PolicyCommand::Info { name } => {
             let found: AclPolicy = client.get(&path(name), &[]).await?.value;
@@ -69,7 +69,7 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
             ]));
             if let Some(acl) = found.job_acl {
                 output::title("Attached to");
-                output::line(selection(&serde_json::from_value(acl)?));
+                output::line(describe_scope(&serde_json::from_value(acl)?));
             }
             output::title("Rules");
             output::line(found.rules.trim_end());
@@ -82,13 +82,13 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
     Ok(())
 }
 
-fn selection(acl: &JobAcl) -> String {
+fn describe_scope(acl: &JobAcl) -> String {
     let levels = [("namespace", &acl.namespace), ("job", &acl.job_id), ("group", &acl.group), ("task", &acl.task)];
     let named = levels.iter().filter(|(_, name)| !name.is_empty()).map(|(level, name)| format!("{level} {name:?}"));
     named.collect::<Vec<_>>().join(", ")
 }
 
-fn read(file: &Path) -> anyhow::Result<String> {
+fn read_policy(file: &Path) -> anyhow::Result<String> {
     if file == Path::new("-") {
         return crate::files::read_stdin(MAX_RULES_BYTES);
     }
@@ -98,10 +98,10 @@ fn read(file: &Path) -> anyhow::Result<String> {
 async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()> {
     let path = |accessor: &str| format!("/v1/acl/token/{}", escape(accessor));
     match command {
-        TokenCommand::Create(TokenCreateArgs { what, ttl, json }) => {
-            let wish = AclToken { expiration_ttl: ttl.unwrap_or_default(), ..changed(AclToken::default(), what) };
-            let token = client.put::<AclToken>("/v1/acl/token", &[], &wish).await?.value;
-            warn_of_missing_policies(client, &token).await;
+        TokenCommand::Create(TokenCreateArgs { what: fields, ttl, json }) => {
+            let request = AclToken { expiration_ttl: ttl.unwrap_or_default(), ..apply_flags(AclToken::default(), fields) };
+            let token = client.put::<AclToken>("/v1/acl/token", &[], &request).await?.value;
+            warn_missing_policies(client, &token).await;
             show_new(&token, *json)
         }
         TokenCommand::List { json } => {
@@ -112,10 +112,10 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
         TokenCommand::Own { json } => {
             show(&AclToken { secret_id: String::new(), ..client.get("/v1/acl/token/self", &[]).await?.value }, *json)
         }
-        TokenCommand::Update { accessor, what } => {
-            let known: AclToken = client.get(&path(accessor), &[]).await?.value;
-            let token = client.put::<AclToken>(&path(accessor), &[], &changed(known, what)).await?.value;
-            warn_of_missing_policies(client, &token).await;
+        TokenCommand::Update { accessor, what: fields } => {
+            let existing: AclToken = client.get(&path(accessor), &[]).await?.value;
+            let token = client.put::<AclToken>(&path(accessor), &[], &apply_flags(existing, fields)).await?.value;
+            warn_missing_policies(client, &token).await;
             show(&token, false)
         }
         TokenCommand::Delete { accessor } => {
@@ -127,32 +127,32 @@ async fn token(client: &ApiClient, command: &TokenCommand) -> anyhow::Result<()>
 }
 
 /// Applies the given flags to a token. Changing its type to management clears its policies.
-fn changed(known: AclToken, what: &TokenArgs) -> AclToken {
-    let kind = what.kind.unwrap_or(known.kind);
-    let given = if what.policies.is_empty() { known.policies.clone() } else { what.policies.clone() };
-    let policies = if kind == TokenKind::Management && what.policies.is_empty() { Vec::new() } else { given };
-    let by_name = what.role_names.iter().map(|name| serde_json::json!({"Name": name}));
-    let given: Vec<_> = by_name.chain(what.role_ids.iter().map(|id| serde_json::json!({"ID": id}))).collect();
-    let roles = if given.is_empty() && kind != TokenKind::Management { known.roles.clone() } else { given };
+fn apply_flags(existing: AclToken, fields: &TokenArgs) -> AclToken {
+    let kind = fields.kind.unwrap_or(existing.kind);
+    let given = if fields.policies.is_empty() { existing.policies.clone() } else { fields.policies.clone() };
+    let policies = if kind == TokenKind::Management && fields.policies.is_empty() { Vec::new() } else { given };
+    let by_name = fields.role_names.iter().map(|name| serde_json::json!({"Name": name}));
+    let given: Vec<_> = by_name.chain(fields.role_ids.iter().map(|id| serde_json::json!({"ID": id}))).collect();
+    let roles = if given.is_empty() && kind != TokenKind::Management { existing.roles.clone() } else { given };
     AclToken {
-        name: what.name.clone().unwrap_or_else(|| known.name.clone()),
+        name: fields.name.clone().unwrap_or_else(|| existing.name.clone()),
         kind,
         policies,
         roles,
-        global: what.global || known.global,
-        ..known
+        global: fields.global || existing.global,
+        ..existing
     }
 }
 
 fn list(found: &[AclToken]) -> anyhow::Result<()> {
-    let head = ["Name", "Type", "Policies", "Accessor ID", "Expires"].map(output::bold).to_vec();
-    let row = |t: &AclToken| vec![t.name.clone(), t.kind.to_string(), t.policies.join(","), t.accessor_id.clone(), end_of(t)];
-    output::line(columns(&std::iter::once(head).chain(found.iter().map(row)).collect::<Vec<_>>()));
+    let header = ["Name", "Type", "Policies", "Accessor ID", "Expires"].map(output::bold).to_vec();
+    let row = |t: &AclToken| vec![t.name.clone(), t.kind.to_string(), t.policies.join(","), t.accessor_id.clone(), format_expiry(t)];
+    output::line(columns(&std::iter::once(header).chain(found.iter().map(row)).collect::<Vec<_>>()));
     Ok(())
 }
 
-fn end_of(token: &AclToken) -> String {
-    token.expiration_time.map_or_else(|| "never".to_owned(), |end| output::moment(end.0))
+fn format_expiry(token: &AclToken) -> String {
+    token.expiration_time.map_or_else(|| "never".to_owned(), |expiry| output::timestamp(expiry.0))
 }
 
 pub(super) fn show_new(token: &AclToken, json: bool) -> anyhow::Result<()> {
@@ -173,12 +173,12 @@ fn show(token: &AclToken, json: bool) -> anyhow::Result<()> {
     rows.extend([("Name", token.name.clone()), ("Type", token.kind.to_string()), ("Policies", policies)]);
     let roles: Vec<_> = token.roles.iter().filter_map(|role| role.get("Name")?.as_str()).collect();
     rows.extend((!roles.is_empty()).then(|| ("Roles", roles.join(", "))));
-    rows.extend([("Create Time", output::moment(token.create_time.0)), ("Expiry Time", end_of(token))]);
+    rows.extend([("Create Time", output::timestamp(token.create_time.0)), ("Expiry Time", format_expiry(token))]);
     output::line(pairs(&rows));
     Ok(())
 }
 
-async fn warn_of_missing_policies(client: &ApiClient, token: &AclToken) {
+async fn warn_missing_policies(client: &ApiClient, token: &AclToken) {
     for name in &token.policies {
         if client.call(floe_api::route::endpoint::AclPolicy(name.clone()), &[], &()).await.is_err_and(|error| error.is_not_found()) {
             output::warning(&format!("there is no policy {name:?}; it grants nothing until you create it (floe acl policy apply)"));

@@ -15,12 +15,12 @@ use crate::{
 };
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, Rows, types::AllocationListStub};
-use floe_model::{Allocation, Nanos, TaskState, network::PortMapping, node::core_list, resources::AllocatedDeviceResource};
+use floe_model::{Allocation, Nanos, TaskState, network::PortMapping, node::format_core_list, resources::AllocatedDeviceResource};
 use futures::{StreamExt, TryStreamExt};
 use std::{io::Write, process::ExitCode};
 
 /// Error context for an interrupted log stream, which carries no reason of its own.
-const BROKEN_OFF: &str = "the logs broke off: the agent is unreachable, or the token was revoked";
+const LOGS_INTERRUPTED: &str = "the logs broke off: the agent is unreachable, or the token was revoked";
 /// Default number of lines for `-tail`.
 const TAIL_LINES: usize = 10;
 /// Assumed upper bound on the average line length, used to turn a line count into a byte offset from the end.
@@ -34,9 +34,9 @@ pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow
         output::json(&alloc)?;
         return Ok(ExitCode::SUCCESS);
     }
-    head(&alloc, args.verbose);
+    show_header(&alloc, args.verbose);
     ports(client, &alloc).await;
-    checks::summary(&alloc);
+    checks::show_summary(&alloc);
     if args.network {
         super::network_status::paths(&alloc, client.node(alloc.node_id.as_str()).await.ok().as_ref());
     }
@@ -44,10 +44,10 @@ pub(super) async fn status(client: &ApiClient, args: &AllocStatusArgs) -> anyhow
         show_task(&alloc, task, state, args.short);
     }
     if args.stats {
-        usage::of_alloc(client, &alloc).await?;
+        usage::show_alloc(client, &alloc).await?;
     }
     if args.verbose {
-        scores(&alloc);
+        show_scores(&alloc);
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -79,7 +79,7 @@ async fn list(client: &ApiClient, args: &AllocStatusArgs) -> anyhow::Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-fn head(alloc: &Allocation, verbose: bool) {
+fn show_header(alloc: &Allocation, verbose: bool) {
     let now = output::now_nanos();
     let mut rows = vec![
         ("ID", alloc.id.to_string()),
@@ -133,19 +133,19 @@ fn address(port: &PortMapping) -> String {
 }
 
 fn show_task(alloc: &Allocation, task: &str, state: &TaskState, short: bool) {
-    let held = alloc.allocated_resources.tasks.get(task).cloned().unwrap_or_default();
-    let word = if state.failed { "failed" } else { state.state.as_str() };
-    output::title(&format!("Task {task:?} is {}", output::status(word)));
+    let resources = alloc.allocated_resources.tasks.get(task).cloned().unwrap_or_default();
+    let status = if state.failed { "failed" } else { state.state.as_str() };
+    output::title(&format!("Task {task:?} is {}", output::status(status)));
     let mut rows = vec![
-        ("CPU", format!("{} MHz{}", held.cpu.cpu_shares, cores(&held.cpu.reserved_cores))),
-        ("Memory", format!("{} MiB", held.memory.memory_mb)),
-        ("Devices", devices(&held.devices)),
+        ("CPU", format!("{} MHz{}", resources.cpu.cpu_shares, cores(&resources.cpu.reserved_cores))),
+        ("Memory", format!("{} MiB", resources.memory.memory_mb)),
+        ("Devices", devices(&resources.devices)),
         ("Restarts", state.restarts.to_string()),
-        ("Started At", output::moment(state.started_at.0)),
+        ("Started At", output::timestamp(state.started_at.0)),
     ];
-    rows.retain(|(what, value)| *what != "Devices" || !value.is_empty());
+    rows.retain(|(label, value)| *label != "Devices" || !value.is_empty());
     if !state.finished_at.is_never() {
-        rows.push(("Finished At", output::moment(state.finished_at.0)));
+        rows.push(("Finished At", output::timestamp(state.finished_at.0)));
     }
     if let Some(reason) = state.reason() {
         rows.push(("Last Reason", reason));
@@ -156,7 +156,7 @@ fn show_task(alloc: &Allocation, task: &str, state: &TaskState, short: bool) {
     }
     output::line("\nRecent Events:");
     let mut events = vec![["Time", "Type", "Description"].map(output::bold).to_vec()];
-    events.extend(state.events.iter().rev().map(|e| vec![output::moment(e.time), e.event_type.clone(), e.display_message.clone()]));
+    events.extend(state.events.iter().rev().map(|e| vec![output::timestamp(e.time), e.event_type.clone(), e.display_message.clone()]));
     output::line(columns(&events));
 }
 
@@ -165,16 +165,16 @@ fn cores(reserved: &[u16]) -> String {
     match reserved {
         [] => String::new(),
         [core] => format!(", core {core}"),
-        cores => format!(", cores {}", core_list(cores)),
+        cores => format!(", cores {}", format_core_list(cores)),
     }
 }
 
-fn devices(held: &[AllocatedDeviceResource]) -> String {
-    let of = |d: &AllocatedDeviceResource| format!("{}/{}/{}: {}", d.vendor, d.device_type, d.name, d.device_ids.join(", "));
-    held.iter().map(of).collect::<Vec<_>>().join("; ")
+fn devices(resources: &[AllocatedDeviceResource]) -> String {
+    let describe = |d: &AllocatedDeviceResource| format!("{}/{}/{}: {}", d.vendor, d.device_type, d.name, d.device_ids.join(", "));
+    resources.iter().map(describe).collect::<Vec<_>>().join("; ")
 }
 
-fn scores(alloc: &Allocation) {
+fn show_scores(alloc: &Allocation) {
     output::title("Placement Metrics");
     let mut rows = vec![["Node", "Final Score", "Parts"].map(output::bold).to_vec()];
     for meta in &alloc.metrics.score_meta_data {
@@ -185,7 +185,7 @@ fn scores(alloc: &Allocation) {
 }
 
 pub(super) async fn logs(client: &ApiClient, args: &AllocLogsArgs) -> anyhow::Result<ExitCode> {
-    let alloc = if args.job { of_job(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
+    let alloc = if args.job { newest_alloc(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
     let task = match args.task.as_ref().or(args.task_flag.as_ref()) {
         Some(task) => task.clone(),
         None => only_task(client, &alloc).await?,
@@ -200,41 +200,44 @@ pub(super) async fn logs(client: &ApiClient, args: &AllocLogsArgs) -> anyhow::Re
             ("offset", tail.unwrap_or(0).to_string()),
         ]
     };
-    let pieces = client.logs(alloc.id.as_str(), &query(if args.stderr { "stderr" } else { "stdout" })).await?;
+    let chunks = client.logs(alloc.id.as_str(), &query(if args.stderr { "stderr" } else { "stdout" })).await?;
     if args.follow && !(args.stdout || args.stderr || args.tail) {
         let errors = client.logs(alloc.id.as_str(), &query("stderr")).await?;
         // A closed standard error does not end standard output.
-        let errors = errors.map_ok(|piece| drop(std::io::stderr().write_all(&piece)));
-        futures::stream::select(pieces.map_ok(|piece| output::raw(&piece)), errors).try_collect::<()>().await.context(BROKEN_OFF)?;
+        let errors = errors.map_ok(|chunk| drop(std::io::stderr().write_all(&chunk)));
+        futures::stream::select(chunks.map_ok(|chunk| output::raw(&chunk)), errors).try_collect::<()>().await.context(LOGS_INTERRUPTED)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut pieces = std::pin::pin!(pieces);
+    let mut chunks = std::pin::pin!(chunks);
     let mut lines = (args.tail && args.bytes.is_none()).then(|| args.lines.unwrap_or(TAIL_LINES));
-    while let Some(piece) = pieces.next().await {
-        let piece = piece.context(BROKEN_OFF)?;
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.context(LOGS_INTERRUPTED)?;
         match lines.take() {
-            Some(count) => output::raw(last_lines(&piece, count)),
-            None => output::raw(&piece),
+            Some(count) => output::raw(last_lines(&chunk, count)),
+            None => output::raw(&chunk),
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the last `count` lines of `chunk`.
-fn last_lines(piece: &[u8], count: usize) -> &[u8] {
-    let end = piece.strip_suffix(b"\n").unwrap_or(piece);
+fn last_lines(chunk: &[u8], count: usize) -> &[u8] {
+    let end = chunk.strip_suffix(b"\n").unwrap_or(chunk);
     let newlines = end.iter().enumerate().rev().filter(|(_, b)| **b == b'\n').map(|(i, _)| i);
     match newlines.take(count).nth(count.saturating_sub(1)) {
-        Some(at) if count > 0 => piece.get(at + 1..).unwrap_or(&[]),
-        _ => piece,
+        Some(index) if count > 0 => chunk.get(index + 1..).unwrap_or(&[]),
+        _ => chunk,
     }
 }
 
-async fn of_job(client: &ApiClient, prefix: &str) -> anyhow::Result<AllocationListStub> {
+async fn newest_alloc(client: &ApiClient, prefix: &str) -> anyhow::Result<AllocationListStub> {
     let job = resolve::job(client, prefix).await?;
     let allocs = client.job_allocations(&job, 0, Nanos::ZERO).await?.value;
-    let newest =
-        allocs.iter().filter(|a| monitor::runs(a)).max_by_key(|a| a.create_index).or_else(|| allocs.iter().max_by_key(|a| a.create_index));
+    let newest = allocs
+        .iter()
+        .filter(|a| monitor::is_running(a))
+        .max_by_key(|a| a.create_index)
+        .or_else(|| allocs.iter().max_by_key(|a| a.create_index));
     newest.cloned().with_context(|| format!("job {job:?} has no allocation"))
 }
 
@@ -244,8 +247,8 @@ async fn only_task(client: &ApiClient, alloc: &AllocationListStub) -> anyhow::Re
         full.job.as_deref().and_then(|j| j.group(&full.task_group)).context("the allocation's job no longer exists; specify the task")?;
     let names: Vec<&str> = group.tasks.iter().map(|t| t.name.as_str()).collect();
     match names.as_slice() {
-        [one] => Ok((*one).to_owned()),
-        many => bail!("allocation {} has several tasks; name one of: {}", output::id(alloc.id.as_str(), false), many.join(", ")),
+        [name] => Ok((*name).to_owned()),
+        all => bail!("allocation {} has several tasks; name one of: {}", output::id(alloc.id.as_str(), false), all.join(", ")),
     }
 }
 
@@ -261,8 +264,9 @@ pub(super) async fn stop(client: &ApiClient, args: &AllocStopArgs) -> anyhow::Re
     if args.detach {
         return Ok(ExitCode::SUCCESS);
     }
-    let came = monitor::Monitor::new(client, alloc.job_id.as_str(), args.verbose, &mut progress).follow(response.eval_id.as_str()).await?;
-    Ok(if came == monitor::Came::Up { ExitCode::SUCCESS } else { ExitCode::from(2) })
+    let outcome =
+        monitor::Monitor::new(client, alloc.job_id.as_str(), args.verbose, &mut progress).follow(response.eval_id.as_str()).await?;
+    Ok(if outcome == monitor::Outcome::Success { ExitCode::SUCCESS } else { ExitCode::from(2) })
 }
 
 pub(super) async fn restart(client: &ApiClient, args: &AllocRestartArgs) -> anyhow::Result<ExitCode> {
@@ -271,8 +275,8 @@ pub(super) async fn restart(client: &ApiClient, args: &AllocRestartArgs) -> anyh
     let task = args.task.as_ref().or(args.task_flag.as_ref());
     let request = floe_api::types::AllocRestartRequest { task_name: task.cloned().unwrap_or_default(), all_tasks };
     client.restart_tasks(alloc.id.as_str(), request).await?;
-    let whom = if all_tasks { "All tasks".to_owned() } else { whom(task) };
-    output::line(format!("{whom} of allocation {}: restart requested", output::id(alloc.id.as_str(), false)));
+    let subject = if all_tasks { "All tasks".to_owned() } else { subject(task) };
+    output::line(format!("{subject} of allocation {}: restart requested", output::id(alloc.id.as_str(), false)));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -280,11 +284,11 @@ pub(super) async fn signal(client: &ApiClient, args: &AllocSignalArgs) -> anyhow
     let alloc = resolve::alloc(client, &args.tasks.alloc).await?;
     let task = args.tasks.task.as_ref().or(args.tasks.task_flag.as_ref());
     client.signal_tasks(alloc.id.as_str(), task.map(String::as_str), &args.signal).await?;
-    output::line(format!("{} of allocation {}: sent {}", whom(task), output::id(alloc.id.as_str(), false), args.signal));
+    output::line(format!("{} of allocation {}: sent {}", subject(task), output::id(alloc.id.as_str(), false), args.signal));
     Ok(ExitCode::SUCCESS)
 }
 
-fn whom(task: Option<&String>) -> String {
+fn subject(task: Option<&String>) -> String {
     task.map_or_else(|| "All running tasks".to_owned(), |task| format!("Task {task:?}"))
 }
 
@@ -293,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_lines_are_the_last_lines() {
+    fn last_lines_returns_tail() {
         let text = b"one\ntwo\nthree\n";
         assert_eq!(last_lines(text, 1), b"three\n");
         assert_eq!(last_lines(text, 2), b"two\nthree\n");

@@ -27,14 +27,14 @@ fn list<T: Serialize + Default>(objects: &[T], json: bool, fields: fn(&T) -> Fie
     if json {
         return output::json(&objects);
     }
-    let head = fields(&T::default()).into_iter().map(|(heading, _)| output::bold(heading)).collect();
+    let header = fields(&T::default()).into_iter().map(|(heading, _)| output::bold(heading)).collect();
     let rows = objects.iter().map(|object| fields(object).into_iter().map(|(_, value)| value).collect());
-    output::line(columns(&std::iter::once(head).chain(rows).collect::<Vec<_>>()));
+    output::line(columns(&std::iter::once(header).chain(rows).collect::<Vec<_>>()));
     Ok(())
 }
 
 /// Resolves a flag value that is literal text, `@FILE`, or `-` for standard input.
-pub(super) fn text_of(argument: &str) -> anyhow::Result<String> {
+pub(super) fn read_argument(argument: &str) -> anyhow::Result<String> {
     match argument.strip_prefix('@') {
         Some(file) => crate::files::read_text(file.as_ref(), MAX_RULES_BYTES).with_context(|| format!("read {file}")),
         None if argument == "-" => crate::files::read_stdin(MAX_RULES_BYTES),
@@ -51,7 +51,7 @@ fn role_fields(role: &AclRole) -> Fields {
     vec![("ID", role.id.clone()), ("Name", role.name.clone()), ("Description", role.description.clone()), ("Policies", policies)]
 }
 
-fn changed_role(mut role: AclRole, flags: &RoleArgs) -> AclRole {
+fn apply_role_flags(mut role: AclRole, flags: &RoleArgs) -> AclRole {
     set(&mut role.name, flags.name.as_ref());
     set(&mut role.description, flags.description.as_ref());
     role.policies.retain(|link| !flags.policies.contains(&link.name));
@@ -72,12 +72,12 @@ async fn find_role(client: &ApiClient, role: &str, by_name: bool) -> anyhow::Res
 pub(super) async fn role(client: &ApiClient, command: &RoleCommand) -> anyhow::Result<()> {
     match command {
         RoleCommand::Create(flags) => {
-            let role = client.call(endpoint::CreateAclRole, &[], &changed_role(AclRole::default(), flags)).await?.value;
+            let role = client.call(endpoint::CreateAclRole, &[], &apply_role_flags(AclRole::default(), flags)).await?.value;
             show(&role, flags.output.json, role_fields)
         }
         RoleCommand::Update { role, no_merge, fields } => {
             let old = find_role(client, role, false).await?;
-            let role = changed_role(if *no_merge { AclRole { id: old.id, name: old.name, ..AclRole::default() } } else { old }, fields);
+            let role = apply_role_flags(if *no_merge { AclRole { id: old.id, name: old.name, ..AclRole::default() } } else { old }, fields);
             show(&client.call(endpoint::UpdateAclRole(role.id.clone()), &[], &role).await?.value, fields.output.json, role_fields)
         }
         RoleCommand::List(output) => list(&client.call(endpoint::AclRoles, &[], &()).await?.value, output.json, role_fields),
@@ -116,7 +116,7 @@ async fn write_method(client: &ApiClient, mut method: AuthMethod, flags: &Method
     method.max_token_ttl = flags.max_token_ttl.map_or(method.max_token_ttl, TextDuration);
     method.is_default = flags.default.unwrap_or(method.is_default);
     if let Some(config) = &flags.config {
-        let decoded = wire::from_slice(text_of(config)?.as_bytes()).context("read -config")?;
+        let decoded = wire::from_slice(read_argument(config)?.as_bytes()).context("read -config")?;
         if let Some(field) = decoded.unknown.first() {
             bail!("-config has an unknown field: {field}");
         }
@@ -130,7 +130,7 @@ async fn write_method(client: &ApiClient, mut method: AuthMethod, flags: &Method
 }
 
 pub(super) async fn method(client: &ApiClient, command: &MethodCommand) -> anyhow::Result<()> {
-    let read = async |name: &String| client.call(endpoint::ReadAuthMethod(name.clone()), &[], &()).await.map(|answer| answer.value);
+    let read = async |name: &String| client.call(endpoint::ReadAuthMethod(name.clone()), &[], &()).await.map(|response| response.value);
     match command {
         MethodCommand::Create { name, fields } => {
             write_method(client, AuthMethod { name: name.clone(), token_locality: "local".to_owned(), ..AuthMethod::default() }, fields)
@@ -177,7 +177,7 @@ async fn write_rule(client: &ApiClient, mut rule: BindingRule, flags: &RuleArgs)
 }
 
 pub(super) async fn rule(client: &ApiClient, command: &RuleCommand) -> anyhow::Result<()> {
-    let read = async |id: &String| client.call(endpoint::ReadBindingRule(id.clone()), &[], &()).await.map(|answer| answer.value);
+    let read = async |id: &String| client.call(endpoint::ReadBindingRule(id.clone()), &[], &()).await.map(|response| response.value);
     match command {
         RuleCommand::Create { auth_method, fields } => {
             write_rule(client, BindingRule { auth_method: auth_method.clone(), ..BindingRule::default() }, fields).await

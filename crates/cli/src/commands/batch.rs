@@ -1,6 +1,6 @@
 //! `floe job dispatch`, `floe job periodic force`, and the status of periodic and parameterized jobs.
 
-use super::monitor::{Came, Monitor};
+use super::monitor::{Monitor, Outcome};
 use crate::{
     args::batch::{DispatchArgs, LaunchArgs},
     output::{self, Progress, columns, pairs},
@@ -26,7 +26,7 @@ pub(super) async fn dispatch(client: &ApiClient, args: &DispatchArgs) -> anyhow:
         let (key, value) = pair.split_once('=').with_context(|| format!("-meta {pair:?}: write -meta KEY=VALUE"))?;
         request.meta.insert(key.to_owned(), value.to_owned());
     }
-    request.job_id = parent(client, &args.launch.job, |job| job.parameterized_job && job.parent_id.is_empty()).await?.into();
+    request.job_id = resolve_parent(client, &args.launch.job, |job| job.parameterized_job && job.parent_id.is_empty()).await?.into();
     request.id_prefix_template = args.id_prefix_template.clone().unwrap_or_default();
     request.priority = args.priority;
     let response = client.dispatch_job(&request, args.idempotency_token.as_deref()).await?;
@@ -34,12 +34,12 @@ pub(super) async fn dispatch(client: &ApiClient, args: &DispatchArgs) -> anyhow:
 }
 
 pub(super) async fn force(client: &ApiClient, args: &LaunchArgs) -> anyhow::Result<ExitCode> {
-    let id = parent(client, &args.job, |job| job.periodic).await?;
+    let id = resolve_parent(client, &args.job, |job| job.periodic).await?;
     follow(client, "Launched Job ID", &client.force_periodic_job(&id).await?, args).await
 }
 
 /// Resolves a prefix. Without a match, or without permission to list jobs, it is taken as the ID and the launch reports any error.
-async fn parent(client: &ApiClient, prefix: &str, is_parent: fn(&JobListStub) -> bool) -> anyhow::Result<String> {
+async fn resolve_parent(client: &ApiClient, prefix: &str, is_parent: fn(&JobListStub) -> bool) -> anyhow::Result<String> {
     if client.job_summary(prefix).await.is_ok() {
         return Ok(prefix.to_owned());
     }
@@ -63,24 +63,25 @@ async fn follow(client: &ApiClient, label: &str, response: &JobDispatchResponse,
     let mut rows = vec![(label, id.to_owned())];
     rows.extend((!eval.is_empty()).then(|| ("Evaluation ID", output::id(eval, args.verbose))));
     output::line(pairs(&rows));
-    let mut succeeded =
-        args.detach || eval.is_empty() || Monitor::new(client, id, args.verbose, &mut Progress::new()).follow(eval).await? == Came::Up;
+    let mut succeeded = args.detach
+        || eval.is_empty()
+        || Monitor::new(client, id, args.verbose, &mut Progress::new()).follow(eval).await? == Outcome::Success;
     if args.wait {
-        succeeded = wait_for_end(client, id).await?;
+        succeeded = wait_until_dead(client, id).await?;
         output::line(format!("Job {id:?} {}", if succeeded { "completed" } else { "did not complete" }));
     }
     Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::from(CHILD_FAILED) })
 }
 
 /// Waits until the job is dead, including any reschedules. Returns whether it succeeded.
-async fn wait_for_end(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
+async fn wait_until_dead(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
     let mut job = client.job(id).await?;
     ensure!(!job.is_template(), "cannot wait for job {id:?}: it is periodic and does not finish");
     while job.status != JobStatus::Dead {
         job = client.get_after(&format!("/v1/job/{}", escape(id)), &[], job.modify_index, Nanos::from_secs(20)).await?.value;
     }
     let allocs = client.job_allocations(id, 0, Nanos::ZERO).await?.value;
-    Ok(super::work::has_succeeded(&job, &allocs))
+    Ok(super::completion::has_succeeded(&job, &allocs))
 }
 
 /// Describes how a periodic or parameterized job is launched.
@@ -122,7 +123,12 @@ pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) ->
     let mut rows = vec![["ID", "Status", "Failed Allocations", "Submit Date"].map(output::bold).to_vec()];
     for child in children.iter().take(shown) {
         let failed: i64 = child.job_summary.iter().flat_map(|summary| summary.summary.values()).map(|group| group.failed).sum();
-        rows.push(vec![child.id.to_string(), output::status(child.status.as_str()), failed.to_string(), output::moment(child.submit_time)]);
+        rows.push(vec![
+            child.id.to_string(),
+            output::status(child.status.as_str()),
+            failed.to_string(),
+            output::timestamp(child.submit_time),
+        ]);
     }
     if !children.is_empty() {
         output::line(format!("\n{}", columns(&rows)));

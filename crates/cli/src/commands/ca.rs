@@ -11,17 +11,17 @@ pub(super) async fn status(client: &ApiClient, json: bool) -> anyhow::Result<Exi
         return Ok(ExitCode::SUCCESS);
     }
     let mut rows = vec![["CA", "Signs", "From", "Until"].map(output::bold).to_vec()];
-    for authority in &reply.authorities {
-        let (from, until) = (authority.not_before.to_string(), authority.not_after.to_string());
-        rows.push(vec![authority.fingerprint.clone(), authority.signs.to_string(), from, until]);
+    for ca in &reply.authorities {
+        let (from, until) = (ca.not_before.to_string(), ca.not_after.to_string());
+        rows.push(vec![ca.fingerprint.clone(), ca.signs.to_string(), from, until]);
     }
     output::line(columns(&rows));
-    let doing = match reply.step.as_str() {
+    let step = match reply.step.as_str() {
         "" => return Ok(ExitCode::SUCCESS),
         "trust" => "step 1 of 2: distributing both CAs to all agents",
         _ => "step 2 of 2: issuing certificates from the new CA; join tokens of the old CA are no longer valid",
     };
-    output::line(format!("\nRotation in progress since {}, {doing}", reply.begun));
+    output::line(format!("\nRotation in progress since {}, {step}", reply.begun));
     if reply.pending.is_empty() {
         output::line("Not waiting for any agent");
         return Ok(ExitCode::SUCCESS);
@@ -35,7 +35,7 @@ pub(super) async fn status(client: &ApiClient, json: bool) -> anyhow::Result<Exi
 /// Prints the trusted CA certificates. During a rotation, both the old and the new CA are trusted.
 pub(super) async fn certificates(client: &ApiClient) -> anyhow::Result<ExitCode> {
     let reply: AuthorityReply = client.get("/v1/operator/ca", &[]).await?.value;
-    reply.authorities.iter().for_each(|authority| output::line(authority.certificate.trim_end()));
+    reply.authorities.iter().for_each(|ca| output::line(ca.certificate.trim_end()));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -2,9 +2,9 @@
 
 mod pinned;
 
-use super::{node::own_id, resolve};
+use super::{node::local_node_id, resolve};
 use crate::{
-    args::{NodeDrainArgs, NodeEligibilityArgs, WhichNode},
+    args::{NodeDrainArgs, NodeEligibilityArgs, NodeSelector},
     output,
 };
 use anyhow::bail;
@@ -19,14 +19,14 @@ use floe_model::{
 use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 /// The drain metadata key for the operator's message.
-const MESSAGE: &str = "message";
+const MESSAGE_KEY: &str = "message";
 /// Interval between polls of a drain.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-async fn find(client: &ApiClient, which: &WhichNode) -> anyhow::Result<Node> {
-    let id = match &which.node {
+async fn find(client: &ApiClient, selector: &NodeSelector) -> anyhow::Result<Node> {
+    let id = match &selector.node {
         Some(name) => resolve::node(client, name).await?.id.to_string(),
-        None => own_id(client).await?,
+        None => local_node_id(client).await?,
     };
     Ok(client.node(&id).await?)
 }
@@ -66,8 +66,8 @@ pub(super) async fn drain(client: &ApiClient, args: &NodeDrainArgs) -> anyhow::R
     };
     let _: NodeUpdateResponse = client.put(&format!("/v1/node/{}/drain", node.id), &[], &body).await?.value;
     if args.disable {
-        let work = if args.keep_ineligible { "is still ineligible" } else { "is eligible again" };
-        output::line(format!("Node {} ({}) stopped draining, keeps its remaining allocations, and {work}", node.name, node.id));
+        let eligibility = if args.keep_ineligible { "is still ineligible" } else { "is eligible again" };
+        output::line(format!("Node {} ({}) stopped draining, keeps its remaining allocations, and {eligibility}", node.name, node.id));
         return Ok(ExitCode::SUCCESS);
     }
     output::line(format!("Node {} ({}) is draining", node.name, node.id));
@@ -84,23 +84,23 @@ fn meta(args: &NodeDrainArgs) -> anyhow::Result<StringMap> {
         let Some((key, value)) = pair.split_once('=').filter(|(key, _)| !key.is_empty()) else { bail!("-meta {pair:?} is not KEY=VALUE") };
         meta.insert(key.to_owned(), value.to_owned());
     }
-    meta.extend(args.message.iter().map(|message| (MESSAGE.to_owned(), message.clone())));
+    meta.extend(args.message.iter().map(|message| (MESSAGE_KEY.to_owned(), message.clone())));
     Ok(meta)
 }
 
 /// Prints allocations as they migrate, until the drain completes or is cancelled.
 async fn watch(client: &ApiClient, id: &NodeId) -> anyhow::Result<ExitCode> {
-    let mut told = BTreeSet::new();
-    let mut waits = BTreeSet::new();
+    let mut migrated = BTreeSet::new();
+    let mut migrating = BTreeSet::new();
     let pinned = pinned::report(client, id).await;
     loop {
         // Read the node before its allocations, so that the last migration is printed before the drain's completion.
         let node = client.node(id.as_str()).await?;
         for alloc in client.node_allocations(id.as_str()).await? {
-            let leaves = alloc.desired_transition.migrate == Some(true);
-            if leaves && alloc.client_status.is_terminal() && told.insert(alloc.id.clone()) {
+            let is_migrating = alloc.desired_transition.migrate == Some(true);
+            if is_migrating && alloc.client_status.is_terminal() && migrated.insert(alloc.id.clone()) {
                 output::line(format!("{} ({}) has left the node", alloc.name, output::id(alloc.id.as_str(), false)));
-            } else if leaves && !alloc.is_terminal() && waits.insert(alloc.id.clone()) {
+            } else if is_migrating && !alloc.is_terminal() && migrating.insert(alloc.id.clone()) {
                 output::line(format!("{} ({}) is marked for migration", alloc.name, output::id(alloc.id.as_str(), false)));
             }
         }
@@ -112,6 +112,6 @@ async fn watch(client: &ApiClient, id: &NodeId) -> anyhow::Result<ExitCode> {
             }
             return Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -11,9 +11,9 @@ use futures::StreamExt;
 use std::{process::ExitCode, time::Duration};
 use tokio::time::{sleep, timeout};
 
-const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Three missed heartbeats.
-const MAX_SILENCE: Duration = Duration::from_secs(35);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(35);
 
 pub(super) async fn follow(client: &ApiClient, args: &EventsArgs) -> anyhow::Result<ExitCode> {
     let (mut next, mut printed, mut was_connected) = (args.index, 0, false);
@@ -22,14 +22,14 @@ pub(super) async fn follow(client: &ApiClient, args: &EventsArgs) -> anyhow::Res
         let query: Vec<_> = args.topic.iter().map(|topic| ("topic", topic.clone())).chain([start]).collect();
         let mut response = match client.stream_with_index(EventStream, &query).await {
             Err(ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. }) if was_connected => {
-                sleep(RECONNECT_PAUSE).await;
+                sleep(RECONNECT_DELAY).await;
                 continue;
             }
             response => response?,
         };
         (was_connected, next) = (true, next.or(Some(response.index + 1)));
         let mut line = Vec::new();
-        while let Ok(Some(Ok(chunk))) = timeout(MAX_SILENCE, response.value.next()).await {
+        while let Ok(Some(Ok(chunk))) = timeout(IDLE_TIMEOUT, response.value.next()).await {
             for part in chunk.split_inclusive(|byte| *byte == b'\n') {
                 line.extend_from_slice(part);
                 if !line.ends_with(b"\n") {
@@ -50,7 +50,7 @@ pub(super) async fn follow(client: &ApiClient, args: &EventsArgs) -> anyhow::Res
             }
         }
         output::warning("the event stream ended; reconnecting");
-        sleep(RECONNECT_PAUSE).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }
 

@@ -1,9 +1,9 @@
 //! `floe job ...`.
 
 use super::{
-    client, monitor,
-    monitor::{Came, Monitor},
-    reasons, resolve, source, wait, work,
+    block_on, client, completion, monitor,
+    monitor::{Monitor, Outcome},
+    reasons, resolve, source,
 };
 use crate::{
     args::{Global, JobFileArgs, JobInspectArgs, JobRunArgs, JobStatusArgs, JobStopArgs},
@@ -18,9 +18,9 @@ use floe_model::{Deployment, EvalStatus, Evaluation, Job, job::JobSummary};
 use std::{future::Future, io::BufRead, process::ExitCode};
 
 /// Exit code when a submitted job fails to start.
-const NOT_UP: u8 = 2;
+const EXIT_NOT_STARTED: u8 = 2;
 /// Prefix of the server's error when the job's modify index does not match the given one.
-pub(super) const CHANGED: &str = "Enforcing job modify index";
+pub(super) const INDEX_MISMATCH_PREFIX: &str = "Enforcing job modify index";
 
 pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
     let source = source::read(&args.file)?;
@@ -31,7 +31,7 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
         output::json(&serde_json::json!({ "Job": job }))?;
         return Ok(ExitCode::SUCCESS);
     }
-    wait(submit(client(global)?, source, args))
+    block_on(submit(client(global)?, source, args))
 }
 
 async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
@@ -48,7 +48,7 @@ async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) ->
         eval_priority: args.eval_priority,
         ..JobRegisterRequest::default()
     };
-    let response = client.register_job(&request).await.map_err(changed_since)?;
+    let response = client.register_job(&request).await.map_err(explain_index_mismatch)?;
     for warning in response.warnings.lines() {
         output::warning(warning);
     }
@@ -56,20 +56,20 @@ async fn submit(client: ApiClient, source: source::Source, args: &JobRunArgs) ->
     let mut progress = Progress::new();
     progress.done(&format!("job {id:?} submitted (job modify index {})", response.job_modify_index));
     if let Some(hint) = launch_hint {
-        progress.say(&hint);
+        progress.println(&hint);
         return Ok(ExitCode::SUCCESS);
     }
     if args.detach || eval.is_empty() {
-        progress.say(&format!("evaluation id: {eval}"));
+        progress.println(&format!("evaluation id: {eval}"));
         return Ok(ExitCode::SUCCESS);
     }
-    let came = Monitor::new(&client, &id, args.verbose, &mut progress).follow(&eval).await?;
-    Ok(if came == Came::Up { ExitCode::SUCCESS } else { ExitCode::from(NOT_UP) })
+    let outcome = Monitor::new(&client, &id, args.verbose, &mut progress).follow(&eval).await?;
+    Ok(if outcome == Outcome::Success { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
 }
 
 /// Adds a hint to the error that results when the job changed after its index was read.
-fn changed_since(error: ApiError) -> anyhow::Error {
-    if error.to_string().starts_with(CHANGED) {
+fn explain_index_mismatch(error: ApiError) -> anyhow::Error {
+    if error.to_string().starts_with(INDEX_MISMATCH_PREFIX) {
         anyhow::anyhow!("{error}; floe job plan shows the current diff and the index to use")
     } else {
         error.into()
@@ -79,8 +79,8 @@ fn changed_since(error: ApiError) -> anyhow::Error {
 pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<ExitCode> {
     let mut job = source::read(args)?.job;
     // Prefer the server's validation, because it may run another version. Without a reachable agent, validate locally.
-    let (client, asked) = (client(global)?, job.clone());
-    match wait_value(async move { client.validate_job(asked).await }) {
+    let (client, copy) = (client(global)?, job.clone());
+    match block_on_request(async move { client.validate_job(copy).await }) {
         Ok(response) => {
             response.warnings.lines().for_each(output::warning);
             if !response.error.is_empty() {
@@ -99,7 +99,7 @@ pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<Ex
 }
 
 /// Runs one request to completion, keeping its typed error so that the caller can match on it.
-fn wait_value<T>(request: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
+fn block_on_request<T>(request: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -126,7 +126,7 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
         output::json(&value)?;
         return Ok(ExitCode::SUCCESS);
     }
-    head(&job);
+    show_header(&job);
     if args.short {
         return Ok(ExitCode::SUCCESS);
     }
@@ -136,15 +136,15 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
     summary(&client.job_summary(&id).await?, &allocs);
     let evals = client.job_evaluations(&id).await?;
     if args.evals {
-        evaluations(&evals, args.verbose);
+        show_evaluations(&evals, args.verbose);
     }
     super::rollout::job::show_dependencies(client, &job).await?;
-    failures(&evals);
+    show_failures(&evals);
     if let Some(deployment) = client.job_deployment(&id).await? {
         show_deployment(&deployment, args.verbose);
     }
     output::title("Allocations");
-    allocations(allocs.clone(), args.verbose);
+    show_allocations(allocs.clone(), args.verbose);
     super::unreachable::warn(client, &allocs).await?;
     Ok(ExitCode::SUCCESS)
 }
@@ -156,7 +156,7 @@ async fn list(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCo
     } else if jobs.is_empty() {
         output::line("No running jobs");
     } else {
-        let mut rows = vec![row(&["ID", "Type", "Priority", "Status", "Submit Date"])];
+        let mut rows = vec![header_row(&["ID", "Type", "Priority", "Status", "Submit Date"])];
         for job in &jobs {
             let status =
                 if job.stop && job.status.as_str() == "dead" { "dead (stopped)".to_owned() } else { output::status(job.status.as_str()) };
@@ -170,7 +170,7 @@ async fn list(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCo
                 ),
                 job.priority.to_string(),
                 status,
-                output::moment(job.submit_time),
+                output::timestamp(job.submit_time),
             ]);
         }
         super::tenancy::add_namespace_column(client, &mut rows, jobs.iter().map(|job| &job.namespace));
@@ -179,16 +179,16 @@ async fn list(client: &ApiClient, args: &JobStatusArgs) -> anyhow::Result<ExitCo
     Ok(ExitCode::SUCCESS)
 }
 
-fn row(cells: &[&str]) -> Vec<String> {
+fn header_row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|c| output::bold(c)).collect()
 }
 
-fn head(job: &Job) {
+fn show_header(job: &Job) {
     let status = output::status(job.status.as_str());
     output::line(pairs(&[
         ("ID", job.id.to_string()),
         ("Name", job.name.clone()),
-        ("Submit Date", output::moment(job.submit_time)),
+        ("Submit Date", output::timestamp(job.submit_time)),
         ("Type", job.job_type.to_string()),
         ("Priority", job.priority().to_string()),
         ("Datacenters", job.datacenters.join(",")),
@@ -205,21 +205,22 @@ fn head(job: &Job) {
 /// The API counts interrupted batch allocations as complete. Here they get a column of their own, if there are any.
 fn summary(summary: &JobSummary, allocs: &[AllocationListStub]) {
     output::title("Summary");
-    let mut rows = vec![row(&["Task Group", "Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown", "Interrupted"])];
+    let mut rows =
+        vec![header_row(&["Task Group", "Queued", "Starting", "Running", "Failed", "Complete", "Lost", "Unknown", "Interrupted"])];
     for (group, s) in &summary.summary {
-        let interrupted: i64 = allocs.iter().map(|a| i64::from(a.task_group == *group && work::is_interrupted(a))).sum();
+        let interrupted: i64 = allocs.iter().map(|a| i64::from(a.task_group == *group && completion::is_interrupted(a))).sum();
         let counts = [s.queued, s.starting, s.running, s.failed, (s.complete - interrupted).max(0), s.lost, s.unknown, interrupted];
         rows.push(std::iter::once(group.clone()).chain(counts.iter().map(i64::to_string)).collect());
     }
-    if !allocs.iter().any(work::is_interrupted) {
+    if !allocs.iter().any(completion::is_interrupted) {
         rows.iter_mut().for_each(|cells| _ = cells.pop());
     }
     output::line(columns(&rows));
 }
 
-fn evaluations(evals: &[Evaluation], verbose: bool) {
+fn show_evaluations(evals: &[Evaluation], verbose: bool) {
     output::title("Evaluations");
-    let mut rows = vec![row(&["ID", "Priority", "Triggered By", "Status", "Placement Failures"])];
+    let mut rows = vec![header_row(&["ID", "Priority", "Triggered By", "Status", "Placement Failures"])];
     for e in evals {
         let failures = if e.failed_tg_allocs.is_empty() { "false" } else { "true" };
         rows.push(vec![
@@ -234,9 +235,9 @@ fn evaluations(evals: &[Evaluation], verbose: bool) {
 }
 
 /// Prints the placement failures of the newest evaluation that has any, if the job is still blocked.
-fn failures(evals: &[Evaluation]) {
-    let waits = evals.iter().any(|e| e.status == EvalStatus::Blocked && !e.failed_tg_allocs.is_empty());
-    let Some(eval) = evals.iter().filter(|e| !e.failed_tg_allocs.is_empty()).max_by_key(|e| e.modify_index).filter(|_| waits) else {
+fn show_failures(evals: &[Evaluation]) {
+    let is_blocked = evals.iter().any(|e| e.status == EvalStatus::Blocked && !e.failed_tg_allocs.is_empty());
+    let Some(eval) = evals.iter().filter(|e| !e.failed_tg_allocs.is_empty()).max_by_key(|e| e.modify_index).filter(|_| is_blocked) else {
         return;
     };
     output::title("Placement Failure");
@@ -258,14 +259,14 @@ fn show_deployment(deployment: &Deployment, verbose: bool) {
     super::rollout::deployment::show_groups(deployment);
 }
 
-pub(super) fn allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
+pub(super) fn show_allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
     if allocs.is_empty() {
         output::line("No allocations placed");
         return;
     }
     let now = output::now_nanos();
     allocs.sort_by_key(|a| std::cmp::Reverse(a.create_index));
-    let mut rows = vec![row(&["ID", "Node ID", "Node Name", "Task Group", "Version", "Desired", "Status", "Created", "Modified"])];
+    let mut rows = vec![header_row(&["ID", "Node ID", "Node Name", "Task Group", "Version", "Desired", "Status", "Created", "Modified"])];
     for a in &allocs {
         rows.push(vec![
             output::id(a.id.as_str(), verbose),
@@ -274,7 +275,7 @@ pub(super) fn allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
             a.task_group.clone(),
             format!("{}{}", a.job_version, if a.deployment_status.as_ref().is_some_and(|s| s.canary) { " (canary)" } else { "" }),
             a.desired_status.to_string(),
-            output::status(if work::is_interrupted(a) { "interrupted" } else { a.client_status.as_str() }),
+            output::status(if completion::is_interrupted(a) { "interrupted" } else { a.client_status.as_str() }),
             output::ago(a.create_time, now),
             output::ago(a.modify_time, now),
         ]);
@@ -285,7 +286,7 @@ pub(super) fn allocations(mut allocs: Vec<AllocationListStub>, verbose: bool) {
 
 pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Result<ExitCode> {
     let id = resolve::job(client, &args.job).await?;
-    if id != args.job && !args.yes && !confirmed(&id)? {
+    if id != args.job && !args.yes && !confirm_stop(&id)? {
         output::line("Cancelled");
         return Ok(ExitCode::SUCCESS);
     }
@@ -296,13 +297,13 @@ pub(super) async fn stop(client: &ApiClient, args: &JobStopArgs) -> anyhow::Resu
     if args.detach || response.eval_id.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    monitor::until_stopped(client, &id, &mut progress).await?;
+    monitor::wait_until_stopped(client, &id, &mut progress).await?;
     progress.done(&format!("all allocations of job {id:?} have stopped"));
     Ok(ExitCode::SUCCESS)
 }
 
 /// Asks the user to confirm stopping the job that an ID prefix resolved to.
-fn confirmed(id: &str) -> anyhow::Result<bool> {
+fn confirm_stop(id: &str) -> anyhow::Result<bool> {
     if !output::is_terminal() {
         bail!("only a prefix of job ID {id:?} was given; use the full ID, or -yes");
     }

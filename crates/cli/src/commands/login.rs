@@ -31,18 +31,18 @@ pub(super) async fn command(client: &ApiClient, args: &LoginArgs) -> anyhow::Res
     let auth_method = method.name.clone();
     let token = match (method.kind.as_str(), &args.login_token) {
         ("JWT", Some(token)) => {
-            let request = LoginRequest { auth_method, login_token: super::auth::text_of(token)? };
+            let request = LoginRequest { auth_method, login_token: super::auth::read_argument(token)? };
             client.call(endpoint::Login, &[], &request).await?.value
         }
         ("JWT", None) => bail!("auth method {auth_method:?} needs a JWT: pass it with -login-token"),
         (_, Some(_)) => bail!("auth method {auth_method:?} logs in with a browser: omit -login-token"),
-        (_, None) => with_browser(client, auth_method, &args.oidc_callback_addr).await?,
+        (_, None) => login_with_browser(client, auth_method, &args.oidc_callback_addr).await?,
     };
     super::acl::show_new(&token, args.output.json)?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn with_browser(client: &ApiClient, auth_method: String, address: &str) -> anyhow::Result<AclToken> {
+async fn login_with_browser(client: &ApiClient, auth_method: String, address: &str) -> anyhow::Result<AclToken> {
     let listener =
         TcpListener::bind(address).await.with_context(|| format!("listen on {address} for the redirect (-oidc-callback-addr)"))?;
     let (redirect_uri, client_nonce) = (format!("http://{address}{CALLBACK_PATH}"), uuid::Uuid::new_v4().to_string());
@@ -54,13 +54,14 @@ async fn with_browser(client: &ApiClient, auth_method: String, address: &str) ->
     output::note(&format!("Log in with your browser. If it does not open, visit:\n\n{url}\n"));
     // If there is no desktop, the user opens the URL manually.
     let _ = Command::new("xdg-open").arg(&url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let (mut browser, query) = tokio::time::timeout(TIMEOUT, redirect(&listener, state)).await.context("wait for the browser")??;
+    let (mut browser, query) =
+        tokio::time::timeout(TIMEOUT, wait_for_redirect(&listener, state)).await.context("wait for the browser")??;
     let field = |name: &str| query.get(name).unwrap_or_default().to_owned();
     let result = if let Some(error) = query.get("error") {
         Err(anyhow::anyhow!("the identity provider refused the login: {error:?} {:?}", field("error_description")))
     } else {
         let request = OidcRequest { state: field("state"), code: field("code"), issuer: field("iss"), ..request };
-        client.call(endpoint::CompleteOidcLogin, &[], &request).await.map(|answer| answer.value).map_err(Into::into)
+        client.call(endpoint::CompleteOidcLogin, &[], &request).await.map(|response| response.value).map_err(Into::into)
     };
     let page = if result.is_ok() { "You are logged in to floe. Return to the terminal." } else { "The login failed. See the terminal." };
     respond(&mut browser, "200 OK", page).await;
@@ -68,7 +69,7 @@ async fn with_browser(client: &ApiClient, auth_method: String, address: &str) ->
 }
 
 /// Waits for this login's redirect. Browsers also open connections that they never use, so all connections are read concurrently.
-async fn redirect(listener: &TcpListener, state: &str) -> anyhow::Result<(TcpStream, Query)> {
+async fn wait_for_redirect(listener: &TcpListener, state: &str) -> anyhow::Result<(TcpStream, Query)> {
     let mut reading = FuturesUnordered::new();
     loop {
         tokio::select! {

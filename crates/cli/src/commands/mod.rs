@@ -6,6 +6,7 @@ mod auth;
 mod batch;
 mod ca;
 mod cluster;
+mod completion;
 mod doctor;
 mod drain;
 mod events;
@@ -41,7 +42,6 @@ mod var;
 mod var_lock;
 mod versions;
 mod volume;
-mod work;
 
 use crate::args::{
     AllocCommand, AutopilotCommand, CaCommand, Cli, Command, ConfigCommand, Global, JobCommand, NodeCommand, OperatorCommand, RaftCommand,
@@ -56,7 +56,7 @@ use std::{
     process::ExitCode,
 };
 
-pub(crate) use plan::UNKNOWN as PLAN_UNKNOWN;
+pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 
 /// Maximum size of a token file.
 const MAX_TOKEN_BYTES: usize = 4_096;
@@ -68,82 +68,82 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
         Command::Agent(args) => crate::agent::command(&args),
         Command::Status(args) => status::command(global, &args),
-        Command::Events(args) => wait(events::follow(&client(global)?, &args)),
-        Command::Import(args) => wait(import::command(&client_from(global, Variables::Floe)?, &args)),
+        Command::Events(args) => block_on(events::follow(&client(global)?, &args)),
+        Command::Import(args) => block_on(import::command(&client_from(global, EnvVars::Floe)?, &args)),
         Command::Fmt(args) => fmt::command(&args),
-        Command::Ui(args) => wait(ui::command(global, &args)),
+        Command::Ui(args) => block_on(ui::command(global, &args)),
         Command::Up(args) => up::command(&args),
         Command::Job { command } => match command {
             JobCommand::Init(args) => init::command(&args),
             JobCommand::Run(args) => job::run(global, &args),
             JobCommand::Plan(args) => Ok(plan::command(global, &args)),
             JobCommand::Reconcile(args) => Ok(reconcile::command(global, &args)),
-            JobCommand::Status(args) => wait(job::status(&client(global)?, &args)),
-            JobCommand::Dispatch(args) => wait(batch::dispatch(&client(global)?, &args)),
-            JobCommand::Periodic(crate::args::batch::PeriodicCommand::Force(args)) => wait(batch::force(&client(global)?, &args)),
-            JobCommand::Rollout(command) => wait(rollout::job::command(&client(global)?, &command)),
-            JobCommand::Scale(args) => wait(scaling::scale(&client(global)?, &args)),
-            JobCommand::ScalingEvents(args) => wait(scaling::events(&client(global)?, &args)),
-            JobCommand::Stop(args) => wait(job::stop(&client(global)?, &args)),
+            JobCommand::Status(args) => block_on(job::status(&client(global)?, &args)),
+            JobCommand::Dispatch(args) => block_on(batch::dispatch(&client(global)?, &args)),
+            JobCommand::Periodic(crate::args::batch::PeriodicCommand::Force(args)) => block_on(batch::force(&client(global)?, &args)),
+            JobCommand::Rollout(command) => block_on(rollout::job::command(&client(global)?, &command)),
+            JobCommand::Scale(args) => block_on(scaling::scale(&client(global)?, &args)),
+            JobCommand::ScalingEvents(args) => block_on(scaling::events(&client(global)?, &args)),
+            JobCommand::Stop(args) => block_on(job::stop(&client(global)?, &args)),
             JobCommand::Validate(args) => job::validate(global, &args),
-            JobCommand::Inspect(args) => wait(job::inspect(&client(global)?, &args)),
-            JobCommand::Action(args) => wait(alloc::action(&client(global)?, &args)),
-            JobCommand::Versions(args) => wait(versions::show(&client(global)?, &args)),
+            JobCommand::Inspect(args) => block_on(job::inspect(&client(global)?, &args)),
+            JobCommand::Action(args) => block_on(alloc::action(&client(global)?, &args)),
+            JobCommand::Versions(args) => block_on(versions::show(&client(global)?, &args)),
         },
         Command::Alloc { command } => match command {
-            AllocCommand::Status(args) => wait(alloc::status(&client(global)?, &args)),
-            AllocCommand::Logs(args) => wait(alloc::logs(&client(global)?, &args)),
-            AllocCommand::Checks(args) => wait(alloc::checks(&client(global)?, &args)),
-            AllocCommand::Exec(args) => wait(alloc::exec(&client(global)?, &args)),
-            AllocCommand::Fs(args) => wait(alloc::fs(&client(global)?, &args)),
-            AllocCommand::Stop(args) => wait(alloc::stop(&client(global)?, &args)),
-            AllocCommand::Restart(args) => wait(alloc::restart(&client(global)?, &args)),
-            AllocCommand::Signal(args) => wait(alloc::signal(&client(global)?, &args)),
+            AllocCommand::Status(args) => block_on(alloc::status(&client(global)?, &args)),
+            AllocCommand::Logs(args) => block_on(alloc::logs(&client(global)?, &args)),
+            AllocCommand::Checks(args) => block_on(alloc::checks(&client(global)?, &args)),
+            AllocCommand::Exec(args) => block_on(alloc::exec(&client(global)?, &args)),
+            AllocCommand::Fs(args) => block_on(alloc::fs(&client(global)?, &args)),
+            AllocCommand::Stop(args) => block_on(alloc::stop(&client(global)?, &args)),
+            AllocCommand::Restart(args) => block_on(alloc::restart(&client(global)?, &args)),
+            AllocCommand::Signal(args) => block_on(alloc::signal(&client(global)?, &args)),
         },
         Command::Node { command } => match command {
-            NodeCommand::Status(args) => wait(node::status(&client(global)?, &args)),
-            NodeCommand::Pool(command) => wait(tenancy::pool(&client(global)?, &command)),
-            NodeCommand::Drain(args) => wait(drain::drain(&client(global)?, &args)),
-            NodeCommand::Eligibility(args) => wait(drain::eligibility(&client(global)?, &args)),
-            NodeCommand::Meta(command) => wait(node_meta::run(&client(global)?, &command)),
-            NodeCommand::Revoke { node } => wait(node::revoke(&client(global)?, &node)),
+            NodeCommand::Status(args) => block_on(node::status(&client(global)?, &args)),
+            NodeCommand::Pool(command) => block_on(tenancy::pool(&client(global)?, &command)),
+            NodeCommand::Drain(args) => block_on(drain::drain(&client(global)?, &args)),
+            NodeCommand::Eligibility(args) => block_on(drain::eligibility(&client(global)?, &args)),
+            NodeCommand::Meta(command) => block_on(node_meta::run(&client(global)?, &command)),
+            NodeCommand::Revoke { node } => block_on(node::revoke(&client(global)?, &node)),
         },
         Command::Service { command } => match command {
-            ServiceCommand::List { json } => wait(service::list(&client(global)?, json)),
-            ServiceCommand::Info(args) => wait(service::info(&client(global)?, &args)),
+            ServiceCommand::List { json } => block_on(service::list(&client(global)?, json)),
+            ServiceCommand::Info(args) => block_on(service::info(&client(global)?, &args)),
         },
-        Command::Deployment(command) => wait(rollout::deployment::command(&client(global)?, &command)),
-        Command::Eval(command) => wait(rollout::eval::command(&client(global)?, &command)),
-        Command::Namespace(command) => wait(tenancy::namespace(&client(global)?, &command)),
-        Command::Scaling { command } => wait(scaling::command(&client(global)?, &command)),
-        Command::Var { command } => wait(var::command(&client(global)?, &command)),
-        Command::Acl { command } => wait(acl::command(&client(global)?, &command, global.namespace.as_deref())),
-        Command::Login(args) => wait(login::command(&client(global)?, &args)),
-        Command::AgentInfo(output) => wait(inspect::agent_info(&client(global)?, output.json)),
-        Command::Check(args) => wait(inspect::check(&client(global)?, &args)),
-        Command::Monitor(args) => wait(inspect::monitor(&client(global)?, &args)),
-        Command::Plugin { command } => wait(volume::plugin_command(&client(global)?, &command)),
-        Command::Volume { command } => wait(volume::command(&client(global)?, &command)),
+        Command::Deployment(command) => block_on(rollout::deployment::command(&client(global)?, &command)),
+        Command::Eval(command) => block_on(rollout::eval::command(&client(global)?, &command)),
+        Command::Namespace(command) => block_on(tenancy::namespace(&client(global)?, &command)),
+        Command::Scaling { command } => block_on(scaling::command(&client(global)?, &command)),
+        Command::Var { command } => block_on(var::command(&client(global)?, &command)),
+        Command::Acl { command } => block_on(acl::command(&client(global)?, &command, global.namespace.as_deref())),
+        Command::Login(args) => block_on(login::command(&client(global)?, &args)),
+        Command::AgentInfo(output) => block_on(inspect::agent_info(&client(global)?, output.json)),
+        Command::Check(args) => block_on(inspect::check(&client(global)?, &args)),
+        Command::Monitor(args) => block_on(inspect::monitor(&client(global)?, &args)),
+        Command::Plugin { command } => block_on(volume::plugin_command(&client(global)?, &command)),
+        Command::Volume { command } => block_on(volume::command(&client(global)?, &command)),
         Command::Server { command } => match command {
-            ServerCommand::Members { json } => wait(server::members(&client(global)?, json)),
+            ServerCommand::Members { json } => block_on(server::members(&client(global)?, json)),
             ServerCommand::BootstrapSecret => Ok(server::bootstrap_secret()),
             ServerCommand::KeyringKey { out } => server::keyring_key(out.as_deref()),
-            ServerCommand::Token(args) => wait(server::token(&client(global)?, &args)),
+            ServerCommand::Token(args) => block_on(server::token(&client(global)?, &args)),
         },
         Command::Cluster { command } => cluster::command(global, &command),
-        Command::Doctor(args) => wait(doctor::command(&client(global)?, &args)),
-        Command::Operator { command } => operate(global, command),
-        Command::System { command: SystemCommand::Gc } => wait(collect_garbage(&client(global)?)),
+        Command::Doctor(args) => block_on(doctor::command(&client(global)?, &args)),
+        Command::Operator { command } => run_operator(global, command),
+        Command::System { command: SystemCommand::Gc } => block_on(collect_garbage(&client(global)?)),
         Command::Config { command: ConfigCommand::Validate { paths } } => {
             crate::agent::validate(paths)?;
             crate::output::line("The configuration is valid");
             Ok(ExitCode::SUCCESS)
         }
-        Command::Config { command: ConfigCommand::UserData(args) } => wait(async {
+        Command::Config { command: ConfigCommand::UserData(args) } => block_on(async {
             crate::output::line(format!("This machine is {}", floe_agent::install_user_data(&args).await?));
             Ok(ExitCode::SUCCESS)
         }),
-        Command::Config { command: ConfigCommand::Reload { json } } => wait(reload(&client(global)?, json)),
+        Command::Config { command: ConfigCommand::Reload { json } } => block_on(reload(&client(global)?, json)),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "floe", &mut std::io::stdout());
             Ok(ExitCode::SUCCESS)
@@ -160,28 +160,30 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 }
 
 /// `floe operator`.
-fn operate(global: &Global, command: OperatorCommand) -> anyhow::Result<ExitCode> {
+fn run_operator(global: &Global, command: OperatorCommand) -> anyhow::Result<ExitCode> {
     match command {
-        OperatorCommand::Raft { command: RaftCommand::ListPeers { json } } => wait(operator::list_peers(&client(global)?, json)),
-        OperatorCommand::Raft { command: RaftCommand::RemovePeer(args) } => wait(operator::remove_peer(&client(global)?, &args)),
-        OperatorCommand::Raft { command: RaftCommand::AddPeer(args) } => wait(operator::add_peer(&client(global)?, &args)),
-        OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => wait(operator::transfer(&client(global)?, &args)),
-        OperatorCommand::Scheduler(command) => wait(scheduler_config::command(&client(global)?, &command)),
-        OperatorCommand::Api(args) => wait(inspect::api(&client(global)?, &args)),
-        OperatorCommand::Metrics(args) => wait(inspect::metrics(&client(global)?, &args)),
+        OperatorCommand::Raft { command: RaftCommand::ListPeers { json } } => block_on(operator::list_peers(&client(global)?, json)),
+        OperatorCommand::Raft { command: RaftCommand::RemovePeer(args) } => block_on(operator::remove_peer(&client(global)?, &args)),
+        OperatorCommand::Raft { command: RaftCommand::AddPeer(args) } => block_on(operator::add_peer(&client(global)?, &args)),
+        OperatorCommand::Raft { command: RaftCommand::TransferLeadership(args) } => block_on(operator::transfer(&client(global)?, &args)),
+        OperatorCommand::Scheduler(command) => block_on(scheduler_config::command(&client(global)?, &command)),
+        OperatorCommand::Api(args) => block_on(inspect::api(&client(global)?, &args)),
+        OperatorCommand::Metrics(args) => block_on(inspect::metrics(&client(global)?, &args)),
         OperatorCommand::Autopilot { command: AutopilotCommand::GetConfig(output) } => {
-            wait(inspect::autopilot_config(&client(global)?, output.json))
+            block_on(inspect::autopilot_config(&client(global)?, output.json))
         }
         OperatorCommand::Reset(args) => operator::reset::command(&args),
-        OperatorCommand::Recover(args) => wait(operator::recover::command(&args)),
-        OperatorCommand::Ca { command: CaCommand::Status { json } } => wait(ca::status(&client(global)?, json)),
-        OperatorCommand::Ca { command: CaCommand::Cert } => wait(ca::certificates(&client(global)?)),
-        OperatorCommand::Ca { command: CaCommand::Rotate { force, cancel } } => wait(ca::rotate(&client(global)?, force, cancel)),
-        OperatorCommand::Root { command: RootCommand::Keyring { command } } => wait(operator::keyring::command(&client(global)?, &command)),
-        OperatorCommand::Autopilot { command: AutopilotCommand::Health { json } } => wait(operator::health(&client(global)?, json)),
+        OperatorCommand::Recover(args) => block_on(operator::recover::command(&args)),
+        OperatorCommand::Ca { command: CaCommand::Status { json } } => block_on(ca::status(&client(global)?, json)),
+        OperatorCommand::Ca { command: CaCommand::Cert } => block_on(ca::certificates(&client(global)?)),
+        OperatorCommand::Ca { command: CaCommand::Rotate { force, cancel } } => block_on(ca::rotate(&client(global)?, force, cancel)),
+        OperatorCommand::Root { command: RootCommand::Keyring { command } } => {
+            block_on(operator::keyring::command(&client(global)?, &command))
+        }
+        OperatorCommand::Autopilot { command: AutopilotCommand::Health { json } } => block_on(operator::health(&client(global)?, json)),
         OperatorCommand::Snapshot { command } => match command {
-            SnapshotCommand::Save(args) => wait(operator::snapshot::save(&client(global)?, &args)),
-            SnapshotCommand::Restore { file, force } => wait(operator::snapshot::restore(&client(global)?, &file, force)),
+            SnapshotCommand::Save(args) => block_on(operator::snapshot::save(&client(global)?, &args)),
+            SnapshotCommand::Restore { file, force } => block_on(operator::snapshot::restore(&client(global)?, &file, force)),
             SnapshotCommand::Inspect { file, json } => operator::snapshot::inspect(&file, json),
             SnapshotCommand::Redact { file, copy, overwrite } => operator::snapshot::redact(&file, &copy, overwrite),
             SnapshotCommand::Verify { file } => operator::snapshot::verify(&file),
@@ -202,40 +204,40 @@ async fn reload(client: &ApiClient, json: bool) -> anyhow::Result<ExitCode> {
     if json {
         crate::output::json(&reloaded)?;
     } else {
-        crate::output::line(crate::agent::reloaded_words(&reloaded));
+        crate::output::line(crate::agent::reload_summary(&reloaded));
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Builds an API client from the global flags and the environment.
 fn client(global: &Global) -> anyhow::Result<ApiClient> {
-    client_from(global, Variables::FloeAndNomad)
+    client_from(global, EnvVars::FloeAndNomad)
 }
 
 /// Which environment variables configure a client.
 #[derive(Clone, Copy, PartialEq)]
-enum Variables {
+enum EnvVars {
     Floe,
     FloeAndNomad,
 }
 
-fn client_from(global: &Global, variables: Variables) -> anyhow::Result<ApiClient> {
-    let is_read = |name: &&&str| variables == Variables::FloeAndNomad || name.starts_with("FLOE_");
-    let env = |names: [&str; 2]| names.iter().filter(is_read).find_map(|n| std::env::var(n).ok()).filter(|v| !v.is_empty());
+fn client_from(global: &Global, env_vars: EnvVars) -> anyhow::Result<ApiClient> {
+    let is_allowed = |name: &&&str| env_vars == EnvVars::FloeAndNomad || name.starts_with("FLOE_");
+    let env = |names: [&str; 2]| names.iter().filter(is_allowed).find_map(|n| std::env::var(n).ok()).filter(|v| !v.is_empty());
     let address = global.address.clone().or_else(|| env(["FLOE_ADDR", "NOMAD_ADDR"]));
     let address = address.unwrap_or_else(|| format!("http://127.0.0.1:{}", floe_api::HTTP_PORT));
     let namespace = global.namespace.clone().or_else(|| env(["FLOE_NAMESPACE", "NOMAD_NAMESPACE"]));
     let file = || std::env::var_os("FLOE_TOKEN_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
     let token = match (&global.token, &global.token_file) {
         (Some(token), _) => Some(token.clone()),
-        (None, Some(file)) => Some(token_in(file)?),
+        (None, Some(file)) => Some(read_token(file)?),
         (None, None) => match env(["FLOE_TOKEN", "NOMAD_TOKEN"]) {
-            None => file().map(|file| token_in(&file)).transpose()?,
+            None => file().map(|file| read_token(&file)).transpose()?,
             token => token,
         },
     };
     let ca_cert = global.ca_cert.clone().or_else(|| env(["FLOE_CACERT", "NOMAD_CACERT"]).map(PathBuf::from));
-    let tls = if address.starts_with("https://") { Some(floe_https::trust(ca_cert.as_deref())?) } else { None };
+    let tls = if address.starts_with("https://") { Some(floe_https::client_config(ca_cert.as_deref())?) } else { None };
     Ok(ApiClient::with_tls(&address, (namespace, token), tls)
         .map_err(|e| anyhow!(e))?
         .stale(global.stale)
@@ -243,16 +245,16 @@ fn client_from(global: &Global, variables: Variables) -> anyhow::Result<ApiClien
 }
 
 /// Reads an ACL token from a file.
-fn token_in(file: &Path) -> anyhow::Result<String> {
+fn read_token(file: &Path) -> anyhow::Result<String> {
     let text = crate::files::read_text(file, MAX_TOKEN_BYTES).with_context(|| format!("read the token in {}", file.display()))?;
     Ok(text.trim().to_owned())
 }
 
 /// Runs an async command on a single-threaded runtime, which is enough for API calls.
-fn wait(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
+fn block_on(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the async runtime")?;
-    let end = runtime.block_on(command);
+    let result = runtime.block_on(command);
     // Do not wait for blocking tasks: unread output must not prevent the command from exiting.
     runtime.shutdown_background();
-    end
+    result
 }

@@ -1,6 +1,6 @@
 //! Monitors a job submission: its evaluation, allocations and deployment.
 
-use super::work;
+use super::completion;
 use crate::output::{self, Progress};
 use floe_api::{ApiClient, types::AllocationListStub};
 use floe_model::{
@@ -13,15 +13,15 @@ use floe_model::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum wait of each blocking query.
-const LOOK: Nanos = Nanos::from_secs(2);
+const QUERY_WAIT: Nanos = Nanos::from_secs(2);
 
 /// The outcome of a submission.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Came {
+pub(super) enum Outcome {
     /// All requested allocations are running (or, for a batch job, were placed).
-    Up,
+    Success,
     /// Some are not; the reason has already been printed.
-    Short,
+    Failure,
 }
 
 /// Monitors one submission.
@@ -31,100 +31,100 @@ pub(super) struct Monitor<'a> {
     verbose: bool,
     progress: &'a mut Progress,
     /// Keys of the messages already printed, by allocation or deployment ID.
-    said: BTreeMap<String, BTreeSet<String>>,
+    printed: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl<'a> Monitor<'a> {
     pub(super) fn new(client: &'a ApiClient, job: &str, verbose: bool, progress: &'a mut Progress) -> Self {
-        Self { client, job: job.to_owned(), verbose, progress, said: BTreeMap::new() }
+        Self { client, job: job.to_owned(), verbose, progress, printed: BTreeMap::new() }
     }
 
     /// Follows the evaluation until it completes, and then its allocations until they run.
-    pub(super) async fn follow(&mut self, eval_id: &str) -> anyhow::Result<Came> {
+    pub(super) async fn follow(&mut self, eval_id: &str) -> anyhow::Result<Outcome> {
         let job = self.client.job(&self.job).await?;
-        let mut eval = self.evaluation(eval_id).await?;
+        let mut eval = self.wait_for_eval(eval_id).await?;
         let since = eval.create_index;
         // The leader cancels an evaluation when a newer one of the job will do its work.
         while eval.status == EvalStatus::Canceled {
             let evals = self.client.job_evaluations(&self.job).await?;
             let newer = evals.iter().filter(|e| e.create_index > eval.create_index && e.wait_until.is_never());
             let Some(next) = newer.min_by_key(|e| (e.status == EvalStatus::Canceled, e.create_index)) else { break };
-            eval = self.evaluation(next.id.as_str()).await?;
+            eval = self.wait_for_eval(next.id.as_str()).await?;
         }
         if eval.status == EvalStatus::Failed {
             self.progress.failed(&format!("evaluation {} failed: {}", self.id(eval_id), eval.status_description));
-            return Ok(Came::Short);
+            return Ok(Outcome::Failure);
         }
-        let mut came = Came::Up;
+        let mut outcome = Outcome::Success;
         for (group, metric) in &eval.failed_tg_allocs {
-            came = Came::Short;
+            outcome = Outcome::Failure;
             let missing = eval.queued_allocations.get(group).copied().unwrap_or(1);
             self.progress
                 .failed(&format!("group {group:?}: {missing} allocation{} could not be placed:", if missing == 1 { "" } else { "s" }));
             for line in floe_scheduler::explain(metric, group) {
-                self.progress.say(&format!("    {line}"));
+                self.progress.println(&format!("    {line}"));
             }
         }
         for unmet in super::rollout::job::dependencies(self.client, &job).await?.iter().filter(|d| d.blocking) {
-            self.progress.say(&format!("  group {:?} waits for {} ({})", unmet.task_group, unmet.depends_on, unmet.description));
+            self.progress.println(&format!("  group {:?} waits for {} ({})", unmet.task_group, unmet.depends_on, unmet.description));
         }
         if !eval.blocked_eval.is_empty() && !eval.failed_tg_allocs.is_empty() {
-            self.progress.say(&format!("  evaluation {} is waiting for capacity", self.id(eval.blocked_eval.as_str())));
+            self.progress.println(&format!("  evaluation {} is waiting for capacity", self.id(eval.blocked_eval.as_str())));
         }
-        super::unreachable::warn_of_job(self.client, &self.job).await?;
-        let ran = self.allocations(&job, since, &eval).await?;
-        Ok(if came == Came::Up { ran } else { came })
+        super::unreachable::warn_for_job(self.client, &self.job).await?;
+        let alloc_outcome = self.follow_allocs(&job, since, &eval).await?;
+        Ok(if outcome == Outcome::Success { alloc_outcome } else { outcome })
     }
 
-    async fn evaluation(&mut self, id: &str) -> anyhow::Result<Evaluation> {
+    async fn wait_for_eval(&mut self, id: &str) -> anyhow::Result<Evaluation> {
         let mut index = 0;
         loop {
             self.progress.waiting(format!("evaluation {} is being processed", self.id(id)));
-            let answer = self.client.evaluation(id, index, LOOK).await?;
-            if answer.value.is_terminal() || answer.value.status == EvalStatus::Blocked {
-                return Ok(answer.value);
+            let response = self.client.evaluation(id, index, QUERY_WAIT).await?;
+            if response.value.is_terminal() || response.value.status == EvalStatus::Blocked {
+                return Ok(response.value);
             }
-            index = answer.index;
+            index = response.index;
         }
     }
 
     /// Follows the allocations of this job version until all are running (and healthy, in a deployment) or the submission fails. `since` is
     /// the index of the submission.
-    async fn allocations(&mut self, job: &Job, since: u64, eval: &Evaluation) -> anyhow::Result<Came> {
+    async fn follow_allocs(&mut self, job: &Job, since: u64, eval: &Evaluation) -> anyhow::Result<Outcome> {
         let mut index = 0;
         loop {
             let has_next_batch = self.has_next_batch(job).await?;
-            let answer = self.client.job_allocations(&self.job, index, LOOK).await?;
-            index = answer.index;
-            let (mine, others): (Vec<_>, Vec<_>) =
-                answer.value.iter().partition(|a| a.job_version == job.version && a.create_index >= job.create_index);
-            for alloc in mine.iter().filter(|a| a.create_index >= since || a.eval_id == eval.id) {
-                self.say_news(alloc, since);
+            let response = self.client.job_allocations(&self.job, index, QUERY_WAIT).await?;
+            index = response.index;
+            let (current, others): (Vec<_>, Vec<_>) =
+                response.value.iter().partition(|a| a.job_version == job.version && a.create_index >= job.create_index);
+            for alloc in current.iter().filter(|a| a.create_index >= since || a.eval_id == eval.id) {
+                self.print_updates(alloc, since);
             }
             // A deployment that succeeded before this submission says nothing about it.
-            let is_past = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < since;
-            let is_mine = |d: &Deployment| d.job_version == job.version && d.job_create_index == job.create_index;
+            let is_earlier = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < since;
+            let is_current = |d: &Deployment| d.job_version == job.version && d.job_create_index == job.create_index;
             let mut deployment = self.client.job_deployment(&self.job).await?;
             // A rollback starts its own deployment as soon as this one fails.
             if deployment.as_ref().is_some_and(|latest| latest.job_version > job.version) {
                 let all = self.client.call(floe_api::route::endpoint::JobDeployments(self.job.clone()), &[], &()).await?.value;
-                deployment = all.into_iter().find(|d| is_mine(d) && d.status == DeploymentStatus::Failed);
+                deployment = all.into_iter().find(|d| is_current(d) && d.status == DeploymentStatus::Failed);
             }
-            let deployment = deployment.filter(|d| is_mine(d) && !is_past(d));
+            let deployment = deployment.filter(|d| is_current(d) && !is_earlier(d));
             if deployment.is_none() && self.is_superseded(job).await? {
-                return Ok(Came::Short);
+                return Ok(Outcome::Failure);
             }
-            match self.verdict(&mine, deployment.as_ref()) {
-                Some(Came::Up) if deployment.is_none() && has_next_batch => {}
-                Some(Came::Up) if deployment.is_none() => return Ok(self.summarize(&mine, &others)),
-                Some(came) => return Ok(came),
+            match self.verdict(&current, deployment.as_ref()) {
+                Some(Outcome::Success) if deployment.is_none() && has_next_batch => {}
+                Some(Outcome::Success) if deployment.is_none() => return Ok(self.summarize(&current, &others)),
+                Some(outcome) => return Ok(outcome),
                 None => {}
             }
         }
     }
 
     /// Prints, once, the command that the operator must run for a deployment to continue.
-    fn say_next_step(&mut self, deployment: &Deployment) {
+    fn print_next_step(&mut self, deployment: &Deployment) {
         let id = self.id(deployment.id.as_str());
         let is_ready = deployment.task_groups.values().any(|g| g.needs_promotion() && g.healthy_allocs >= g.desired_canaries);
         let hint = match deployment.status {
@@ -132,8 +132,8 @@ impl<'a> Monitor<'a> {
             _ if is_ready && deployment.needs_manual_promotion() => format!("  canaries await promotion: floe deployment promote {id}"),
             _ => return,
         };
-        if self.said.entry(id).or_default().insert(hint.clone()) {
-            self.progress.say(&hint);
+        if self.printed.entry(id).or_default().insert(hint.clone()) {
+            self.progress.println(&hint);
         }
     }
 
@@ -155,97 +155,97 @@ impl<'a> Monitor<'a> {
 
     /// Reports the allocations that a submission without a deployment left unchanged. The submission failed if only older versions are
     /// running.
-    fn summarize(&mut self, mine: &[&AllocationListStub], others: &[&AllocationListStub]) -> Came {
+    fn summarize(&mut self, current: &[&AllocationListStub], others: &[&AllocationListStub]) -> Outcome {
         let outdated = others.iter().filter(|a| a.desired_status == AllocDesiredStatus::Run && !a.client_status.is_terminal()).count();
         if outdated > 0 {
             self.progress.failed(&format!("allocations still on an older version: {outdated}; see floe job status {}", self.job));
-        } else if self.said.is_empty() {
-            self.progress.say("  no allocation was placed or updated");
+        } else if self.printed.is_empty() {
+            self.progress.println("  no allocation was placed or updated");
         }
-        if outdated > 0 && mine.is_empty() { Came::Short } else { Came::Up }
+        if outdated > 0 && current.is_empty() { Outcome::Failure } else { Outcome::Success }
     }
 
-    fn verdict(&mut self, allocs: &[&AllocationListStub], deployment: Option<&Deployment>) -> Option<Came> {
+    fn verdict(&mut self, allocs: &[&AllocationListStub], deployment: Option<&Deployment>) -> Option<Outcome> {
         if let Some(deployment) = deployment.filter(|d| !d.is_active()) {
             let id = self.id(deployment.id.as_str());
             return Some(if deployment.status == DeploymentStatus::Successful {
                 self.progress.done(&format!("healthy: deployment {id} is successful"));
-                Came::Up
+                Outcome::Success
             } else {
                 self.progress.failed(&format!("deployment {id} is {}: {}", deployment.status, deployment.status_description));
-                Came::Short
+                Outcome::Failure
             });
         }
         if let Some(deployment) = deployment {
-            self.say_next_step(deployment);
+            self.print_next_step(deployment);
             self.progress.waiting("waiting for allocations to become healthy");
             return None;
         }
         // A failure counts until the allocation is replaced. An allocation that this submission placed counts even while it awaits its
         // replacement.
-        let is_wanted = |a: &AllocationListStub| a.desired_status == AllocDesiredStatus::Run || self.said.contains_key(a.id.as_str());
+        let is_wanted = |a: &AllocationListStub| a.desired_status == AllocDesiredStatus::Run || self.printed.contains_key(a.id.as_str());
         let wanted: Vec<_> = allocs.iter().filter(|a| is_wanted(a) && a.next_allocation.is_empty()).collect();
         if let Some(failed) = wanted.iter().find(|a| a.client_status == AllocClientStatus::Failed) {
             self.progress.failed(&format!("allocation {} failed: {}", self.id(failed.id.as_str()), failed.client_description));
-            return Some(Came::Short);
+            return Some(Outcome::Failure);
         }
-        for alloc in work::last_attempts(wanted.iter().map(|alloc| **alloc)) {
+        for alloc in completion::last_attempts(wanted.iter().map(|alloc| **alloc)) {
             let is_lost = alloc.job_type.is_batch() && alloc.client_status == AllocClientStatus::Lost;
-            if let Some(why) = work::why_unfinished(alloc).or_else(|| is_lost.then(|| alloc.desired_description.clone())) {
-                self.progress.failed(&format!("allocation {} did not finish: {why}", self.id(alloc.id.as_str())));
-                return Some(Came::Short);
+            if let Some(reason) = completion::unfinished_reason(alloc).or_else(|| is_lost.then(|| alloc.desired_description.clone())) {
+                self.progress.failed(&format!("allocation {} did not finish: {reason}", self.id(alloc.id.as_str())));
+                return Some(Outcome::Failure);
             }
         }
         self.progress.waiting("waiting for allocations to start");
-        wanted.iter().all(|a| a.client_status != AllocClientStatus::Pending).then_some(Came::Up)
+        wanted.iter().all(|a| a.client_status != AllocClientStatus::Pending).then_some(Outcome::Success)
     }
 
     /// Prints an allocation's new events: placement, setup, task starts, failures and check results.
-    fn say_news(&mut self, alloc: &AllocationListStub, since: u64) {
+    fn print_updates(&mut self, alloc: &AllocationListStub, since: u64) {
         let id = self.id(alloc.id.as_str());
-        let said = self.said.entry(alloc.id.to_string()).or_default();
-        let mut news = Vec::new();
-        let is_first_look = said.insert("placed".to_owned());
-        if is_first_look {
-            news.push((true, format!("placed: allocation {id} ({}) on node {}", alloc.name, alloc.node_name)));
+        let printed = self.printed.entry(alloc.id.to_string()).or_default();
+        let mut updates = Vec::new();
+        let is_new = printed.insert("placed".to_owned());
+        if is_new {
+            updates.push((true, format!("placed: allocation {id} ({}) on node {}", alloc.name, alloc.node_name)));
         }
         for (task, state) in &alloc.task_states {
             // A task may exit with 0 because it was told to stop.
             let stopped_at = state.events.iter().find(|e| e.event_type == event::KILLING).map_or(i64::MAX, |e| e.time);
-            for happened in &state.events {
-                let key = format!("{task} {} {}", happened.event_type, happened.time);
-                let (well, words) = match happened.event_type.as_str() {
+            for task_event in &state.events {
+                let key = format!("{task} {} {}", task_event.event_type, task_event.time);
+                let (is_ok, message) = match task_event.event_type.as_str() {
                     event::RECEIVED => continue,
-                    event::TASK_SETUP => (true, format!("ready: {} (task {task:?} of {id})", happened.display_message.to_lowercase())),
+                    event::TASK_SETUP => (true, format!("ready: {} (task {task:?} of {id})", task_event.display_message.to_lowercase())),
                     // The root file system is created together with the process, so one message covers both.
                     event::STARTED => (true, format!("started: task {task:?} of {id}, in its own root file system")),
-                    event::TERMINATED if happened.exit_code == 0 && happened.signal == 0 && happened.time < stopped_at => {
+                    event::TERMINATED if task_event.exit_code == 0 && task_event.signal == 0 && task_event.time < stopped_at => {
                         (true, format!("ended: task {task:?} of {id}, successfully"))
                     }
                     event::DRIVER | event::DOWNLOADING_ARTIFACTS | event::FETCHED => {
-                        (true, format!("{} (task {task:?} of {id})", happened.display_message))
+                        (true, format!("{} (task {task:?} of {id})", task_event.display_message))
                     }
-                    kind => (false, format!("{kind}: {} (task {task:?} of {id})", happened.display_message)),
+                    kind => (false, format!("{kind}: {} (task {task:?} of {id})", task_event.display_message)),
                 };
-                if said.insert(key) {
-                    news.push((well, words));
+                if printed.insert(key) {
+                    updates.push((is_ok, message));
                 }
             }
         }
         // The allocation's existing events belong to an earlier submission.
-        if is_first_look && alloc.create_index < since {
-            news = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
+        if is_new && alloc.create_index < since {
+            updates = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
         for (key, check) in &alloc.checks {
             let passes = check.status == CheckStatus::Passing;
             // A check without a result yet is critical, and has no output.
-            if (passes || !check.output.is_empty()) && said.insert(format!("check {key} {}", check.status)) {
+            if (passes || !check.output.is_empty()) && printed.insert(format!("check {key} {}", check.status)) {
                 let reason = if passes { String::new() } else { format!(": {}", check.output) };
-                news.push((passes, format!("{}: check {:?} of service {:?} in {id}{reason}", check.status, check.name, check.service)));
+                updates.push((passes, format!("{}: check {:?} of service {:?} in {id}{reason}", check.status, check.name, check.service)));
             }
         }
-        for (well, words) in news {
-            if well { self.progress.done(&words) } else { self.progress.failed(&words) }
+        for (is_ok, message) in updates {
+            if is_ok { self.progress.done(&message) } else { self.progress.failed(&message) }
         }
     }
 
@@ -255,26 +255,26 @@ impl<'a> Monitor<'a> {
 }
 
 /// Waits until all of a job's allocations are terminal.
-pub(super) async fn until_stopped(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
+pub(super) async fn wait_until_stopped(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
     let mut index = 0;
     loop {
-        let answer = client.job_allocations(job, index, LOOK).await?;
+        let response = client.job_allocations(job, index, QUERY_WAIT).await?;
         let running: Vec<String> =
-            answer.value.iter().filter(|a| !a.client_status.is_terminal()).map(|a| ids::short(a.id.as_str()).to_owned()).collect();
+            response.value.iter().filter(|a| !a.client_status.is_terminal()).map(|a| ids::short(a.id.as_str()).to_owned()).collect();
         if running.is_empty() {
             return Ok(());
         }
         progress.waiting(format!("waiting for {} to stop", running.join(", ")));
-        index = answer.index;
+        index = response.index;
     }
 }
 
 /// Whether the job is a batch job whose allocations are all terminal.
-pub(super) fn is_over(job_type: JobType, allocs: &[AllocationListStub]) -> bool {
+pub(super) fn is_finished(job_type: JobType, allocs: &[AllocationListStub]) -> bool {
     job_type.is_batch() && !allocs.is_empty() && allocs.iter().all(|a| a.client_status.is_terminal())
 }
 
 /// Whether any task of the allocation is running.
-pub(super) fn runs(alloc: &AllocationListStub) -> bool {
+pub(super) fn is_running(alloc: &AllocationListStub) -> bool {
     alloc.task_states.values().any(|s| s.state == TaskPhase::Running)
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 /// Prints the node's ingress and bridge networking problems, if any.
 pub(super) fn problems(node: &Node) {
-    ingress(node);
+    show_ingress_problems(node);
     if let Some(problems) = node.attributes.get(NETWORK_PROBLEMS) {
         output::title("Network Problems");
         problems.lines().for_each(|problem| output::line(format!("* {problem}")));
@@ -23,7 +23,7 @@ pub(super) fn problems(node: &Node) {
 }
 
 /// Prints each host network with its address and where its ports are mapped.
-pub(super) fn host_networks(node: &Node) {
+pub(super) fn show_host_networks(node: &Node) {
     let names: BTreeSet<&str> = node.host_networks.keys().map(String::as_str).chain([DEFAULT_HOST_NETWORK]).collect();
     let mut rows = vec![["Name", "Address", "Ports Mapped On", "Reserved Ports"].map(output::bold).to_vec()];
     for name in names {
@@ -54,7 +54,7 @@ pub(super) fn listens_on(alloc: &Allocation, node: Option<&Node>, port: &PortMap
 }
 
 fn is_private(alloc: &Allocation, port: &PortMapping) -> bool {
-    u16::try_from(port.inside()).is_ok_and(|inside| private_ports(alloc).contains(&inside))
+    u16::try_from(port.inner_port()).is_ok_and(|inside| private_ports(alloc).contains(&inside))
 }
 
 /// Whether the first interface is in a CNI network that maps no ports.
@@ -89,7 +89,7 @@ pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
     for (port, protocols) in mapped_protocols(alloc) {
         if protocols.is_empty() {
             let path = if is_private(alloc, port) {
-                format!("declared upstreams -> agent -> 127.0.0.1:{}", port.inside())
+                format!("declared upstreams -> agent -> 127.0.0.1:{}", port.inner_port())
             } else {
                 format!("{} (bound by the task on the node)", socket(&port.host_ip, port.value))
             };
@@ -106,7 +106,7 @@ pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
 
 /// The path to one address of the allocation; `None` if the port is not published in that address family.
 fn path(alloc: &Allocation, node: Option<&Node>, port: &PortMapping, inside: &str) -> Option<String> {
-    let target = socket(inside, port.inside());
+    let target = socket(inside, port.inner_port());
     if is_direct(alloc) {
         return Some(format!("{target} (direct; the network has no portmap plugin)"));
     }
@@ -129,7 +129,7 @@ pub(super) fn ingress_problems(node: &Node) -> impl Iterator<Item = (String, &'s
     .filter_map(|(attribute, label, fix)| Some((format!("{label}{}", node.attributes.get(attribute)?), fix)))
 }
 
-fn ingress(node: &Node) {
+fn show_ingress_problems(node: &Node) {
     let problems: Vec<String> = ingress_problems(node).map(|(problem, fix)| format!("{problem}. {fix}.")).collect();
     if !problems.is_empty() {
         output::title("Ingress Problems");

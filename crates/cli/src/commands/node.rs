@@ -18,7 +18,7 @@ use std::process::ExitCode;
 pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitCode> {
     let id = match &args.node {
         Some(prefix) => resolve::node(client, prefix).await?.id.to_string(),
-        None if args.self_ => own_id(client).await?,
+        None if args.self_ => local_node_id(client).await?,
         None if args.stats => bail!("name a node for -stats, or give -self"),
         None => return list(client, args).await,
     };
@@ -28,20 +28,20 @@ pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow:
         return Ok(ExitCode::SUCCESS);
     }
     let allocs = client.node_allocations(&id).await?;
-    head(&node, args.verbose);
+    show_header(&node, args.verbose);
     super::network_status::problems(&node);
     if args.stats {
-        usage::of_node(client, &id).await?;
+        usage::show_node(client, &id).await?;
     }
     if args.short {
         return Ok(ExitCode::SUCCESS);
     }
-    resources(&node, &allocs);
-    devices(&node, &allocs);
-    super::network_status::host_networks(&node);
-    volumes(&node, args.verbose);
-    allocations(&allocs, args.verbose);
-    events(&node);
+    show_resources(&node, &allocs);
+    show_devices(&node, &allocs);
+    super::network_status::show_host_networks(&node);
+    show_volumes(&node, args.verbose);
+    show_allocations(&allocs, args.verbose);
+    show_events(&node);
     if args.verbose {
         output::title("Attributes");
         let rows: Vec<(&str, String)> = node.attributes.iter().map(|(k, v)| (k.as_str(), v.clone())).collect();
@@ -51,7 +51,7 @@ pub(super) async fn status(client: &ApiClient, args: &NodeStatusArgs) -> anyhow:
 }
 
 /// Prints each device and the allocation that holds it. Prints nothing if the node has no devices.
-fn devices(node: &Node, allocs: &[Allocation]) {
+fn show_devices(node: &Node, allocs: &[Allocation]) {
     let groups = &node.node_resources.devices;
     if groups.is_empty() {
         return;
@@ -74,15 +74,15 @@ fn devices(node: &Node, allocs: &[Allocation]) {
 }
 
 /// Prints the node's host volumes and any that are missing. Prints nothing if there are neither.
-fn volumes(node: &Node, verbose: bool) {
+fn show_volumes(node: &Node, verbose: bool) {
     let problems = node.attributes.get("unique.volumes.problems");
     if node.host_volumes.is_empty() && problems.is_none() {
         return;
     }
-    let head = ["Name", "Access", "Path"].map(output::bold);
+    let header = ["Name", "Access", "Path"].map(output::bold);
     let access = |read_only| if read_only { "read-only" } else { "read-write" };
     let row = |(name, info): (&String, &HostVolumeInfo)| vec![name.clone(), access(info.read_only).to_owned(), info.path.clone()];
-    let mut rows: Vec<Vec<String>> = std::iter::once(head.to_vec()).chain(node.host_volumes.iter().map(row)).collect();
+    let mut rows: Vec<Vec<String>> = std::iter::once(header.to_vec()).chain(node.host_volumes.iter().map(row)).collect();
     if !verbose {
         rows.iter_mut().for_each(|row| row.truncate(2));
     }
@@ -108,9 +108,9 @@ pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn own_id(client: &ApiClient) -> anyhow::Result<String> {
-    let about = client.agent_self().await?;
-    about.stats.get("client").and_then(|c| c.get("node_id")).cloned().context("the queried agent is not a client")
+pub(super) async fn local_node_id(client: &ApiClient) -> anyhow::Result<String> {
+    let agent = client.agent_self().await?;
+    agent.stats.get("client").and_then(|c| c.get("node_id")).cloned().context("the queried agent is not a client")
 }
 
 async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitCode> {
@@ -147,7 +147,7 @@ fn health(status: floe_model::NodeStatus, problem: &str) -> String {
     }
 }
 
-fn head(node: &Node, verbose: bool) {
+fn show_header(node: &Node, verbose: bool) {
     let drivers: Vec<String> = node
         .drivers
         .iter()
@@ -180,29 +180,33 @@ fn head(node: &Node, verbose: bool) {
 /// Describes the current or most recent drain.
 fn drain(node: &Node) -> String {
     let Some(last) = &node.last_drain else { return "-".to_owned() };
-    let said: Vec<String> = last.meta.iter().map(|(key, value)| format!("{key}: {value}")).collect();
-    let terms = match &node.drain_strategy {
+    let meta: Vec<String> = last.meta.iter().map(|(key, value)| format!("{key}: {value}")).collect();
+    let timing = match &node.drain_strategy {
         Some(drain) if drain.force_deadline.is_never() => ", without a deadline".to_owned(),
-        Some(drain) => format!(", until {}", output::moment(drain.force_deadline.0)),
+        Some(drain) => format!(", until {}", output::timestamp(drain.force_deadline.0)),
         None => format!(" {}", output::ago(last.updated_at.0, output::now_nanos())),
     };
-    let said = if said.is_empty() { String::new() } else { format!(" ({})", said.join(", ")) };
-    format!("{}{terms}{said}", last.status)
+    let meta = if meta.is_empty() { String::new() } else { format!(" ({})", meta.join(", ")) };
+    format!("{}{timing}{meta}", last.status)
 }
 
-fn resources(node: &Node, allocs: &[Allocation]) {
-    let held = allocs.iter().filter(|a| !a.is_terminal()).fold(Amounts::default(), |sum, a| sum.plus(a.allocated_resources.amounts()));
-    let has = node.capacity();
+fn show_resources(node: &Node, allocs: &[Allocation]) {
+    let allocated = allocs.iter().filter(|a| !a.is_terminal()).fold(Amounts::default(), |sum, a| sum.plus(a.allocated_resources.amounts()));
+    let capacity = node.capacity();
     output::title("Allocated Resources");
-    let cell = |held: i64, has: i64, unit: &str| format!("{held}/{has} {unit}");
+    let cell = |allocated: i64, capacity: i64, unit: &str| format!("{allocated}/{capacity} {unit}");
     let rows = [
         ["CPU", "Memory", "Disk"].map(output::bold).to_vec(),
-        vec![cell(held.cpu_mhz, has.cpu_mhz, "MHz"), cell(held.memory_mb, has.memory_mb, "MiB"), cell(held.disk_mb, has.disk_mb, "MiB")],
+        vec![
+            cell(allocated.cpu_mhz, capacity.cpu_mhz, "MHz"),
+            cell(allocated.memory_mb, capacity.memory_mb, "MiB"),
+            cell(allocated.disk_mb, capacity.disk_mb, "MiB"),
+        ],
     ];
     output::line(columns(&rows));
 }
 
-fn allocations(allocs: &[Allocation], verbose: bool) {
+fn show_allocations(allocs: &[Allocation], verbose: bool) {
     output::title("Allocations");
     if allocs.is_empty() {
         output::line("No allocations placed");
@@ -227,9 +231,9 @@ fn allocations(allocs: &[Allocation], verbose: bool) {
     reasons::show(&allocs.iter().map(AllocationListStub::from).collect::<Vec<_>>(), verbose);
 }
 
-fn events(node: &Node) {
+fn show_events(node: &Node) {
     output::title("Node Events");
     let mut rows = vec![["Time", "Subsystem", "Message"].map(output::bold).to_vec()];
-    rows.extend(node.events.iter().rev().map(|e| vec![output::moment(e.timestamp.0), e.subsystem.clone(), e.message.clone()]));
+    rows.extend(node.events.iter().rev().map(|e| vec![output::timestamp(e.timestamp.0), e.subsystem.clone(), e.message.clone()]));
     output::line(columns(&rows));
 }

@@ -25,22 +25,22 @@ pub(super) async fn run(client: &ApiClient, command: &NodeMetaCommand) -> anyhow
             }
             meta.extend(unset.iter().map(|key| (key.clone(), None)));
             let request = NodeMetadataRequest { node_id: find(client, node_id.as_deref()).await?, meta };
-            let now: NodeMetadata = client.put(PATH, &[], &request).await?.value;
-            show(&now);
+            let metadata: NodeMetadata = client.put(PATH, &[], &request).await?.value;
+            show(&metadata);
         }
         NodeMetaCommand::Read { node_id, json } => {
             let id = find(client, node_id.as_deref()).await?;
-            let now: NodeMetadata = client.get(PATH, &[("node_id", id.to_string())]).await?.value;
-            if *json { output::json(&now)? } else { show(&now) }
+            let metadata: NodeMetadata = client.get(PATH, &[("node_id", id.to_string())]).await?.value;
+            if *json { output::json(&metadata)? } else { show(&metadata) }
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Resolves the node ID. An empty ID selects the node of the queried agent.
-async fn find(client: &ApiClient, named: Option<&str>) -> anyhow::Result<NodeId> {
-    Ok(match named {
-        Some(named) => resolve::node(client, named).await?.id,
+async fn find(client: &ApiClient, name: Option<&str>) -> anyhow::Result<NodeId> {
+    Ok(match name {
+        Some(name) => resolve::node(client, name).await?.id,
         None => NodeId::default(),
     })
 }
@@ -48,8 +48,8 @@ async fn find(client: &ApiClient, named: Option<&str>) -> anyhow::Result<NodeId>
 /// Prints the effective metadata and the source of each key.
 fn show(meta: &NodeMetadata) {
     let mut rows = vec![["Key", "Value", "From"].map(output::bold).to_vec()];
-    let from = |key: &String| if meta.dynamic.contains_key(key) { "floe node meta" } else { "the configuration" };
-    rows.extend(meta.meta.iter().map(|(key, value)| vec![key.clone(), value.clone(), from(key).to_owned()]));
+    let source = |key: &String| if meta.dynamic.contains_key(key) { "floe node meta" } else { "the configuration" };
+    rows.extend(meta.meta.iter().map(|(key, value)| vec![key.clone(), value.clone(), source(key).to_owned()]));
     output::line(if meta.meta.is_empty() { "This node has no metadata".to_owned() } else { columns(&rows) });
     let hidden: Vec<&str> = meta.dynamic.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.as_str()).collect();
     if !hidden.is_empty() {

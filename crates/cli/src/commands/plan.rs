@@ -1,6 +1,6 @@
 //! `floe job plan`: shows what submitting a job would change.
 
-use super::{client, source, wait};
+use super::{block_on, client, source};
 use crate::{
     args::{Global, JobPlanArgs},
     output::{self, diff},
@@ -10,24 +10,24 @@ use floe_model::diff::{DesiredUpdates, DiffType};
 use std::process::ExitCode;
 
 /// Exit code when submitting the job would change nothing.
-const NOTHING: u8 = 0;
+const EXIT_NO_CHANGES: u8 = 0;
 /// Exit code when it would change the job or any allocation.
-const SOMETHING: u8 = 1;
+const EXIT_CHANGES: u8 = 1;
 /// Exit code on error. It is not 1, which scripts treat as a change.
-pub(crate) const UNKNOWN: u8 = 255;
+pub(crate) const EXIT_ERROR: u8 = 255;
 
 pub(super) fn command(global: &Global, args: &JobPlanArgs) -> ExitCode {
-    let planned = source::read(&args.file).and_then(|source| wait(plan(client(global)?, source, args)));
+    let planned = source::read(&args.file).and_then(|source| block_on(plan(client(global)?, source, args)));
     planned.unwrap_or_else(|error| {
         output::error(&error);
-        ExitCode::from(UNKNOWN)
+        ExitCode::from(EXIT_ERROR)
     })
 }
 
 async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> anyhow::Result<ExitCode> {
     let (client, id) = (client.in_namespace(source.job.namespace.as_str()), source.job.id.clone());
     let mut response = client.plan_job(source.job, true).await?;
-    let code = if changes(&response) { SOMETHING } else { NOTHING };
+    let code = if has_changes(&response) { EXIT_CHANGES } else { EXIT_NO_CHANGES };
     if !args.diff {
         response.diff = None;
     }
@@ -36,7 +36,7 @@ async fn plan(client: ApiClient, source: source::Source, args: &JobPlanArgs) -> 
         return Ok(ExitCode::from(code));
     }
     response.warnings.lines().for_each(output::warning);
-    super::unreachable::warn_of_job(&client, id.as_str()).await?;
+    super::unreachable::warn_for_job(&client, id.as_str()).await?;
     show(&response, args);
     Ok(ExitCode::from(code))
 }
@@ -47,9 +47,9 @@ pub(super) fn differs(response: &JobPlanResponse) -> bool {
 }
 
 /// Whether registering the job would change it or any allocation.
-fn changes(response: &JobPlanResponse) -> bool {
+fn has_changes(response: &JobPlanResponse) -> bool {
     let mut desired = response.annotations.iter().flat_map(|a| a.desired_tg_updates.values());
-    differs(response) || desired.any(|d| !d.is_quiet())
+    differs(response) || desired.any(|d| !d.is_noop())
 }
 
 fn show(response: &JobPlanResponse, args: &JobPlanArgs) {
@@ -58,7 +58,7 @@ fn show(response: &JobPlanResponse, args: &JobPlanArgs) {
     }
     output::line(output::bold("Scheduler dry run"));
     for (group, desired) in response.annotations.iter().flat_map(|a| &a.desired_tg_updates) {
-        output::line(format!("  Task Group {group:?}: {}", words(desired)));
+        output::line(format!("  Task Group {group:?}: {}", format_updates(desired)));
     }
     for (group, metric) in &response.failed_tg_allocs {
         output::line(format!("  Task Group {group:?}: failed to place {} allocation(s):", metric.coalesced_failures + 1));
@@ -79,12 +79,12 @@ fn show(response: &JobPlanResponse, args: &JobPlanArgs) {
     output::line(format!("\n{} {index}", output::bold("Job Modify Index:")));
     output::line("To submit exactly this plan (rejected if the job changes in the meantime):");
     let variables = &args.file.variables;
-    let same = if variables.vars.is_empty() && variables.var_file.is_empty() { "" } else { "  # with the same variables" };
-    output::line(format!("\n  floe job run -check-index {index} {file}{same}"));
+    let vars_hint = if variables.vars.is_empty() && variables.var_file.is_empty() { "" } else { "  # with the same variables" };
+    output::line(format!("\n  floe job run -check-index {index} {file}{vars_hint}"));
 }
 
 /// Formats update counts, as in `1 create, 2 ignore`.
-fn words(desired: &DesiredUpdates) -> String {
-    let said: Vec<String> = desired.counts().iter().filter(|(_, n)| *n > 0).map(|(kind, n)| format!("{n} {kind}")).collect();
-    if said.is_empty() { "nothing to do".to_owned() } else { said.join(", ") }
+fn format_updates(desired: &DesiredUpdates) -> String {
+    let parts: Vec<String> = desired.counts().iter().filter(|(_, n)| *n > 0).map(|(kind, n)| format!("{n} {kind}")).collect();
+    if parts.is_empty() { "nothing to do".to_owned() } else { parts.join(", ") }
 }

@@ -30,23 +30,23 @@ fn print(pool: &PoolScaling) {
             machine.state.to_string(),
             server,
             output::id(machine.node_id.as_str(), false),
-            output::moment(machine.created.0),
+            output::timestamp(machine.created.0),
         ]
     };
     output::title(&format!("Machines of {}", pool.pool));
     table(&["Name", "State", "Server", "Node", "Created"], pool.machines.iter().map(machine).collect());
     let event = |event: &PoolEvent| {
         let result = if event.error { output::status("failed") } else { String::new() };
-        vec![output::moment(event.time.0), event.machine.clone(), result, event.message.clone()]
+        vec![output::timestamp(event.time.0), event.machine.clone(), result, event.message.clone()]
     };
     output::title(&format!("Events of {}", pool.pool));
     table(&["Date", "Machine", "Result", "Message"], pool.events.iter().map(event).collect());
 }
 
-fn table(head: &[&str], mut rows: Vec<Vec<String>>) {
+fn table(header: &[&str], mut rows: Vec<Vec<String>>) {
     if rows.is_empty() {
         return output::line("None");
     }
-    rows.insert(0, head.iter().copied().map(output::bold).collect());
+    rows.insert(0, header.iter().copied().map(output::bold).collect());
     output::line(columns(&rows));
 }

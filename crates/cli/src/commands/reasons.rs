@@ -9,7 +9,7 @@ pub(super) fn show(allocs: &[AllocationListStub], verbose: bool) {
     let mut rows = vec![["ID", "Task", "Restarts", "Last Reason"].map(output::bold).to_vec()];
     for alloc in allocs {
         rows.extend(
-            reasons(alloc).into_iter().map(|[task, restarts, why]| vec![output::id(alloc.id.as_str(), verbose), task, restarts, why]),
+            reasons(alloc).into_iter().map(|[task, restarts, reason]| vec![output::id(alloc.id.as_str(), verbose), task, restarts, reason]),
         );
     }
     if rows.len() > 1 {
@@ -19,23 +19,23 @@ pub(super) fn show(allocs: &[AllocationListStub], verbose: bool) {
 
 /// Returns a (task, restarts, reason) row for each of an allocation's problems.
 fn reasons(alloc: &AllocationListStub) -> Vec<[String; 3]> {
-    if let Some(why) = super::work::why_unfinished(alloc) {
-        return vec![["-".to_owned(), "-".to_owned(), why]];
+    if let Some(reason) = super::completion::unfinished_reason(alloc) {
+        return vec![["-".to_owned(), "-".to_owned(), reason]];
     }
-    let ended_badly = matches!(alloc.client_status, AllocClientStatus::Failed | AllocClientStatus::Lost);
-    if !ended_badly && (alloc.desired_status != AllocDesiredStatus::Run || alloc.client_status == AllocClientStatus::Complete) {
+    let has_failed = matches!(alloc.client_status, AllocClientStatus::Failed | AllocClientStatus::Lost);
+    if !has_failed && (alloc.desired_status != AllocDesiredStatus::Run || alloc.client_status == AllocClientStatus::Complete) {
         return Vec::new();
     }
     // A task that has yet to start, such as a poststop task, is not a problem in a running allocation.
-    let waits = |state: &TaskState| state.state == TaskPhase::Pending && alloc.client_status == AllocClientStatus::Pending;
+    let is_pending = |state: &TaskState| state.state == TaskPhase::Pending && alloc.client_status == AllocClientStatus::Pending;
     let restarts = |state: &TaskState| state.state != TaskPhase::Dead && state.restarts > 0;
-    let of_task = |(task, state): (&String, &TaskState)| {
-        let why = state.reason().filter(|_| state.failed || waits(state) || restarts(state))?;
+    let task_row = |(task, state): (&String, &TaskState)| {
+        let reason = state.reason().filter(|_| state.failed || is_pending(state) || restarts(state))?;
         // A multi-line message would break the table.
-        Some([task.clone(), state.restarts.to_string(), why.split_whitespace().collect::<Vec<_>>().join(" ")])
+        Some([task.clone(), state.restarts.to_string(), reason.split_whitespace().collect::<Vec<_>>().join(" ")])
     };
-    let found: Vec<_> = alloc.task_states.iter().filter_map(of_task).collect();
-    if found.is_empty() && ended_badly && !alloc.client_description.is_empty() {
+    let found: Vec<_> = alloc.task_states.iter().filter_map(task_row).collect();
+    if found.is_empty() && has_failed && !alloc.client_description.is_empty() {
         return vec![["-".to_owned(), "-".to_owned(), alloc.client_description.clone()]];
     }
     found
@@ -52,7 +52,7 @@ mod tests {
         TaskState { state: phase, failed, restarts, events: events.iter().map(event).collect(), ..TaskState::default() }
     }
 
-    fn said(status: AllocClientStatus, desired: AllocDesiredStatus, state: TaskState) -> Vec<String> {
+    fn reason_rows(status: AllocClientStatus, desired: AllocDesiredStatus, state: TaskState) -> Vec<String> {
         let alloc = AllocationListStub {
             client_status: status,
             desired_status: desired,
@@ -64,21 +64,25 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_not_well_has_a_reason() {
+    fn only_unhealthy_allocs_have_a_reason() {
         use AllocClientStatus::{Complete, Failed, Lost, Pending, Running};
         use AllocDesiredStatus::{Run, Stop};
         use event::{KILLING, RECEIVED, STARTED, TASK_SETUP, TERMINATED};
         let none: [&str; 0] = [];
-        let again = [STARTED, TERMINATED, STARTED];
-        assert_eq!(said(Running, Run, task(TaskPhase::Running, false, 0, &[STARTED])), none);
-        assert_eq!(said(Running, Run, task(TaskPhase::Pending, false, 0, &[TASK_SETUP])), none, "a poststop task has time");
-        assert_eq!(said(Pending, Run, task(TaskPhase::Pending, false, 0, &[TASK_SETUP])), ["t | 0 | Task Setup said"]);
-        assert_eq!(said(Running, Run, task(TaskPhase::Running, false, 2, &again)), ["t | 2 | Terminated said"]);
-        assert_eq!(said(Failed, Run, task(TaskPhase::Dead, true, 1, &[STARTED, TERMINATED])), ["t | 1 | Terminated said"]);
-        assert_eq!(said(Failed, Stop, task(TaskPhase::Dead, true, 1, &[STARTED, TERMINATED])), ["t | 1 | Terminated said"]);
-        assert_eq!(said(Lost, Stop, task(TaskPhase::Running, false, 0, &[STARTED])), ["- | - | its words"]);
-        assert_eq!(said(Complete, Run, task(TaskPhase::Dead, false, 1, &[STARTED, TERMINATED])), none);
-        assert_eq!(said(Running, Stop, task(TaskPhase::Running, false, 1, &[STARTED, KILLING])), none);
-        assert_eq!(said(Pending, Run, task(TaskPhase::Pending, false, 0, &[RECEIVED])), none);
+        let restarted = [STARTED, TERMINATED, STARTED];
+        assert_eq!(reason_rows(Running, Run, task(TaskPhase::Running, false, 0, &[STARTED])), none);
+        assert_eq!(
+            reason_rows(Running, Run, task(TaskPhase::Pending, false, 0, &[TASK_SETUP])),
+            none,
+            "a poststop task is expected to be pending"
+        );
+        assert_eq!(reason_rows(Pending, Run, task(TaskPhase::Pending, false, 0, &[TASK_SETUP])), ["t | 0 | Task Setup said"]);
+        assert_eq!(reason_rows(Running, Run, task(TaskPhase::Running, false, 2, &restarted)), ["t | 2 | Terminated said"]);
+        assert_eq!(reason_rows(Failed, Run, task(TaskPhase::Dead, true, 1, &[STARTED, TERMINATED])), ["t | 1 | Terminated said"]);
+        assert_eq!(reason_rows(Failed, Stop, task(TaskPhase::Dead, true, 1, &[STARTED, TERMINATED])), ["t | 1 | Terminated said"]);
+        assert_eq!(reason_rows(Lost, Stop, task(TaskPhase::Running, false, 0, &[STARTED])), ["- | - | its words"]);
+        assert_eq!(reason_rows(Complete, Run, task(TaskPhase::Dead, false, 1, &[STARTED, TERMINATED])), none);
+        assert_eq!(reason_rows(Running, Stop, task(TaskPhase::Running, false, 1, &[STARTED, KILLING])), none);
+        assert_eq!(reason_rows(Pending, Run, task(TaskPhase::Pending, false, 0, &[RECEIVED])), none);
     }
 }

@@ -1,7 +1,7 @@
 //! `floe job scale`, `floe job scaling-events` and `floe scaling ...`: group counts, scaling events and scaling policies.
 
 use super::{
-    monitor::{Came, Monitor},
+    monitor::{Monitor, Outcome},
     resolve,
 };
 use crate::{
@@ -17,7 +17,7 @@ use floe_model::{StringMap, job::ScalingPolicy};
 use std::process::ExitCode;
 
 /// Exit code when the scaled group failed to start.
-const NOT_UP: u8 = 2;
+const EXIT_NOT_STARTED: u8 = 2;
 
 pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Result<ExitCode> {
     let id = resolve::job(client, &args.job).await?;
@@ -38,11 +38,11 @@ pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Re
     let (eval, mut progress) = (response.eval_id.to_string(), Progress::new());
     progress.done(&format!("group {group:?} of job {id:?} scaled to {count} (job modify index {})", response.job_modify_index));
     if args.detach || eval.is_empty() {
-        progress.say(&format!("evaluation id: {eval}"));
+        progress.println(&format!("evaluation id: {eval}"));
         return Ok(ExitCode::SUCCESS);
     }
-    let came = Monitor::new(client, &id, args.verbose, &mut progress).follow(&eval).await?;
-    Ok(if came == Came::Up { ExitCode::SUCCESS } else { ExitCode::from(NOT_UP) })
+    let outcome = Monitor::new(client, &id, args.verbose, &mut progress).follow(&eval).await?;
+    Ok(if outcome == Outcome::Success { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
 }
 
 async fn only_group(client: &ApiClient, id: &str) -> anyhow::Result<String> {
@@ -65,7 +65,7 @@ pub(super) async fn events(client: &ApiClient, args: &ScalingEventsArgs) -> anyh
     for (name, event) in groups.iter().flat_map(|(name, group)| group.events.iter().map(move |event| (name, event))) {
         let count = event.count.map_or_else(|| "-".to_owned(), |count| count.to_string());
         let outcome = if event.error { output::status("failed") } else { String::new() };
-        let cells = [name.clone(), count, event.previous_count.to_string(), output::moment(event.time), event.message.clone(), outcome];
+        let cells = [name.clone(), count, event.previous_count.to_string(), output::timestamp(event.time), event.message.clone(), outcome];
         rows.push((event.time, cells.to_vec()));
     }
     if rows.is_empty() {
@@ -73,8 +73,8 @@ pub(super) async fn events(client: &ApiClient, args: &ScalingEventsArgs) -> anyh
         return Ok(ExitCode::SUCCESS);
     }
     rows.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
-    let head = ["Task Group", "Count", "PrevCount", "Date", "Message", "Result"].map(output::bold).to_vec();
-    output::line(columns(&std::iter::once(head).chain(rows.into_iter().map(|(_, cells)| cells)).collect::<Vec<_>>()));
+    let header = ["Task Group", "Count", "PrevCount", "Date", "Message", "Result"].map(output::bold).to_vec();
+    output::line(columns(&std::iter::once(header).chain(rows.into_iter().map(|(_, cells)| cells)).collect::<Vec<_>>()));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -108,7 +108,7 @@ async fn list(client: &ApiClient, job: Option<&str>, json: bool) -> anyhow::Resu
 
 async fn info(client: &ApiClient, prefix: &str, json: bool) -> anyhow::Result<ExitCode> {
     let ids = client.scaling_policies(prefix, None).await?.into_iter().map(|policy| policy.id).collect();
-    let policy: ScalingPolicy = client.scaling_policy(&resolve::one("scaling policy", prefix, ids)?).await?;
+    let policy: ScalingPolicy = client.scaling_policy(&resolve::unique_id("scaling policy", prefix, ids)?).await?;
     if json {
         output::json(&policy)?;
         return Ok(ExitCode::SUCCESS);

@@ -21,13 +21,13 @@ pub(super) async fn members(client: &ApiClient, json: bool) -> anyhow::Result<Ex
         return Ok(ExitCode::SUCCESS);
     }
     let raft: RaftConfiguration = client.get("/v1/operator/raft/configuration", &[]).await?.value;
-    let head = ["Name", "Address", "Port", "Status", "Leader", "Build", "Datacenter", "Region"];
-    let mut rows = vec![head.map(output::bold).to_vec()];
+    let header = ["Name", "Address", "Port", "Status", "Leader", "Build", "Datacenter", "Region"];
+    let mut rows = vec![header.map(output::bold).to_vec()];
     for member in &members.members {
         let tag = |name: &str| member.tags.get(name).cloned().unwrap_or_default();
-        let leads = raft.servers.iter().any(|s| s.leader && s.id == tag("id"));
+        let is_leader = raft.servers.iter().any(|s| s.leader && s.id == tag("id"));
         let (name, address, port) = (member.name.clone(), member.addr.clone(), member.port.to_string());
-        rows.push(vec![name, address, port, output::status(&member.status), leads.to_string(), tag("build"), tag("dc"), tag("region")]);
+        rows.push(vec![name, address, port, output::status(&member.status), is_leader.to_string(), tag("build"), tag("dc"), tag("region")]);
     }
     output::line(columns(&rows));
     Ok(ExitCode::SUCCESS)
@@ -58,7 +58,7 @@ pub(super) async fn token(client: &ApiClient, args: &ServerTokenArgs) -> anyhow:
 
 /// Generates a bootstrap secret locally, because there is no cluster yet.
 pub(super) fn bootstrap_secret() -> ExitCode {
-    output::line(BootstrapSecret::draw().text().as_str());
+    output::line(BootstrapSecret::generate().text().as_str());
     output::note(
         "set it as server.bootstrap_secret_file (mode 0600) on all initial servers, with their number in server.bootstrap_expect and their \
          addresses in server.retry_join",
@@ -68,14 +68,14 @@ pub(super) fn bootstrap_secret() -> ExitCode {
 
 /// Generates a key-encryption key locally: servers must obtain it only through the key file.
 pub(super) fn keyring_key(out: Option<&Path>) -> anyhow::Result<ExitCode> {
-    let key = floe_keyring::draw_key_file().context("generate random numbers")?;
+    let key = floe_keyring::generate_key_file().context("generate random numbers")?;
     match out {
         Some(path) if path.exists() => {
             bail!("{} already exists: overwriting it would lose everything its key encrypts; choose another file", path.display())
         }
         Some(path) => {
             let line = Zeroizing::new(format!("{}\n", key.as_str()));
-            crate::files::write_whole(path, line.as_bytes(), false)?;
+            crate::files::write_atomic(path, line.as_bytes(), false)?;
         }
         None => output::line(key.as_str()),
     }
@@ -93,19 +93,19 @@ mod tests {
     use floe_keyring::{KekConfig, Keks, Provider};
 
     #[test]
-    fn a_key_file_is_made_once_and_can_be_used() {
+    fn key_file_is_usable_and_never_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("kek");
         let ids = || {
             let config = KekConfig { active: true, provider: Provider::File { path: path.clone() } };
-            Keks::open(vec![config], None).unwrap().ids()
+            Keks::load(vec![config], None).unwrap().ids()
         };
         keyring_key(Some(&path)).unwrap();
-        let made = ids();
-        let again = keyring_key(Some(&path)).unwrap_err().to_string();
-        assert!(again.contains("already exists") && ids() == made, "{again}");
+        let original = ids();
+        let error = keyring_key(Some(&path)).unwrap_err().to_string();
+        assert!(error.contains("already exists") && ids() == original, "{error}");
         std::fs::remove_file(&path).unwrap();
         keyring_key(Some(&path)).unwrap();
-        assert_ne!(ids(), made);
+        assert_ne!(ids(), original);
     }
 }

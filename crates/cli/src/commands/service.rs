@@ -45,17 +45,17 @@ pub(super) async fn info(client: &ApiClient, args: &ServiceInfoArgs) -> anyhow::
         rows.push([vec![i.job_id.to_string(), address, format!("[{}]", i.tags.join(","))], ids.to_vec(), status].concat());
     }
     output::line(columns(&rows));
-    let ways: BTreeSet<String> = instances.iter().flat_map(ways_to).collect();
-    if !ways.is_empty() {
+    let endpoints: BTreeSet<String> = instances.iter().flat_map(endpoints_of).collect();
+    if !endpoints.is_empty() {
         output::title("Reachable At");
-        ways.into_iter().for_each(output::line);
+        endpoints.into_iter().for_each(output::line);
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// The names at which callers can reach an instance.
-fn ways_to(i: &ServiceRegistration) -> impl Iterator<Item = String> {
-    let address = i.routing.as_ref().map(|to| format!("{}.{}.service.floe:{}", i.service_name, i.namespace, to.service_port));
+fn endpoints_of(i: &ServiceRegistration) -> impl Iterator<Item = String> {
+    let address = i.routing.as_ref().map(|routing| format!("{}.{}.service.floe:{}", i.service_name, i.namespace, routing.service_port));
     let upstream = i.connect.as_ref().map(|_| format!("connect upstream {:?}", i.service_name));
     address.into_iter().chain(upstream).chain(i.hostnames.iter().map(|host| format!("https://{host}")))
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     args::{JobFileArgs, VariableArgs},
-    files::{Folder, SearchPath, read_stdin, read_text},
+    files::{SearchPath, SourceDir, read_stdin, read_text},
     output,
 };
 use anyhow::{Context, anyhow};
@@ -22,17 +22,17 @@ pub(super) struct Source {
 /// Reads and parses a job file.
 pub(super) fn read(args: &JobFileArgs) -> anyhow::Result<Source> {
     let name = args.file.to_string_lossy().into_owned();
-    let text = if name == "-" { standard_input()? } else { file(&args.file)? };
+    let text = if name == "-" { read_stdin_source()? } else { file(&args.file)? };
     let format = match () {
         () if args.json => Format::Json,
         () if name == "-" => Format::sniff(&text),
         () => Format::from_path(&name),
     };
     let variables = variables(&args.variables)?;
-    let folder = (name != "-").then(|| Folder::of(&args.file)).transpose().with_context(|| format!("directory of {name}"))?;
-    let search_path = SearchPath::new(folder.as_ref());
-    let files: &dyn floe_jobspec::Files = match (format, &folder) {
-        (Format::Nix, Some(folder)) => folder,
+    let dir = (name != "-").then(|| SourceDir::containing(&args.file)).transpose().with_context(|| format!("directory of {name}"))?;
+    let search_path = SearchPath::new(dir.as_ref());
+    let files: &dyn floe_jobspec::Files = match (format, &dir) {
+        (Format::Nix, Some(dir)) => dir,
         (Format::Nix, None) => &NoFiles,
         _ => &search_path,
     };
@@ -54,7 +54,7 @@ pub(super) fn file(path: &Path) -> anyhow::Result<String> {
     read_text(path, MAX_SOURCE_BYTES).with_context(|| format!("read file {}", path.display()))
 }
 
-pub(super) fn standard_input() -> anyhow::Result<String> {
+pub(super) fn read_stdin_source() -> anyhow::Result<String> {
     read_stdin(MAX_SOURCE_BYTES)
 }
 

@@ -1,6 +1,6 @@
 //! `floe status ID`: finds the object that an ID belongs to, and runs its status command.
 
-use super::{client, job, wait};
+use super::{block_on, client, job};
 use crate::args::{Cli, Global, JobStatusArgs};
 use anyhow::{anyhow, bail};
 use clap::Parser;
@@ -21,7 +21,7 @@ const GROUPS: &[(&str, &str)] = &[
 
 pub(super) fn command(global: &Global, args: &JobStatusArgs) -> anyhow::Result<ExitCode> {
     let (client, mut found) = (client(global)?, None);
-    let code = wait(async {
+    let code = block_on(async {
         if let Some(prefix) = &args.job {
             found = find(&client, prefix).await?;
         }

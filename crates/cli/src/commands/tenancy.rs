@@ -152,7 +152,7 @@ fn read_namespaces(path: &Path, json: bool) -> anyhow::Result<Vec<NamespaceSpec>
 /// Reads a specification in HCL, JSON or Nix. JSON with a `Name` key has the API's form.
 fn read<T: DeserializeOwned>(path: &Path, json: bool, parse: fn(&ParseInput<'_>) -> Result<Vec<T>, ParseErrors>) -> anyhow::Result<Vec<T>> {
     let name = path.to_string_lossy();
-    let text = if name == "-" { source::standard_input()? } else { source::file(path)? };
+    let text = if name == "-" { source::read_stdin_source()? } else { source::file(path)? };
     let text = text.as_str();
     if serde_json::from_str::<Value>(text).is_ok_and(|value| value.get("Name").is_some()) {
         let decoded = floe_model::tenancy::decode(text.as_bytes()).map_err(|error| anyhow!("{name}: {error}"))?;
@@ -182,13 +182,13 @@ async fn list<T: DeserializeOwned + Serialize, const N: usize>(
 
 async fn find_namespace(client: &ApiClient, prefix: &str) -> anyhow::Result<NamespaceSpec> {
     let found: Vec<NamespaceSpec> = client.get(NAMESPACES, &[("prefix", prefix.to_owned())]).await?.value;
-    let name = resolve::one("namespace", prefix, found.iter().map(|n| n.name.to_string()).collect())?;
+    let name = resolve::unique_id("namespace", prefix, found.iter().map(|n| n.name.to_string()).collect())?;
     found.into_iter().find(|n| n.name == *name).context("namespace not found")
 }
 
 async fn find_pool(client: &ApiClient, prefix: &str) -> anyhow::Result<NodePool> {
     let found: Vec<NodePool> = client.get(POOLS, &[("prefix", prefix.to_owned())]).await?.value;
-    let name = resolve::one("node pool", prefix, found.iter().map(|pool| pool.name.clone()).collect())?;
+    let name = resolve::unique_id("node pool", prefix, found.iter().map(|pool| pool.name.clone()).collect())?;
     found.into_iter().find(|pool| pool.name == name).context("node pool not found")
 }
 

@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode, Stdio};
 pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<ExitCode> {
     let client = super::client(global)?;
     let page = match &args.id {
-        Some(prefix) => page_of(&client, prefix).await?,
+        Some(prefix) => resolve_page(&client, prefix).await?,
         None => client.namespace().map(|namespace| format!("?namespace={}", escape(namespace))).unwrap_or_default(),
     };
     let secret = if args.authenticate { one_time_token(&client).await? } else { None };
@@ -26,7 +26,7 @@ pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<Ex
 }
 
 /// The page of the one job, allocation or node with this ID prefix. Jobs take precedence.
-async fn page_of(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
+async fn resolve_page(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
     let namespace = client.namespace().unwrap_or(DEFAULT_NAMESPACE);
     let request = SearchRequest { prefix: prefix.to_owned(), context: "all".to_owned() };
     let matches = client.call(endpoint::Search, &[], &request).await?.value.matches;

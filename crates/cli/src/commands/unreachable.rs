@@ -5,10 +5,10 @@ use floe_api::{ApiClient, ApiError, Rows, types::AllocationListStub};
 use floe_model::{AllocClientStatus, AllocDesiredStatus, Nanos};
 
 /// Maximum number of allocations listed individually.
-const MAX_NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 /// Reads the allocations and warns. A job that does not exist yet, or that the token may only submit, gives no warning.
-pub(super) async fn warn_of_job(client: &ApiClient, job: &str) -> Result<(), ApiError> {
+pub(super) async fn warn_for_job(client: &ApiClient, job: &str) -> Result<(), ApiError> {
     match client.job_allocations(job, 0, Nanos::ZERO).await {
         Ok(allocs) => warn(client, &allocs.value).await,
         Err(error) if is_hidden(&error) => Ok(()),
@@ -17,18 +17,18 @@ pub(super) async fn warn_of_job(client: &ApiClient, job: &str) -> Result<(), Api
 }
 
 pub(super) async fn warn(client: &ApiClient, allocs: &[AllocationListStub]) -> Result<(), ApiError> {
-    let is_awaited = |alloc: &&AllocationListStub| {
+    let is_stranded = |alloc: &&AllocationListStub| {
         alloc.client_status == AllocClientStatus::Unknown
             && alloc.desired_status == AllocDesiredStatus::Run
             && alloc.next_allocation.is_empty()
     };
-    let awaited: Vec<_> = allocs.iter().filter(is_awaited).collect();
-    let Some(first) = awaited.first() else { return Ok(()) };
+    let stranded: Vec<_> = allocs.iter().filter(is_stranded).collect();
+    let Some(first) = stranded.first() else { return Ok(()) };
     let claims = match client.volume_claims(Rows::default(), &[("job_id", first.job_id.as_str())]).await {
         Err(error) if is_hidden(&error) => Vec::new(),
         claims => claims?,
     };
-    for alloc in awaited.iter().take(MAX_NAMED) {
+    for alloc in stranded.iter().take(MAX_LISTED) {
         let own = claims.iter().filter(|claim| claim.alloc_id == alloc.id);
         let deletions: String = own.map(|claim| format!("`floe volume claim delete {}` and ", output::id(&claim.id, false))).collect();
         let data = if deletions.is_empty() { "" } else { " without its data" };
@@ -39,8 +39,8 @@ pub(super) async fn warn(client: &ApiClient, allocs: &[AllocationListStub]) -> R
             output::id(alloc.id.as_str(), false)
         ));
     }
-    if awaited.len() > MAX_NAMED {
-        output::warning(&format!("{} more allocations wait for unreachable nodes", awaited.len() - MAX_NAMED));
+    if stranded.len() > MAX_LISTED {
+        output::warning(&format!("{} more allocations wait for unreachable nodes", stranded.len() - MAX_LISTED));
     }
     Ok(())
 }

@@ -3,11 +3,11 @@
 mod project;
 
 use super::{
-    monitor::{self, Came, Monitor},
+    monitor::{self, Monitor, Outcome},
     source,
 };
 use crate::{
-    agent::{Agent, AgentConfig, Around, Ending, Interrupts, Mode, start_logging},
+    agent::{Agent, AgentConfig, Interrupts, Lifecycle, Shutdown, ShutdownMode, start_logging},
     args::{AgentArgs, UpArgs},
     output::{self, Progress},
 };
@@ -22,7 +22,7 @@ const BRIDGE: &str = "floe-up";
 const SUBNET: &str = "172.26.80.0/20";
 const CGROUP: &str = "floe-up.slice";
 /// Maximum wait of each blocking query.
-const LOOK: Nanos = Nanos::from_secs(2);
+const QUERY_WAIT: Nanos = Nanos::from_secs(2);
 
 pub(super) fn command(args: &UpArgs) -> anyhow::Result<ExitCode> {
     let project = Project::read(&args.file, &args.variables)?;
@@ -37,11 +37,11 @@ fn config(args: &UpArgs, project: &Project) -> anyhow::Result<AgentConfig> {
     let agent = AgentArgs { dev: true, config: project.agent_config.clone(), data_dir: args.data_dir.clone(), ..AgentArgs::default() };
     let mut config = AgentConfig::load(&agent)?;
     config.warnings.iter().for_each(|warning| crate::output::warning(warning));
-    config.mode = Mode::Everything;
+    config.shutdown_mode = ShutdownMode::StopTasks;
     if let Some((_, job)) = project.jobs.iter().find(|(_, job)| job.region != floe_model::ids::DEFAULT_REGION) {
         config.region.clone_from(&job.region);
     }
-    config.temporary_name = BRIDGE;
+    config.temp_dir_name = BRIDGE;
     config.set_cgroup_parent(CGROUP);
     config.network.bridge = BRIDGE.to_owned();
     config.network.table = BRIDGE.to_owned();
@@ -61,15 +61,15 @@ async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Res
     let mut progress = Progress::new();
     progress.waiting("starting the agent");
     let mut interrupts = Interrupts::listen()?;
-    let agent = Agent::start(&config, &Around::default()).await?;
+    let agent = Agent::start(&config, &Lifecycle::default()).await?;
     let result = tokio::select! {
         result = serve(args, &agent, project, config.ingress_port(), &mut progress) => result,
         () = interrupts.next() => Ok(ExitCode::SUCCESS),
         reason = agent.failure() => Err(anyhow::anyhow!("the agent had to stop: {reason}")),
     };
-    progress.say("");
+    progress.println("");
     progress.waiting("stopping the job and cleaning up");
-    agent.stop(Ending::Everything).await;
+    agent.stop(Shutdown::StopTasks).await;
     progress.done("stopped; nothing is left behind");
     result
 }
@@ -85,7 +85,7 @@ async fn serve(
     progress.waiting("waiting for the node to register");
     agent.wait_ready().await;
     let address = format!("http://{}", agent.http);
-    progress.done(&format!("agent ready: server and client at {address}, data in {}", agent.folder().display()));
+    progress.done(&format!("agent ready: server and client at {address}, data in {}", agent.data_dir().display()));
     let client = ApiClient::new(&address, None, None).map_err(|e| anyhow::anyhow!(e))?;
     provision(&client, &project, progress).await?;
     let mut code = ExitCode::SUCCESS;
@@ -95,25 +95,25 @@ async fn serve(
     {
         let is_last = jobs.peek().is_none();
         let client = client.in_namespace(job.namespace.as_str());
-        let came = submit(&client, &address, source, &job, progress).await?;
+        let outcome = submit(&client, &address, source, &job, progress).await?;
         if is_last {
-            addresses(&client, job.id.as_str(), progress).await?;
+            print_addresses(&client, job.id.as_str(), progress).await?;
         }
         for ((host, service), port) in floe_model::service::ingress::claims(&job).filter_map(|claim| Some((claim, https_port?))) {
-            progress.say(&format!("  {} https://{host}:{port}", output::bold(&format!("{service}:"))));
+            progress.println(&format!("  {} https://{host}:{port}", output::bold(&format!("{service}:"))));
         }
-        if came != Came::Up {
+        if outcome != Outcome::Success {
             code = ExitCode::from(2);
         } else if job.job_type.is_batch() && !job.is_template() && (args.once || !is_last) {
-            code = until_over(&client, job.id.as_str(), job.job_type).await?;
+            code = wait_until_finished(&client, job.id.as_str(), job.job_type).await?;
         }
     }
     jobs.for_each(|(_, job)| output::warning(&format!("job {:?} was not started, because an earlier job failed", job.id)));
     if args.once {
         return Ok(code);
     }
-    progress.say(&format!("  {} {address}/ui/", output::bold("web UI:")));
-    progress.say(&output::dim("Press Ctrl-C to stop and clean up."));
+    progress.println(&format!("  {} {address}/ui/", output::bold("web UI:")));
+    progress.println(&output::dim("Press Ctrl-C to stop and clean up."));
     std::future::pending().await
 }
 
@@ -135,56 +135,56 @@ async fn provision(client: &ApiClient, project: &Project, progress: &mut Progres
 }
 
 /// Submits a job and reports its progress.
-async fn submit(client: &ApiClient, address: &str, source: source::Source, job: &Job, progress: &mut Progress) -> anyhow::Result<Came> {
+async fn submit(client: &ApiClient, address: &str, source: source::Source, job: &Job, progress: &mut Progress) -> anyhow::Result<Outcome> {
     let request = JobRegisterRequest { job: Some(source.job), submission: Some(source.submission), ..JobRegisterRequest::default() };
     let response = client.register_job(&request).await?;
     response.warnings.lines().for_each(output::warning);
     let id = job.id.to_string();
     progress.done(&format!("job {id:?} submitted"));
     if job.is_template() {
-        progress.say(&super::batch::launch_hint(client, job));
-        return Ok(Came::Up);
+        progress.println(&super::batch::launch_hint(client, job));
+        return Ok(Outcome::Success);
     }
-    let came = Monitor::new(client, &id, false, progress).follow(response.eval_id.as_str()).await?;
-    if came == Came::Short {
-        progress.say(&format!("  for details: floe job status -address={address} {id}"));
+    let outcome = Monitor::new(client, &id, false, progress).follow(response.eval_id.as_str()).await?;
+    if outcome == Outcome::Failure {
+        progress.println(&format!("  for details: floe job status -address={address} {id}"));
     }
-    Ok(came)
+    Ok(outcome)
 }
 
 /// Prints the URLs of the job's ports.
-async fn addresses(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
+async fn print_addresses(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
     let allocs = client.job_allocations(job, 0, Nanos::ZERO).await?.value;
-    for stub in allocs.iter().filter(|a| monitor::runs(a)) {
+    for stub in allocs.iter().filter(|a| monitor::is_running(a)) {
         let alloc = client.allocation(stub.id.as_str()).await?;
         for port in &alloc.allocated_resources.shared.ports {
-            let here = format!("http://127.0.0.1:{}", port.value);
-            let outside = if port.host_ip.is_empty() || port.host_ip.starts_with("127.") {
+            let local = format!("http://127.0.0.1:{}", port.value);
+            let external = if port.host_ip.is_empty() || port.host_ip.starts_with("127.") {
                 String::new()
             } else {
                 format!(" and http://{}:{}", port.host_ip, port.value)
             };
-            progress.say(&format!("  {} {}{outside}", output::bold(&format!("{}.{}:", alloc.task_group, port.label)), here));
+            progress.println(&format!("  {} {}{external}", output::bold(&format!("{}.{}:", alloc.task_group, port.label)), local));
         }
     }
     Ok(())
 }
 
-async fn until_over(client: &ApiClient, job: &str, job_type: JobType) -> anyhow::Result<ExitCode> {
+async fn wait_until_finished(client: &ApiClient, job: &str, job_type: JobType) -> anyhow::Result<ExitCode> {
     let mut index = 0;
     loop {
-        let answer = client.job_allocations(job, index, LOOK).await?;
-        if monitor::is_over(job_type, &answer.value) {
-            let has_succeeded = |a: &&_| super::work::outcome(a) == Some(floe_model::alloc::BatchOutcome::Succeeded);
-            if !super::work::last_attempts(&answer.value).iter().all(has_succeeded) {
+        let response = client.job_allocations(job, index, QUERY_WAIT).await?;
+        if monitor::is_finished(job_type, &response.value) {
+            let has_succeeded = |a: &&_| super::completion::outcome(a) == Some(floe_model::alloc::BatchOutcome::Succeeded);
+            if !super::completion::last_attempts(&response.value).iter().all(has_succeeded) {
                 return Ok(ExitCode::from(2));
             }
             // Groups that depend on the finished ones may have yet to start.
             let job = client.job(job).await?;
-            if job.status == floe_model::JobStatus::Dead && super::work::has_succeeded(&job, &answer.value) {
+            if job.status == floe_model::JobStatus::Dead && super::completion::has_succeeded(&job, &response.value) {
                 return Ok(ExitCode::SUCCESS);
             }
         }
-        index = answer.index;
+        index = response.index;
     }
 }

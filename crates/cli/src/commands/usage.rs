@@ -8,11 +8,11 @@ use floe_api::{
 use floe_model::Allocation;
 
 /// Prints the resource usage of an allocation's running tasks.
-pub(super) async fn of_alloc(client: &ApiClient, alloc: &Allocation) -> anyhow::Result<()> {
+pub(super) async fn show_alloc(client: &ApiClient, alloc: &Allocation) -> anyhow::Result<()> {
     let usage = client.alloc_usage(alloc.id.as_str()).await?;
     output::title("Resource Usage");
     output::line(tasks(alloc, &usage));
-    devices(&usage.resource_usage.devices);
+    show_devices(&usage.resource_usage.devices);
     Ok(())
 }
 
@@ -23,11 +23,11 @@ fn tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> String {
     let mut rows = vec![["Task", "CPU", "Memory", "Highest", "Swap", "Throttled", "Processes"].map(output::bold).to_vec()];
     for (task, used) in &usage.tasks {
         let (memory, cpu) = (&used.resource_usage.memory, &used.resource_usage.cpu);
-        let held = alloc.allocated_resources.tasks.get(task).cloned().unwrap_or_default();
+        let allocated = alloc.allocated_resources.tasks.get(task).cloned().unwrap_or_default();
         rows.push(vec![
             task.clone(),
-            format!("{:.0}/{} MHz ({:.1} %)", cpu.total_ticks, held.cpu.cpu_shares, cpu.percent),
-            format!("{}/{} MiB", output::bytes(memory.usage), held.memory.memory_mb),
+            format!("{:.0}/{} MHz ({:.1} %)", cpu.total_ticks, allocated.cpu.cpu_shares, cpu.percent),
+            format!("{}/{} MiB", output::bytes(memory.usage), allocated.memory.memory_mb),
             if memory.max_usage > 0 { output::bytes(memory.max_usage) } else { "-".to_owned() },
             output::bytes(memory.swap),
             format!("{} times", cpu.throttled_periods),
@@ -38,11 +38,11 @@ fn tasks(alloc: &Allocation, usage: &AllocResourceUsage) -> String {
 }
 
 /// Prints a node's resource usage.
-pub(super) async fn of_node(client: &ApiClient, node: &str) -> anyhow::Result<()> {
+pub(super) async fn show_node(client: &ApiClient, node: &str) -> anyhow::Result<()> {
     let usage = client.host_usage(node).await?;
     output::title("Host Resource Usage");
     output::line(host(&usage));
-    devices(&usage.devices);
+    show_devices(&usage.devices);
     if !usage.log_forwarders.is_empty() {
         output::title("Log Forwarders");
         output::line(forwarders(&usage.log_forwarders));
@@ -51,7 +51,7 @@ pub(super) async fn of_node(client: &ApiClient, node: &str) -> anyhow::Result<()
 }
 
 /// Prints device statistics, if there are any.
-fn devices(groups: &[DeviceGroupStats]) {
+fn show_devices(groups: &[DeviceGroupStats]) {
     if !groups.is_empty() {
         output::title("Devices");
         output::line(device_rows(groups));
@@ -63,7 +63,7 @@ fn device_rows(groups: &[DeviceGroupStats]) -> String {
     for group in groups {
         for (id, device) in &group.instance_stats {
             let name = format!("{}/{}/{}", group.vendor, group.device_type, group.name);
-            rows.extend(device.stats.attributes.iter().map(|(figure, stat)| vec![name.clone(), id.clone(), figure.clone(), value(stat)]));
+            rows.extend(device.stats.attributes.iter().map(|(metric, stat)| vec![name.clone(), id.clone(), metric.clone(), value(stat)]));
         }
     }
     columns(&rows)
@@ -71,10 +71,10 @@ fn device_rows(groups: &[DeviceGroupStats]) -> String {
 
 fn value(stat: &StatValue) -> String {
     let number = |int: Option<i64>, float: Option<f64>| int.map(|n| n.to_string()).or_else(|| float.map(|n| format!("{n:.1}")));
-    let said = number(stat.int_numerator_val, stat.float_numerator_val);
-    let said = said.or_else(|| stat.string_val.clone()).or_else(|| stat.bool_val.map(|b| b.to_string())).unwrap_or_default();
-    let whole = number(stat.int_denominator_val, stat.float_denominator_val).map_or_else(String::new, |whole| format!(" of {whole}"));
-    format!("{said}{whole} {}", stat.unit).trim_end().to_owned()
+    let text = number(stat.int_numerator_val, stat.float_numerator_val);
+    let text = text.or_else(|| stat.string_val.clone()).or_else(|| stat.bool_val.map(|b| b.to_string())).unwrap_or_default();
+    let total = number(stat.int_denominator_val, stat.float_denominator_val).map_or_else(String::new, |total| format!(" of {total}"));
+    format!("{text}{total} {}", stat.unit).trim_end().to_owned()
 }
 
 fn host(usage: &HostStats) -> String {
@@ -96,11 +96,11 @@ fn host(usage: &HostStats) -> String {
         ));
     }
     let mut text = pairs(&rows);
-    let mut processors = vec![["Processor", "User", "System", "Idle"].map(output::bold).to_vec()];
+    let mut cpus = vec![["Processor", "User", "System", "Idle"].map(output::bold).to_vec()];
     let percent = |share: f64| format!("{share:.1} %");
-    processors.extend(usage.cpu.iter().map(|c| vec![c.cpu.clone(), percent(c.user), percent(c.system), percent(c.idle)]));
+    cpus.extend(usage.cpu.iter().map(|c| vec![c.cpu.clone(), percent(c.user), percent(c.system), percent(c.idle)]));
     text.push_str("\n\n");
-    text.push_str(&columns(&processors));
+    text.push_str(&columns(&cpus));
     text
 }
 
@@ -128,27 +128,27 @@ mod tests {
     use floe_api::node::{CpuStats, MemoryStats, ResourceUsage, TaskResourceUsage};
 
     #[test]
-    fn what_was_lost_of_logs_is_shown() {
-        let away =
+    fn lost_log_bytes_are_shown() {
+        let failing =
             LogForwarderStats { name: "central".to_owned(), lost_bytes: 3 << 20, problem: "no answer".to_owned(), ..Default::default() };
-        let text = forwarders(&[LogForwarderStats { name: "journal".to_owned(), sent_lines: 7, ..Default::default() }, away]);
+        let text = forwarders(&[LogForwarderStats { name: "journal".to_owned(), sent_lines: 7, ..Default::default() }, failing]);
         let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert!(lines.iter().any(|line| line.join(" ") == "journal 7 lines 0 lines 0 B 0 B ok"), "{text}");
         assert!(lines.iter().any(|line| line.join(" ") == "central 0 lines 0 lines 3.0 MiB 0 B no answer"), "{text}");
     }
 
     #[test]
-    fn figures_of_devices_have_their_units() {
-        let of = |value, whole, unit: &str| {
-            let stat = StatValue { int_numerator_val: value, int_denominator_val: whole, unit: unit.to_owned(), ..StatValue::default() };
+    fn device_stats_have_units() {
+        let format = |value, total, unit: &str| {
+            let stat = StatValue { int_numerator_val: value, int_denominator_val: total, unit: unit.to_owned(), ..StatValue::default() };
             super::value(&stat)
         };
-        assert_eq!((of(Some(7), Some(80), "MiB").as_str(), of(Some(42), None, "%").as_str()), ("7 of 80 MiB", "42 %"));
+        assert_eq!((format(Some(7), Some(80), "MiB").as_str(), format(Some(42), None, "%").as_str()), ("7 of 80 MiB", "42 %"));
         assert_eq!(super::value(&StatValue { bool_val: Some(true), ..StatValue::default() }), "true");
     }
 
     #[test]
-    fn usage_stands_beside_what_is_held() {
+    fn usage_is_shown_beside_allocated_resources() {
         let memory = MemoryStats { usage: 3 << 20, ..MemoryStats::default() };
         let cpu = CpuStats { percent: 12.5, total_ticks: 250.0, ..CpuStats::default() };
         let used =

@@ -3,7 +3,7 @@
 mod file;
 
 use crate::{
-    args::{ListForm, VarCommand, VarForm, VarGetArgs, VarPutArgs},
+    args::{ListFormat, VarCommand, VarFormat, VarGetArgs, VarPutArgs},
     files::read_bounded,
     output::{self, columns},
 };
@@ -46,17 +46,17 @@ fn init(file: Option<&Path>, format: &str) -> anyhow::Result<ExitCode> {
 }
 
 async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<ExitCode> {
-    let wish = wish(args)?;
+    let request = request(args)?;
     if !args.force && client.namespace().is_none_or(|name| name == floe_model::ids::DEFAULT_NAMESPACE) {
-        check_certificate(&wish)?;
+        check_certificate(&request)?;
     }
-    let seen = (wish.modify_index > 0).then_some(wish.modify_index);
-    let check_index = if args.force { None } else { args.check_index.or(seen) };
-    let mut written = client.put_variable(&wish, check_index).await.map_err(in_words)?;
+    let spec_index = (request.modify_index > 0).then_some(request.modify_index);
+    let check_index = if args.force { None } else { args.check_index.or(spec_index) };
+    let mut written = client.put_variable(&request, check_index).await.map_err(explain_conflict)?;
     if args.out.is_none() {
         written.items.values_mut().for_each(|value| *value = format!("(hidden, {} bytes)", value.len()));
     }
-    show(&written, args.out.unwrap_or(VarForm::Table))?;
+    show(&written, args.out.unwrap_or(VarFormat::Table))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -65,7 +65,7 @@ fn check_certificate(variable: &Variable) -> anyhow::Result<()> {
     let Some(host) = floe_model::service::ingress::certificate_host(&variable.path) else { return Ok(()) };
     let item = |name: &str| variable.items.get(name).map_or("", String::as_str);
     let problem = match floe_pki::web::inspect(&host, item("certificate"), item("key")) {
-        Err(why) => why,
+        Err(reason) => reason,
         Ok(validity) if (validity.not_before.0..validity.not_after.0).contains(&output::now_nanos()) => return Ok(()),
         Ok(validity) => format!("it is valid only from {} to {}", validity.not_before, validity.not_after),
     };
@@ -73,36 +73,36 @@ fn check_certificate(variable: &Variable) -> anyhow::Result<()> {
 }
 
 /// Builds the variable to write from the specification and the item arguments.
-fn wish(args: &VarPutArgs) -> anyhow::Result<Variable> {
-    let is_spec = |word: &str| word == "-" || word.starts_with('@');
-    let mut words = std::iter::once(&args.target).chain(&args.items).peekable();
-    let path = words.next_if(|word| !is_spec(word)).cloned();
-    let mut wish = match words.next_if(|word| is_spec(word)) {
-        Some(word) => specification(word)?,
+fn request(args: &VarPutArgs) -> anyhow::Result<Variable> {
+    let is_spec = |arg: &str| arg == "-" || arg.starts_with('@');
+    let mut argv = std::iter::once(&args.target).chain(&args.items).peekable();
+    let path = argv.next_if(|arg| !is_spec(arg)).cloned();
+    let mut request = match argv.next_if(|arg| is_spec(arg)) {
+        Some(arg) => specification(arg)?,
         None => Variable::default(),
     };
-    for word in words {
-        let (key, value) = word.split_once('=').ok_or_else(|| anyhow!("{word:?} is not a valid item: use KEY=VALUE, or KEY=@FILE"))?;
-        wish.items.insert(key.to_owned(), value_of(key, value)?);
+    for arg in argv {
+        let (key, value) = arg.split_once('=').ok_or_else(|| anyhow!("{arg:?} is not a valid item: use KEY=VALUE, or KEY=@FILE"))?;
+        request.items.insert(key.to_owned(), read_value(key, value)?);
     }
     match path {
-        Some(path) if !wish.path.is_empty() && wish.path != path => {
-            bail!("the specification is for {:?}, but the path argument is {path:?}", wish.path);
+        Some(path) if !request.path.is_empty() && request.path != path => {
+            bail!("the specification is for {:?}, but the path argument is {path:?}", request.path);
         }
-        Some(path) => wish.path = path,
-        None if wish.path.is_empty() => bail!("the specification has no Path: pass one, as in floe var put PATH @FILE"),
+        Some(path) => request.path = path,
+        None if request.path.is_empty() => bail!("the specification has no Path: pass one, as in floe var put PATH @FILE"),
         None => {}
     }
-    if wish.items.is_empty() {
-        bail!("there is nothing to write: give items, as in floe var put {} KEY=VALUE", wish.path);
+    if request.items.is_empty() {
+        bail!("there is nothing to write: give items, as in floe var put {} KEY=VALUE", request.path);
     }
-    Ok(wish)
+    Ok(request)
 }
 
-fn value_of(key: &str, word: &str) -> anyhow::Result<String> {
-    if let Some(file) = word.strip_prefix('@') {
+fn read_value(key: &str, arg: &str) -> anyhow::Result<String> {
+    if let Some(file) = arg.strip_prefix('@') {
         let bytes = read_bounded(Path::new(file), MAX_SPEC_BYTES).with_context(|| format!("read the value of {key:?} from {file}"))?;
-        let value = floe_jobspec::decode_text(bytes).map_err(|why| anyhow!("{file}: {why}, or encode binary data with base64"))?;
+        let value = floe_jobspec::decode_text(bytes).map_err(|reason| anyhow!("{file}: {reason}, or encode binary data with base64"))?;
         if value.ends_with('\n') && value.lines().count() == 1 {
             output::warning(&format!(
                 "the value of {key:?} ends with the newline of {file}; if it should not, write the file with printf instead of echo"
@@ -110,7 +110,7 @@ fn value_of(key: &str, word: &str) -> anyhow::Result<String> {
         }
         return Ok(value);
     }
-    Ok(if word.starts_with("\\@") { word.replacen('\\', "", 1) } else { word.to_owned() })
+    Ok(if arg.starts_with("\\@") { arg.replacen('\\', "", 1) } else { arg.to_owned() })
 }
 
 async fn get(client: &ApiClient, args: &VarGetArgs) -> anyhow::Result<ExitCode> {
@@ -125,31 +125,31 @@ async fn get(client: &ApiClient, args: &VarGetArgs) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-async fn list(client: &ApiClient, prefix: &str, filter: Option<&str>, form: ListForm) -> anyhow::Result<ExitCode> {
+async fn list(client: &ApiClient, prefix: &str, filter: Option<&str>, format: ListFormat) -> anyhow::Result<ExitCode> {
     let found = client.variables(Rows { prefix, filter }).await?;
-    match form {
-        ListForm::Json => output::json(&found)?,
-        ListForm::Terse => found.iter().for_each(|variable| output::line(&variable.path)),
-        ListForm::Table if found.is_empty() => output::line("No variables found"),
-        ListForm::Table => output::line(columns(&table(&found))),
+    match format {
+        ListFormat::Json => output::json(&found)?,
+        ListFormat::Terse => found.iter().for_each(|variable| output::line(&variable.path)),
+        ListFormat::Table if found.is_empty() => output::line("No variables found"),
+        ListFormat::Table => output::line(columns(&table(&found))),
     }
     Ok(ExitCode::SUCCESS)
 }
 
 fn table(found: &[VariableMetadata]) -> Vec<Vec<String>> {
-    let row = |v: &VariableMetadata| vec![v.namespace.to_string(), v.path.clone(), output::moment(v.modify_time)];
-    let head = ["Namespace", "Path", "Last Updated"].map(output::bold).to_vec();
-    std::iter::once(head).chain(found.iter().map(row)).collect()
+    let row = |v: &VariableMetadata| vec![v.namespace.to_string(), v.path.clone(), output::timestamp(v.modify_time)];
+    let header = ["Namespace", "Path", "Last Updated"].map(output::bold).to_vec();
+    std::iter::once(header).chain(found.iter().map(row)).collect()
 }
 
 async fn purge(client: &ApiClient, path: &str, check_index: Option<u64>) -> anyhow::Result<ExitCode> {
-    client.delete_variable(path, check_index).await.map_err(in_words)?;
+    client.delete_variable(path, check_index).await.map_err(explain_conflict)?;
     output::line(format!("Purged variable {path:?}, if it existed"));
     Ok(ExitCode::SUCCESS)
 }
 
 /// Explains a conflict error, whose body is the conflicting variable as JSON.
-fn in_words(error: ApiError) -> anyhow::Error {
+fn explain_conflict(error: ApiError) -> anyhow::Error {
     let ApiError::Refused { status: CONFLICT, message, .. } = &error else { return error.into() };
     match serde_json::from_str::<Variable>(message) {
         Ok(found) if found.lock.is_some() => anyhow!("the variable {:?} is locked: wait until its holder releases it", found.path),
@@ -163,19 +163,19 @@ fn in_words(error: ApiError) -> anyhow::Error {
     }
 }
 
-fn show(variable: &Variable, form: VarForm) -> anyhow::Result<()> {
-    match form {
-        VarForm::None => {}
-        VarForm::Json => output::json(variable)?,
-        VarForm::Table => {
-            let head = [
+fn show(variable: &Variable, format: VarFormat) -> anyhow::Result<()> {
+    match format {
+        VarFormat::None => {}
+        VarFormat::Json => output::json(variable)?,
+        VarFormat::Table => {
+            let header = [
                 ["Namespace".to_owned(), variable.namespace.to_string()],
                 ["Path".to_owned(), variable.path.clone()],
-                ["Create Time".to_owned(), output::moment(variable.create_time)],
-                ["Last Updated".to_owned(), output::moment(variable.modify_time)],
+                ["Create Time".to_owned(), output::timestamp(variable.create_time)],
+                ["Last Updated".to_owned(), output::timestamp(variable.modify_time)],
                 ["Check Index".to_owned(), variable.modify_index.to_string()],
             ];
-            output::line(columns(&head.map(|[name, value]| vec![output::bold(&name), format!("= {value}")])));
+            output::line(columns(&header.map(|[name, value]| vec![output::bold(&name), format!("= {value}")])));
             output::title("Items");
             output::line(columns(&items(&variable.items)));
         }
@@ -192,49 +192,49 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
 
-    fn args(words: &[&str]) -> VarPutArgs {
-        let (target, items) = words.split_first().unwrap();
+    fn args(argv: &[&str]) -> VarPutArgs {
+        let (target, items) = argv.split_first().unwrap();
         VarPutArgs {
             target: (*target).to_owned(),
-            items: items.iter().map(|&word| word.to_owned()).collect(),
+            items: items.iter().map(|&arg| arg.to_owned()).collect(),
             check_index: None,
             force: false,
             out: None,
         }
     }
 
-    fn refused(words: &[&str]) -> String {
-        format!("{:#}", wish(&args(words)).unwrap_err())
+    fn error_of(argv: &[&str]) -> String {
+        format!("{:#}", request(&args(argv)).unwrap_err())
     }
 
     #[test]
-    fn items_come_from_words_files_and_specifications() {
-        let folder = tempfile::tempdir().unwrap();
+    fn items_come_from_arguments_files_and_specifications() {
+        let dir = tempfile::tempdir().unwrap();
         let file = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             std::fs::write(&path, text).unwrap();
             path.to_str().unwrap().to_owned()
         };
         let (pem, spec) =
             (file("pem", "line\nline\n"), file("spec", r#"{"path": "from/spec", "items": {"a": "1", "b": "2"}, "modifyindex": 7}"#));
-        let plain = wish(&args(&["p", "a=x=y", &format!("b=@{pem}"), "c=\\@z", "d="])).unwrap();
+        let plain = request(&args(&["p", "a=x=y", &format!("b=@{pem}"), "c=\\@z", "d="])).unwrap();
         let expected = [("a", "x=y"), ("b", "line\nline\n"), ("c", "@z"), ("d", "")].map(|(k, v)| (k.to_owned(), v.to_owned()));
         assert_eq!((plain.path.as_str(), plain.items), ("p", expected.into()));
-        let given = wish(&args(&[&format!("@{spec}"), "b=3"])).unwrap();
+        let given = request(&args(&[&format!("@{spec}"), "b=3"])).unwrap();
         assert_eq!(
             (given.path.as_str(), given.modify_index, given.items["a"].as_str(), given.items["b"].as_str()),
             ("from/spec", 7, "1", "3")
         );
-        assert!(refused(&["other", &format!("@{spec}")]).contains("is for \"from/spec\""));
-        let hcl = wish(&args(&[&format!("@{}", file("hcl", "path = \"p\"\nmodify_index = 7\nitems { a_b = \"1\" }"))])).unwrap();
+        assert!(error_of(&["other", &format!("@{spec}")]).contains("is for \"from/spec\""));
+        let hcl = request(&args(&[&format!("@{}", file("hcl", "path = \"p\"\nmodify_index = 7\nitems { a_b = \"1\" }"))])).unwrap();
         assert_eq!((hcl.path.as_str(), hcl.modify_index, hcl.items["a_b"].as_str()), ("p", 7, "1"));
-        assert!(!refused(&[&format!("@{}", file("bad", "items { a = \"hunter2 }"))]).contains("hunter2"));
-        assert!(refused(&[&format!("@{}", file("odd", r#"{"Itemz": {}}"#))]).contains("Itemz"));
-        assert!(refused(&[&format!("@{}", file("none", r#"{"Items": {"a": "b"}}"#))]).contains("has no Path"));
-        std::fs::write(folder.path().join("binary"), [0xff]).unwrap();
-        assert!(refused(&["p", &format!("a=@{}/binary", folder.path().display())]).contains("is not valid UTF-8"));
-        assert!(refused(&["p", "a=@/nowhere"]).contains("/nowhere"));
-        assert!(refused(&["p", "word"]).contains("is not a valid item"));
-        assert!(refused(&["p"]).contains("nothing to write"));
+        assert!(!error_of(&[&format!("@{}", file("bad", "items { a = \"hunter2 }"))]).contains("hunter2"));
+        assert!(error_of(&[&format!("@{}", file("odd", r#"{"Itemz": {}}"#))]).contains("Itemz"));
+        assert!(error_of(&[&format!("@{}", file("none", r#"{"Items": {"a": "b"}}"#))]).contains("has no Path"));
+        std::fs::write(dir.path().join("binary"), [0xff]).unwrap();
+        assert!(error_of(&["p", &format!("a=@{}/binary", dir.path().display())]).contains("is not valid UTF-8"));
+        assert!(error_of(&["p", "a=@/nowhere"]).contains("/nowhere"));
+        assert!(error_of(&["p", "word"]).contains("is not a valid item"));
+        assert!(error_of(&["p"]).contains("nothing to write"));
     }
 }

@@ -24,7 +24,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 struct Lock<'a> {
     client: &'a ApiClient,
@@ -45,7 +45,7 @@ impl Lock<'_> {
     }
 
     /// Renews the lock periodically, and returns only when it is lost.
-    async fn keep(&self, mut expires: Instant) {
+    async fn renew_until_lost(&self, mut expires: Instant) {
         let period = self.args.ttl.to_std() / 3;
         let mut pause = period;
         while let Ok(result) = timeout_at(expires, async {
@@ -57,15 +57,15 @@ impl Lock<'_> {
             match result {
                 Ok(until) => (expires, pause) = (until, period),
                 Err(error) if is_conflict(&error) => return,
-                Err(_) => pause = RETRY / 2,
+                Err(_) => pause = RETRY_INTERVAL / 2,
             }
         }
     }
 
     async fn run(&self, expires: Instant) -> anyhow::Result<ExitStatus> {
         let args = self.args;
-        let words = if args.shell { vec!["/bin/sh".to_owned(), "-c".to_owned(), args.command.join(" ")] } else { args.command.clone() };
-        let (program, arguments) = words.split_first().context("the command is missing")?;
+        let argv = if args.shell { vec!["/bin/sh".to_owned(), "-c".to_owned(), args.command.join(" ")] } else { args.command.clone() };
+        let (program, arguments) = argv.split_first().context("the command is missing")?;
         let mut command = Command::new(program);
         // A separate process group lets signals reach the command's children, but would detach it from a terminal.
         let has_group = !std::io::stdin().is_terminal();
@@ -78,7 +78,7 @@ impl Lock<'_> {
         let pid = child.id().context("the command has no process ID")?.cast_signed();
         // The command may just have exited.
         let send = |signal: Signal| _ = kill(Pid::from_raw(if has_group { -pid } else { pid }), signal);
-        let mut lost = std::pin::pin!(self.keep(expires));
+        let mut lost = std::pin::pin!(self.renew_until_lost(expires));
         loop {
             tokio::select! {
                 status = child.wait() => return Ok(status?),
@@ -97,8 +97,8 @@ impl Lock<'_> {
 }
 
 pub(super) async fn command(client: &ApiClient, args: &VarLockArgs) -> anyhow::Result<ExitCode> {
-    let own = VariableLock { id: uuid::Uuid::new_v4().to_string(), ttl: TextDuration(args.ttl), delay: TextDuration(args.delay) };
-    let lock = Lock { client, args, body: Variable { lock: Some(serde_json::to_value(own)?), ..Variable::default() } };
+    let lease = VariableLock { id: uuid::Uuid::new_v4().to_string(), ttl: TextDuration(args.ttl), delay: TextDuration(args.delay) };
+    let lock = Lock { client, args, body: Variable { lock: Some(serde_json::to_value(lease)?), ..Variable::default() } };
     let mut is_waiting = false;
     let expires = loop {
         match lock.send("lock-acquire").await {
@@ -114,7 +114,7 @@ pub(super) async fn command(client: &ApiClient, args: &VarLockArgs) -> anyhow::R
             Err(error) => return Err(error.into()),
         }
         is_waiting = true;
-        sleep(RETRY).await;
+        sleep(RETRY_INTERVAL).await;
     };
     let status = lock.run(expires).await;
     if let (Err(error), Ok(_)) = (lock.send("lock-release").await, &status) {

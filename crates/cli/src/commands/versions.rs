@@ -17,40 +17,40 @@ pub(super) async fn show(client: &ApiClient, args: &JobVersionsArgs) -> anyhow::
     query.extend(args.diff_tag.clone().map(|tag| ("diff_tag", tag)));
     let mut found = client.call(floe_api::route::endpoint::JobVersions(id.clone()), &query, &()).await?.value;
     if let Some(version) = args.version {
-        only(&mut found, version).with_context(|| format!("job {id:?}"))?;
+        retain_version(&mut found, version).with_context(|| format!("job {id:?}"))?;
     }
     if args.json {
         output::json(&found)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let shown: Vec<String> = found.versions.iter().enumerate().map(|(n, job)| words(job, found.diffs.get(n), args)).collect();
+    let shown: Vec<String> = found.versions.iter().enumerate().map(|(n, job)| format_version(job, found.diffs.get(n), args)).collect();
     output::line(shown.join("\n"));
     Ok(ExitCode::SUCCESS)
 }
 
 /// Keeps only the given version and its diff.
-fn only(found: &mut JobVersionsResponse, version: u64) -> anyhow::Result<()> {
-    let at = found.versions.iter().position(|job| job.version == version).with_context(|| {
-        let kept: Vec<String> = found.versions.iter().map(|job| job.version.to_string()).collect();
-        format!("version {version} not found; available versions: {}", kept.join(", "))
+fn retain_version(found: &mut JobVersionsResponse, version: u64) -> anyhow::Result<()> {
+    let index = found.versions.iter().position(|job| job.version == version).with_context(|| {
+        let available: Vec<String> = found.versions.iter().map(|job| job.version.to_string()).collect();
+        format!("version {version} not found; available versions: {}", available.join(", "))
     })?;
-    found.versions = found.versions.drain(at..=at).collect();
-    found.diffs = found.diffs.drain(..).skip(at).take(1).collect();
+    found.versions = found.versions.drain(index..=index).collect();
+    found.diffs = found.diffs.drain(..).skip(index).take(1).collect();
     Ok(())
 }
 
 /// Formats a version. The oldest retained version has no diff, because its predecessor is gone.
-fn words(job: &Job, changed: Option<&JobDiff>, args: &JobVersionsArgs) -> String {
+fn format_version(job: &Job, job_diff: Option<&JobDiff>, args: &JobVersionsArgs) -> String {
     let mut lines =
-        vec![("Version", job.version.to_string()), ("Stable", job.stable.to_string()), ("Submit Date", output::moment(job.submit_time))];
+        vec![("Version", job.version.to_string()), ("Stable", job.stable.to_string()), ("Submit Date", output::timestamp(job.submit_time))];
     if let Some(tag) = &job.version_tag {
         lines.push(("Tag Name", tag.name.clone()));
         lines.extend((!tag.description.is_empty()).then(|| ("Tag Description", tag.description.clone())));
     }
-    let head = format!("{}\n", pairs(&lines));
-    match changed {
-        Some(changed) => format!("{head}\n{}", diff::job(changed, args.verbose)),
-        None => head,
+    let header = format!("{}\n", pairs(&lines));
+    match job_diff {
+        Some(job_diff) => format!("{header}\n{}", diff::job(job_diff, args.verbose)),
+        None => header,
     }
 }
 
@@ -59,7 +59,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
 
-    fn kept(versions: &[u64]) -> JobVersionsResponse {
+    fn response(versions: &[u64]) -> JobVersionsResponse {
         let job = |version: &u64| Job { version: *version, ..Job::default() };
         let diff = |version: &u64| JobDiff { id: format!("to {version}"), ..JobDiff::default() };
         let (_, changes) = versions.split_last().unwrap();
@@ -67,13 +67,13 @@ mod tests {
     }
 
     #[test]
-    fn one_version_is_shown_with_what_it_changed() {
-        let mut found = kept(&[7, 5, 4]);
-        only(&mut found, 5).unwrap();
+    fn single_version_keeps_its_diff() {
+        let mut found = response(&[7, 5, 4]);
+        retain_version(&mut found, 5).unwrap();
         assert_eq!((found.versions.len(), found.versions[0].version, found.diffs[0].id.as_str()), (1, 5, "to 5"));
-        let mut oldest = kept(&[7, 5, 4]);
-        only(&mut oldest, 4).unwrap();
+        let mut oldest = response(&[7, 5, 4]);
+        retain_version(&mut oldest, 4).unwrap();
         assert_eq!((oldest.versions[0].version, oldest.diffs.len()), (4, 0));
-        assert_eq!(only(&mut kept(&[7, 5]), 6).unwrap_err().to_string(), "version 6 not found; available versions: 7, 5");
+        assert_eq!(retain_version(&mut response(&[7, 5]), 6).unwrap_err().to_string(), "version 6 not found; available versions: 7, 5");
     }
 }

@@ -1,6 +1,6 @@
 //! The search path of HCL file functions: the job file's directory, then the working directory.
 
-use super::{Folder, io, read_bounded};
+use super::{SourceDir, io, read_bounded};
 use floe_jobspec::{Files, FilesError};
 use std::path::PathBuf;
 
@@ -9,10 +9,10 @@ pub(crate) struct SearchPath(Vec<PathBuf>);
 
 impl SearchPath {
     /// `job_directory` is `None` for a job read from standard input.
-    pub(crate) fn new(job_directory: Option<&Folder>) -> Self {
+    pub(crate) fn new(job_directory: Option<&SourceDir>) -> Self {
         // Services run in /, which would expose every file.
         let working = std::env::current_dir().ok().filter(|directory| directory.parent().is_some());
-        Self(job_directory.map(|folder| folder.root.clone()).into_iter().chain(working).collect())
+        Self(job_directory.map(|dir| dir.root.clone()).into_iter().chain(working).collect())
     }
 
     fn resolve(&self, path: &str) -> Result<PathBuf, FilesError> {
@@ -48,11 +48,11 @@ impl Files for SearchPath {
     fn list_below(&self, directory: &str, max: usize) -> Result<Vec<String>, FilesError> {
         match self.resolve(directory) {
             Err(FilesError::NotFound) => Ok(Vec::new()),
-            root => Folder { root: root? }.list(max),
+            root => SourceDir { root: root? }.list(max),
         }
     }
 
-    fn locate(&self, path: &str) -> Option<String> {
+    fn resolve(&self, path: &str) -> Option<String> {
         match path.strip_prefix("~/") {
             Some(rest) => Some(format!("{}/{rest}", self.home_directory()?)),
             None => Some(path.to_owned()),
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_job_directory_wins_and_nothing_outside_is_read() {
+    fn job_directory_wins_and_nothing_outside_is_read() {
         let dir = tempfile::tempdir().unwrap();
         let at = |path: &str| dir.path().canonicalize().unwrap().join(path);
         std::fs::create_dir_all(at("work/jobs")).unwrap();

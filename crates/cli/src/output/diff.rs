@@ -5,27 +5,27 @@ use floe_model::diff::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskG
 use std::fmt::Write;
 
 /// Maximum characters shown of a value, unless verbose.
-const MAX_SHOWN: usize = 120;
+const MAX_VALUE_CHARS: usize = 120;
 /// Fields that identify a block among others of its kind.
-const NAMES: [&str; 4] = ["Name", "Label", "DestPath", "Destination"];
+const ID_FIELDS: [&str; 4] = ["Name", "Label", "DestPath", "Destination"];
 
 /// Renders a job diff. `verbose` also shows unchanged fields, and does not truncate values.
 pub(crate) fn job(diff: &JobDiff, verbose: bool) -> String {
-    let mut lines = Lines { text: String::new(), verbose };
-    lines.line(0, diff.diff_type, &format!("Job: {:?}", diff.id));
-    lines.body(0, &diff.fields, &diff.objects);
+    let mut writer = DiffWriter { text: String::new(), verbose };
+    writer.line(0, diff.diff_type, &format!("Job: {:?}", diff.id));
+    writer.body(0, &diff.fields, &diff.objects);
     for group in &diff.task_groups {
-        lines.group(group);
+        writer.group(group);
     }
-    lines.text
+    writer.text
 }
 
-struct Lines {
+struct DiffWriter {
     text: String,
     verbose: bool,
 }
 
-impl Lines {
+impl DiffWriter {
     fn line(&mut self, depth: usize, diff_type: DiffType, text: &str) {
         let (mark, style) = match diff_type {
             DiffType::Added => ("+ ", Some(GREEN)),
@@ -65,7 +65,7 @@ impl Lines {
             self.line(depth, field.diff_type, &format!("{}: {change}{}", field.name, brackets(&field.annotations)));
         }
         for object in objects {
-            let name = object.fields.iter().find(|f| f.diff_type == DiffType::None && NAMES.contains(&f.name.as_str()));
+            let name = object.fields.iter().find(|f| f.diff_type == DiffType::None && ID_FIELDS.contains(&f.name.as_str()));
             let name = name.map(|f| format!(" {}", self.value(&f.old))).unwrap_or_default();
             self.line(depth, object.diff_type, &format!("{}{name} {{", object.name));
             self.body(depth + 1, &object.fields, &object.objects);
@@ -75,15 +75,15 @@ impl Lines {
 
     /// Quotes a value, truncating it if it is long.
     fn value(&self, text: &str) -> String {
-        match text.char_indices().nth(MAX_SHOWN) {
+        match text.char_indices().nth(MAX_VALUE_CHARS) {
             Some((end, _)) if !self.verbose => format!("{:?}...", text.get(..end).unwrap_or(text)),
             _ => format!("{text:?}"),
         }
     }
 }
 
-fn brackets(words: &[String]) -> String {
-    if words.is_empty() { String::new() } else { format!(" ({})", words.join(", ")) }
+fn brackets(items: &[String]) -> String {
+    if items.is_empty() { String::new() } else { format!(" ({})", items.join(", ")) }
 }
 
 #[cfg(test)]
@@ -99,8 +99,8 @@ mod tests {
     }
 
     #[test]
-    fn differences_are_indented_by_where_they_are() {
-        let long = "x".repeat(MAX_SHOWN + 1);
+    fn diff_is_indented_by_depth() {
+        let long = "x".repeat(MAX_VALUE_CHARS + 1);
         let service = ObjectDiff {
             diff_type: DiffType::Edited,
             name: "Service".to_owned(),
@@ -128,7 +128,7 @@ mod tests {
         let shown = plain(&job(&diff, false));
         let expected = [
             "+/- Job: \"web\"".to_owned(),
-            format!("+/- Name: {:?}... => \"short\"", "x".repeat(MAX_SHOWN)),
+            format!("+/- Name: {:?}... => \"short\"", "x".repeat(MAX_VALUE_CHARS)),
             "+/- Task Group: \"g\" (1 create)".to_owned(),
             "  +/- Count: \"1\" => \"2\" (forces create)".to_owned(),
             "  +/- Service \"www\" {".to_owned(),

@@ -111,7 +111,7 @@ pub(crate) fn id(full: &str, verbose: bool) -> String {
 }
 
 /// Formats Unix nanoseconds as a timestamp in whole seconds, or `-` if unset.
-pub(crate) fn moment(nanos: i64) -> String {
+pub(crate) fn timestamp(nanos: i64) -> String {
     if nanos <= 0 { "-".to_owned() } else { Timestamp(nanos / 1_000_000_000 * 1_000_000_000).to_string() }
 }
 
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_have_units() {
+    fn byte_counts_have_units() {
         assert_eq!([0, 1023, 1024, 1536, 5 << 30].map(bytes), ["0 B", "1023 B", "1.0 KiB", "1.5 KiB", "5.0 GiB"]);
         assert_eq!(bytes(u64::MAX), "16.0 EiB");
     }
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(ago(10 * s, 10 * s), "0s ago");
         assert_eq!(ago(10 * s, 100 * s), "1m30s ago");
         assert_eq!(ago(s, s + 90_061 * s), "1d1h ago");
-        assert_eq!(ago(20 * s, 10 * s), "0s ago", "a clock that went back");
+        assert_eq!(ago(20 * s, 10 * s), "0s ago", "the clock went backwards");
         assert_eq!(ago(0, s), "-");
     }
 }

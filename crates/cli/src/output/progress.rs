@@ -10,17 +10,17 @@ use std::{
 /// Reports the progress of a sequence of steps.
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
-    began: Instant,
+    started: Instant,
 }
 
 impl Progress {
     /// Starts the timer, without showing a spinner yet.
     pub(crate) fn new() -> Self {
-        Self { bar: None, began: Instant::now() }
+        Self { bar: None, started: Instant::now() }
     }
 
     /// Shows a spinner with the current waiting message, on a terminal only.
-    pub(crate) fn waiting(&mut self, what: impl Into<String>) {
+    pub(crate) fn waiting(&mut self, message: impl Into<String>) {
         if !is_terminal() {
             return;
         }
@@ -32,23 +32,23 @@ impl Progress {
             bar.enable_steady_tick(Duration::from_millis(100));
             bar
         });
-        bar.set_message(for_terminal(&one_line(&what.into())));
+        bar.set_message(for_terminal(&one_line(&message.into())));
     }
 
     /// Prints a successful step with the elapsed time.
-    pub(crate) fn done(&mut self, what: &str) {
-        let seconds = self.began.elapsed().as_secs_f64();
-        self.say(&format!("{GREEN}✓{GREEN:#} {} {}", one_line(what.trim_end()), super::dim(&format!("({seconds:.1} s)"))));
+    pub(crate) fn done(&mut self, message: &str) {
+        let seconds = self.started.elapsed().as_secs_f64();
+        self.println(&format!("{GREEN}✓{GREEN:#} {} {}", one_line(message.trim_end()), super::dim(&format!("({seconds:.1} s)"))));
     }
 
     /// Prints a failed step.
-    pub(crate) fn failed(&mut self, what: &str) {
-        self.say(&format!("{RED}✗{RED:#} {}", one_line(what.trim_end())));
+    pub(crate) fn failed(&mut self, message: &str) {
+        self.println(&format!("{RED}✗{RED:#} {}", one_line(message.trim_end())));
     }
 
     /// Prints a line above the spinner. Write errors are ignored: with a closed stdout, an agent started by this process must still clean
     /// up before it exits.
-    pub(crate) fn say(&mut self, text: &str) {
+    pub(crate) fn println(&mut self, text: &str) {
         let print = || {
             let _ = writeln!(anstream::stdout(), "{}", for_terminal(text));
         };

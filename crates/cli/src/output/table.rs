@@ -6,14 +6,14 @@ use super::one_line;
 pub(crate) fn columns(rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| one_line(cell.trim_end())).collect()).collect();
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |c: usize| rows.iter().filter_map(|r| r.get(c)).map(|cell| visible(cell)).max().unwrap_or(0);
+    let width = |c: usize| rows.iter().filter_map(|r| r.get(c)).map(|cell| visible_width(cell)).max().unwrap_or(0);
     let widths: Vec<usize> = (0..count).map(width).collect();
     let mut lines = Vec::with_capacity(rows.len());
     for row in &rows {
         let mut line = String::new();
         for (cell, width) in row.iter().zip(&widths) {
             line.push_str(cell);
-            line.push_str(&" ".repeat(width.saturating_sub(visible(cell)) + 2));
+            line.push_str(&" ".repeat(width.saturating_sub(visible_width(cell)) + 2));
         }
         lines.push(line.trim_end().to_owned());
     }
@@ -27,7 +27,7 @@ pub(crate) fn pairs(rows: &[(&str, String)]) -> String {
 }
 
 /// The number of visible characters, excluding escape sequences.
-fn visible(text: &str) -> usize {
+fn visible_width(text: &str) -> usize {
     anstream::adapter::strip_str(text).to_string().chars().count()
 }
 

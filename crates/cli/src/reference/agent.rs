@@ -86,7 +86,7 @@ fn listed(name: &str) -> String {
 }
 
 #[test]
-fn the_page_is_current() {
+fn page_is_current() {
     let table: &'static str = std::fs::read_to_string(in_repository("crates/cli/src/reference/agent_keys.txt")).unwrap().leak();
     let entry = |line: &'static str| match line.split('|').map(str::trim).collect::<Vec<_>>().as_slice() {
         [key, default, description] if !description.is_empty() => (*key, (*default, *description)),

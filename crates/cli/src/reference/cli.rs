@@ -1,6 +1,6 @@
 //! docs/reference/cli.md, from the definitions that `--help` prints.
 
-use crate::{args::Cli, argv::SHORT};
+use crate::{args::Cli, argv::ALIASES};
 use clap::{Arg, Command, CommandFactory};
 
 const INTRO: &str = "# Command-line reference
@@ -57,14 +57,14 @@ fn section(command: &Command, parent: &str) -> String {
 }
 
 #[test]
-fn the_page_is_current() {
+fn page_is_current() {
     let mut root = Cli::command();
     root.build();
     let mut text = format!("{INTRO}\n| Command | Description |\n|---|---|\n");
     text.extend(root.get_subcommands().map(|c| format!("| [`floe {0}`](#floe-{0}) | {1} |\n", c.get_name(), c.get_about().unwrap())));
     text += &format!("\n## Global flags\n{}", table(root.get_arguments().filter(|arg| arg.is_global_set())));
     text += "\n## Shortcuts\n\n| Shortcut | Command |\n|---|---|\n";
-    text.extend(SHORT.iter().map(|(short, long)| format!("| `floe {short}` | `floe {}` |\n", long.join(" "))));
+    text.extend(ALIASES.iter().map(|(short, long)| format!("| `floe {short}` | `floe {}` |\n", long.join(" "))));
     text.extend(root.get_subcommands().map(|command| section(command, "floe")));
     super::assert_page_is_current("cli", &text);
 }

@@ -44,7 +44,7 @@ fn metrics_in(source: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 #[test]
-fn the_page_is_current() {
+fn page_is_current() {
     let mut text = INTRO.to_owned();
     for (title, dir) in [("Server", "crates/server/src"), ("Client", "crates/client/src")] {
         let files = sources(&in_repository(dir));

@@ -3,9 +3,9 @@
 use crate::{
     agent::Agent,
     api::text,
-    cluster::{jobs, members, three_of, written},
+    cluster::{job_ids, members, three_servers_from, write_retrying},
     job::web,
-    world::{Shown, World, eventually, hosts::Host, world},
+    world::{BindMount, World, eventually, hosts::Host, world},
 };
 use serde_json::{Value, json};
 use std::{cell::Cell, collections::BTreeMap, path::PathBuf, sync::Arc, thread, time::Duration};
@@ -14,10 +14,10 @@ use std::{cell::Cell, collections::BTreeMap, path::PathBuf, sync::Arc, thread, t
 const HEARTBEAT: Duration = Duration::from_millis(6_500);
 
 /// Starts three servers, each on its own host.
-fn three(world: &World) -> (Vec<Arc<Agent>>, Vec<Host>) {
+fn start_servers(world: &World) -> (Vec<Arc<Agent>>, Vec<Host>) {
     let hosts: Vec<Host> = (0..3).map(|_| world.host()).collect();
     let next = Cell::new(0);
-    let servers = three_of(world, |builder| {
+    let servers = three_servers_from(world, |builder| {
         let host = hosts[next.replace(next.get() + 1)];
         // Longer election timeouts, so that a busy machine holds an election only when a server is really down.
         builder.on(host).set(|c| c["server"]["raft_multiplier"] = json!(3))
@@ -26,7 +26,7 @@ fn three(world: &World) -> (Vec<Arc<Agent>>, Vec<Host>) {
 }
 
 /// Raft member IDs by node name.
-fn ids(server: &Agent) -> BTreeMap<String, String> {
+fn member_ids(server: &Agent) -> BTreeMap<String, String> {
     members(server).unwrap().iter().map(|m| (text(&m["Node"]).to_owned(), text(&m["ID"]).to_owned())).collect()
 }
 
@@ -39,7 +39,7 @@ fn renumber(server: &Agent, host: &mut Host) {
 }
 
 /// The server's RPC port.
-fn port(server: &Agent) -> u16 {
+fn rpc_port(server: &Agent) -> u16 {
     server.rpc().rsplit_once(':').unwrap().1.parse().unwrap()
 }
 
@@ -56,12 +56,12 @@ fn wait_addresses(servers: &[Arc<Agent>]) {
 }
 
 #[test]
-fn servers_that_get_other_addresses_one_after_the_other_go_on() {
+fn cluster_survives_rolling_address_changes() {
     world(|world| {
-        let (servers, mut hosts) = three(world);
+        let (servers, mut hosts) = start_servers(world);
         let client = world.agent("c").client_of(&servers[0]).on(world.host()).start();
         let alloc = servers[0].api().run_one(&web("web"));
-        let (pid, before) = (client.task_pid(&alloc, "t"), ids(&servers[0]));
+        let (pid, before) = (client.task_pid(&alloc, "t"), member_ids(&servers[0]));
         for (n, server) in servers.iter().enumerate() {
             if n == 2 {
                 // The client learns new addresses from heartbeat responses, and must do so before the last address it knows goes away.
@@ -69,48 +69,48 @@ fn servers_that_get_other_addresses_one_after_the_other_go_on() {
             }
             assert!(server.terminate().success());
             renumber(server, &mut hosts[n]);
-            written(&servers[(n + 1) % 3], &format!("without-{}", server.name()));
+            write_retrying(&servers[(n + 1) % 3], &format!("without-{}", server.name()));
             server.start();
             wait_addresses(&servers);
-            written(server, &format!("by-{}", server.name()));
+            write_retrying(server, &format!("by-{}", server.name()));
         }
         for server in &servers {
-            assert_eq!(ids(server), before, "they are the same ones");
-            assert_eq!(jobs(server), ["by-s1", "by-s2", "by-s3", "web", "without-s1", "without-s2", "without-s3"]);
+            assert_eq!(member_ids(server), before, "member IDs are unchanged");
+            assert_eq!(job_ids(server), ["by-s1", "by-s2", "by-s3", "web", "without-s1", "without-s2", "without-s3"]);
         }
         // By now, none of the server addresses that the client knew when it joined is valid.
         let grown = servers[2].api().run(&web("web").copies(2));
-        assert!(grown.iter().any(|a| a["ID"] == alloc.as_str()), "its node never counted as dead");
-        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");
+        assert!(grown.iter().any(|a| a["ID"] == alloc.as_str()), "the node was never marked down");
+        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
     });
 }
 
 /// Writes a hosts file that maps server names to their current addresses.
-fn name_hosts(world: &World, servers: &[Arc<Agent>], hosts: &[Host]) -> PathBuf {
+fn write_hosts_file(world: &World, servers: &[Arc<Agent>], hosts: &[Host]) -> PathBuf {
     let lines: String = servers.iter().zip(hosts).map(|(server, host)| format!("{} {}.test\n", host.ip(), server.name())).collect();
     world.file("hosts", format!("127.0.0.1 localhost\n{lines}"))
 }
 
 #[test]
-fn servers_that_all_get_other_addresses_find_each_other_by_their_names() {
+fn servers_rejoin_by_host_name_after_all_addresses_change() {
     world(|world| {
-        let (servers, mut hosts) = three(world);
-        let _names = Shown::new(&name_hosts(world, &servers, &hosts), "/etc/hosts");
-        let names: Vec<String> = servers.iter().map(|s| format!("{}.test:{}", s.name(), port(s))).collect();
+        let (servers, mut hosts) = start_servers(world);
+        let _hosts_file = BindMount::new(&write_hosts_file(world, &servers, &hosts), "/etc/hosts");
+        let names: Vec<String> = servers.iter().map(|s| format!("{}.test:{}", s.name(), rpc_port(s))).collect();
         // Takes effect at the next start and is never changed again.
         servers.iter().for_each(|s| s.reconfigure(|c| c["server"]["retry_join"] = json!(names)));
-        written(&servers[0], "before");
-        let before = ids(&servers[0]);
+        write_retrying(&servers[0], "before");
+        let before = member_ids(&servers[0]);
         servers.iter().for_each(|s| assert!(s.terminate().success()));
         servers.iter().zip(&mut hosts).for_each(|(server, host)| renumber(server, host));
-        name_hosts(world, &servers, &hosts);
+        write_hosts_file(world, &servers, &hosts);
         servers.iter().for_each(|s| s.launch());
         servers.iter().for_each(|s| s.wait_ready());
         wait_addresses(&servers);
-        written(&servers[1], "after");
+        write_retrying(&servers[1], "after");
         for server in &servers {
-            assert_eq!(ids(server), before, "they are the same ones");
-            assert_eq!(jobs(server), ["after", "before"]);
+            assert_eq!(member_ids(server), before, "member IDs are unchanged");
+            assert_eq!(job_ids(server), ["after", "before"]);
         }
     });
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     api::Api,
-    command::{FLOE, marked},
+    command::{FLOE, isolate_env},
     world::{World, eventually, hosts::Host},
 };
 use nix::{
@@ -30,7 +30,7 @@ pub(crate) struct AgentBuilder<'w> {
     host: Option<Host>,
     /// The agent's umask; `None` inherits the test's.
     umask: Option<&'static str>,
-    program: PathBuf,
+    executable: PathBuf,
     env: Vec<(&'static str, String)>,
     config: Value,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Agent {
     host: Option<Host>,
     /// The agent's umask; `None` inherits the test's.
     umask: Option<&'static str>,
-    program: Mutex<PathBuf>,
+    executable: Mutex<PathBuf>,
     env: Vec<(&'static str, String)>,
     bridge: String,
     server: bool,
@@ -56,7 +56,7 @@ pub(crate) struct Agent {
     tmp: PathBuf,
     child: Mutex<Option<Child>>,
     /// Crash point to arm at the next start.
-    dies_at: Mutex<Option<String>>,
+    crash_point: Mutex<Option<String>>,
 }
 
 impl World {
@@ -78,7 +78,16 @@ impl World {
                 "netns_dir": format!("/run/{name}/netns"),
             },
         });
-        AgentBuilder { world: self, name: name.to_owned(), number, host: None, umask: None, program: FLOE.into(), env: Vec::new(), config }
+        AgentBuilder {
+            world: self,
+            name: name.to_owned(),
+            number,
+            host: None,
+            umask: None,
+            executable: FLOE.into(),
+            env: Vec::new(),
+            config,
+        }
     }
 
     /// Starts an agent with the defaults of [`World::agent`] and waits until it is ready.
@@ -88,7 +97,7 @@ impl World {
 }
 
 /// The RPC address in a configuration.
-fn rpc(config: &Value) -> SocketAddr {
+fn rpc_address(config: &Value) -> SocketAddr {
     let ip = config["bind_addr"].as_str().map_or(Ipv4Addr::LOCALHOST.into(), |ip| ip.parse().unwrap());
     SocketAddr::new(ip, config["ports"]["rpc"].as_u64().unwrap().try_into().unwrap())
 }
@@ -117,13 +126,13 @@ impl AgentBuilder<'_> {
     }
 
     /// Runs the older build that `./dev upgrade` upgrades from. Other test runs use the current build, upgrading it to itself.
-    pub(crate) fn of_older_build(self) -> Self {
-        Self { program: env::var_os("FLOE_OLDER_BUILD").map_or_else(|| FLOE.into(), PathBuf::from), ..self }
+    pub(crate) fn older_build(self) -> Self {
+        Self { executable: env::var_os("FLOE_OLDER_BUILD").map_or_else(|| FLOE.into(), PathBuf::from), ..self }
     }
 
     /// Starts the agent through a wrapper executable that execs it.
-    pub(crate) fn through(self, program: PathBuf) -> Self {
-        Self { program, ..self }
+    pub(crate) fn wrapper(self, executable: PathBuf) -> Self {
+        Self { executable, ..self }
     }
 
     /// Disables the client.
@@ -152,8 +161,8 @@ impl AgentBuilder<'_> {
 
     /// Creates a join token on `server` and writes it to a file.
     fn token(&self, server: &Agent, role: &str) -> PathBuf {
-        let answer = server.api().put("/v1/operator/join-token", &json!({ "Role": role }));
-        self.world.file(&format!("{}.token", self.name), answer["Token"].as_str().unwrap())
+        let response = server.api().put("/v1/operator/join-token", &json!({ "Role": role }));
+        self.world.file(&format!("{}.token", self.name), response["Token"].as_str().unwrap())
     }
 
     /// Writes the configuration without starting the agent.
@@ -166,15 +175,15 @@ impl AgentBuilder<'_> {
             http: SocketAddr::new(Ipv4Addr::LOCALHOST.into(), FIRST_PORT + 2 * self.number),
             host: self.host,
             umask: self.umask,
-            program: Mutex::new(self.program),
+            executable: Mutex::new(self.executable),
             env: self.env,
             bridge: self.config["client"]["bridge_network_name"].as_str().unwrap().to_owned(),
             server: self.config["server"]["enabled"] == true,
-            rpc: Mutex::new(rpc(&self.config)),
+            rpc: Mutex::new(rpc_address(&self.config)),
             tag: world.tag().to_owned(),
             tmp: world.tmp(),
             child: Mutex::new(None),
-            dies_at: Mutex::new(None),
+            crash_point: Mutex::new(None),
             name,
         });
         world.register(agent.clone());
@@ -219,16 +228,16 @@ impl Agent {
     pub(crate) fn reconfigure(&self, change: impl FnOnce(&mut Value)) {
         let mut config: Value = serde_json::from_slice(&fs::read(&self.config).unwrap()).unwrap();
         change(&mut config);
-        *self.rpc.lock().unwrap() = rpc(&config);
+        *self.rpc.lock().unwrap() = rpc_address(&config);
         fs::write(&self.config, config.to_string()).unwrap();
     }
     /// Switches to the current build, effective at the next start.
     pub(crate) fn upgrade(&self) {
-        *self.program.lock().unwrap() = FLOE.into();
+        *self.executable.lock().unwrap() = FLOE.into();
     }
     /// Sets or clears the crash point, effective at the next start.
-    pub(crate) fn dies_at(&self, point: Option<&str>) {
-        *self.dies_at.lock().unwrap() = point.map(str::to_owned);
+    pub(crate) fn crash_at(&self, point: Option<&str>) {
+        *self.crash_point.lock().unwrap() = point.map(str::to_owned);
     }
     /// The agent's standard error, across all restarts.
     pub(crate) fn log(&self) -> String {
@@ -240,27 +249,27 @@ impl Agent {
     }
 
     /// The agent's command without output redirection, for tests that expect it to exit by itself.
-    pub(crate) fn command_for_reading(&self) -> Command {
-        let program = self.program.lock().unwrap();
+    pub(crate) fn base_command(&self) -> Command {
+        let executable = self.executable.lock().unwrap();
         let mut command = match self.umask {
-            None => Command::new(&*program),
+            None => Command::new(&*executable),
             // The shell execs the agent, so the PID stays the same.
             Some(umask) => {
                 let mut shell = Command::new("/bin/sh");
-                shell.args(["-c", "umask \"$0\" && exec \"$@\"", umask]).arg(&*program);
+                shell.args(["-c", "umask \"$0\" && exec \"$@\"", umask]).arg(&*executable);
                 shell
             }
         };
         command.args(["agent", "-config"]).arg(&self.config).stdin(Stdio::null());
-        marked(&mut command, &self.tag, &self.tmp);
+        isolate_env(&mut command, &self.tag, &self.tmp);
         command.envs(self.env.iter().map(|(key, value)| (key, value)));
-        command.envs(self.dies_at.lock().unwrap().iter().map(|point| ("FLOE_CRASH_AT", point)));
+        command.envs(self.crash_point.lock().unwrap().iter().map(|point| ("FLOE_CRASH_AT", point)));
         command
     }
 
     fn command(&self) -> Command {
         let log = OpenOptions::new().create(true).append(true).open(&self.log).unwrap();
-        let mut command = self.command_for_reading();
+        let mut command = self.base_command();
         command.stdout(Stdio::null()).stderr(log);
         command
     }
@@ -268,7 +277,7 @@ impl Agent {
     /// Spawns the process without waiting for readiness.
     pub(crate) fn launch(&self) {
         let mut child = self.lock();
-        assert!(child.is_none(), "agent {} runs already", self.name);
+        assert!(child.is_none(), "agent {} is already running", self.name);
         let spawn = || self.command().spawn().expect("start floe");
         *child = Some(self.host.map_or_else(spawn, |host| host.run(spawn)));
     }
@@ -291,11 +300,11 @@ impl Agent {
 
     /// Waits for the process to exit.
     pub(crate) fn wait(&self) -> ExitStatus {
-        eventually(&format!("agent {} ends", self.name), || self.ended())
+        eventually(&format!("agent {} exits", self.name), || self.exit_status())
     }
 
     /// The exit status, if the process has exited.
-    pub(crate) fn ended(&self) -> Option<ExitStatus> {
+    pub(crate) fn exit_status(&self) -> Option<ExitStatus> {
         let status = self.try_wait()?;
         *self.lock() = None;
         Some(status)
@@ -322,7 +331,7 @@ impl Agent {
     }
 
     pub(crate) fn pid(&self) -> Pid {
-        let id = self.lock().as_ref().expect("the agent runs").id();
+        let id = self.lock().as_ref().expect("the agent is running").id();
         Pid::from_raw(i32::try_from(id).unwrap())
     }
 

@@ -1,9 +1,9 @@
 //! HTTP API client for tests, with functions that wait for a state.
 
 use crate::{
-    http::{Request, Response, TOKEN},
+    http::{Request, Response, TOKEN_HEADER},
     job::Job,
-    world::{PATIENCE, hosts::Host},
+    world::{WAIT_TIMEOUT, hosts::Host},
 };
 use serde_json::{Value, json};
 use std::{io, net::SocketAddr, thread, time::Duration, time::Instant};
@@ -11,12 +11,12 @@ use std::{io, net::SocketAddr, thread, time::Duration, time::Instant};
 /// Wait time of one blocking query.
 const WAIT: &str = "2s";
 /// Delay before retrying a failed request, for example while the agent is starting.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// API client for one agent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Api {
-    to: SocketAddr,
+    address: SocketAddr,
     /// The host that the agent runs on; `None` for the world's main host.
     host: Option<Host>,
     /// The ACL token to send; `None` uses root's local token.
@@ -24,8 +24,8 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new(to: SocketAddr, host: Option<Host>) -> Self {
-        Api { to, host, token: None }
+    pub(crate) fn new(address: SocketAddr, host: Option<Host>) -> Self {
+        Api { address, host, token: None }
     }
 
     /// Returns a client that uses a new management token, created through `server`.
@@ -36,8 +36,8 @@ impl Api {
 
     /// Sends a request to an agent that may be down.
     pub(crate) fn try_send(&self, request: &Request) -> io::Result<Response> {
-        let request = self.token.map_or_else(|| request.clone(), |token| request.clone().header(TOKEN, token));
-        let send = || request.send(self.to);
+        let request = self.token.map_or_else(|| request.clone(), |token| request.clone().header(TOKEN_HEADER, token));
+        let send = || request.send(self.address);
         self.host.map_or_else(send, |host| host.run(send))
     }
 
@@ -72,12 +72,12 @@ impl Api {
     }
 
     /// Runs blocking queries on `path` until `check` returns a value. `check` receives `Null` while the resource does not exist.
-    pub(crate) fn wait<T>(&self, what: &str, path: &str, mut look: impl FnMut(&Value) -> Option<T>) -> T {
-        let deadline = Instant::now() + PATIENCE;
-        let joint = if path.contains('?') { '&' } else { '?' };
+    pub(crate) fn wait<T>(&self, what: &str, path: &str, mut check: impl FnMut(&Value) -> Option<T>) -> T {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let separator = if path.contains('?') { '&' } else { '?' };
         let (mut index, mut last) = (0, Value::Null);
         loop {
-            match self.try_send(&Request::get(&format!("{path}{joint}index={index}&wait={WAIT}"))) {
+            match self.try_send(&Request::get(&format!("{path}{separator}index={index}&wait={WAIT}"))) {
                 Ok(response) if response.status() == 200 => {
                     assert!(response.index() >= index, "the index of {path} went back");
                     index = response.index();
@@ -86,21 +86,21 @@ impl Api {
                 Ok(response) if response.status() == 404 => {
                     index = 0;
                     last = Value::Null;
-                    thread::sleep(PAUSE);
+                    thread::sleep(RETRY_DELAY);
                 }
-                _ => thread::sleep(PAUSE),
+                _ => thread::sleep(RETRY_DELAY),
             }
-            if let Some(found) = look(&last) {
+            if let Some(found) = check(&last) {
                 return found;
             }
-            assert!(Instant::now() < deadline, "waited {PATIENCE:?} in vain: {what}; last of {path}:\n{last:#}");
+            assert!(Instant::now() < deadline, "timed out after {WAIT_TIMEOUT:?}: {what}; last response of {path}:\n{last:#}");
         }
     }
 
     /// Waits until the index of `path` is stable for a second and returns it. Panics if it never settles.
     pub(crate) fn wait_quiet(&self, path: &str) -> u64 {
         let mut last = self.send(Request::get(path)).index();
-        crate::world::eventually(&format!("{path} changes no more"), || {
+        crate::world::eventually(&format!("{path} stops changing"), || {
             let next = self.send(Request::get(&format!("{path}?index={last}&wait=1s"))).index();
             let quiet = next == last;
             last = next;
@@ -110,8 +110,8 @@ impl Api {
 
     /// Submits a job and returns the evaluation ID.
     pub(crate) fn submit(&self, job: &Job) -> String {
-        let answer = self.put("/v1/jobs", &json!({ "Job": job.json() }));
-        answer["EvalID"].as_str().unwrap_or_default().to_owned()
+        let response = self.put("/v1/jobs", &json!({ "Job": job.json() }));
+        response["EvalID"].as_str().unwrap_or_default().to_owned()
     }
 
     /// Submits a job, waits until all of its allocations are running (or complete, for a batch job) and returns them.
@@ -136,7 +136,7 @@ impl Api {
     /// Submits a job, waits until the scheduler has processed it and returns the evaluation.
     pub(crate) fn evaluate(&self, job: &Job) -> Value {
         let eval = self.submit(job);
-        self.wait("the evaluation is over", &format!("/v1/evaluation/{eval}"), |e| {
+        self.wait("the evaluation is processed", &format!("/v1/evaluation/{eval}"), |e| {
             (!["", "pending"].contains(&text(&e["Status"]))).then(|| e.clone())
         })
     }
@@ -153,8 +153,8 @@ impl Api {
     }
 
     /// Waits until an allocation satisfies `predicate` and returns it.
-    pub(crate) fn wait_alloc(&self, id: &str, what: &str, is: impl Fn(&Value) -> bool) -> Value {
-        self.wait(&format!("allocation {id}: {what}"), &format!("/v1/allocation/{id}"), |a| is(a).then(|| a.clone()))
+    pub(crate) fn wait_alloc(&self, id: &str, what: &str, predicate: impl Fn(&Value) -> bool) -> Value {
+        self.wait(&format!("allocation {id}: {what}"), &format!("/v1/allocation/{id}"), |a| predicate(a).then(|| a.clone()))
     }
 
     /// Waits until an allocation has this client status.
@@ -178,8 +178,8 @@ impl Api {
     }
 
     fn wait_stopped(&self, path: &str) {
-        let over = |a: &Value| ["complete", "failed", "lost"].contains(&text(&a["ClientStatus"]));
-        self.wait("all allocations are over", path, |allocs| allocs.as_array()?.iter().all(over).then_some(()));
+        let is_terminal = |a: &Value| ["complete", "failed", "lost"].contains(&text(&a["ClientStatus"]));
+        self.wait("all allocations are terminal", path, |allocs| allocs.as_array()?.iter().all(is_terminal).then_some(()));
     }
 
     /// A task's output so far.
@@ -190,11 +190,11 @@ impl Api {
     }
 
     /// Waits until a task's standard output contains `expected`, and returns the output.
-    pub(crate) fn wait_output(&self, alloc: &str, task: &str, words: &str) -> String {
-        let mut seen = String::new();
-        crate::world::eventually(&format!("task {task} prints {words:?}"), || {
-            seen = self.logs(alloc, task, "stdout");
-            seen.contains(words).then(|| seen.clone())
+    pub(crate) fn wait_output(&self, alloc: &str, task: &str, expected: &str) -> String {
+        let mut output = String::new();
+        crate::world::eventually(&format!("task {task} prints {expected:?}"), || {
+            output = self.logs(alloc, task, "stdout");
+            output.contains(expected).then(|| output.clone())
         })
     }
 }

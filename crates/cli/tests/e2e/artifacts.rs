@@ -3,11 +3,11 @@
 use crate::{
     agent::Agent,
     api::{event, events, id, text},
-    images::registry::{Answer, Gate, Registry},
+    images::registry::{Gate, Registry, Response},
     job::{Job, batch, service},
     restart::port,
     traffic::wait_page,
-    world::{HOST, Shown, World, eventually, world},
+    world::{BindMount, HOST, World, eventually, world},
 };
 use serde_json::{Value, json};
 use std::{
@@ -19,9 +19,9 @@ use std::{
 };
 
 /// Runs a shell script in `dir`, creating the directory first.
-fn script(folder: &Path, script: &str) {
-    fs::create_dir_all(folder).unwrap();
-    let status = Command::new("sh").args(["-ec", script]).current_dir(folder).status().unwrap();
+fn script(dir: &Path, script: &str) {
+    fs::create_dir_all(dir).unwrap();
+    let status = Command::new("sh").args(["-ec", script]).current_dir(dir).status().unwrap();
     assert!(status.success(), "{script}");
 }
 
@@ -37,40 +37,40 @@ fn url(server: &Registry, path: &str) -> String {
 }
 
 /// Waits for an allocation of the job to fail and returns its task's last download error.
-fn failure(agent: &Agent, job: &Job) -> String {
-    let failed = agent
-        .api()
-        .wait("it failed", &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id));
+fn download_error(agent: &Agent, job: &Job) -> String {
+    let failed = agent.api().wait("an allocation fails", &job.path("/allocations"), |all| {
+        all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id)
+    });
     text(&event(&agent.api().alloc(&failed), "t", "Failed Artifact Download")["DownloadError"]).to_owned()
 }
 
 /// Counts this world's artifact download processes.
-fn helpers(world: &World) -> usize {
-    let is_one = |process: &Path| {
-        let of = |name: &str| fs::read(process.join(name)).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
-        of("cmdline").contains("fetch-artifacts") && of("cgroup").contains(world.tag())
+fn download_processes(world: &World) -> usize {
+    let is_downloader = |process: &Path| {
+        let read = |name: &str| fs::read(process.join(name)).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
+        read("cmdline").contains("fetch-artifacts") && read("cgroup").contains(world.tag())
     };
-    fs::read_dir("/proc").unwrap().flatten().filter(|entry| is_one(&entry.path())).count()
+    fs::read_dir("/proc").unwrap().flatten().filter(|entry| is_downloader(&entry.path())).count()
 }
 
 #[test]
-fn tasks_find_what_was_downloaded() {
+fn artifacts_are_available_when_the_task_starts() {
     world(|world| {
-        let (server, folder) = (Registry::start(), world.dir().join("files"));
-        script(&folder, "mkdir -p app/bin && echo hello >app/bin/greeting && ln -s bin/greeting app/link && tar czf app-7.tar.gz app");
-        server.put("/app-7.tar.gz", fs::read(folder.join("app-7.tar.gz")).unwrap());
+        let (server, dir) = (Registry::start(), world.dir().join("files"));
+        script(&dir, "mkdir -p app/bin && echo hello >app/bin/greeting && ln -s bin/greeting app/link && tar czf app-7.tar.gz app");
+        server.put("/app-7.tar.gz", fs::read(dir.join("app-7.tar.gz")).unwrap());
         server.put("/page.tmpl", "{{ env \"NOMAD_TASK_NAME\" }} renders\n");
-        let sums = Command::new("sha256sum").arg("app-7.tar.gz").current_dir(&folder).output().unwrap().stdout;
+        let sums = Command::new("sha256sum").arg("app-7.tar.gz").current_dir(&dir).output().unwrap().stdout;
         server.put("/SUMS", sums);
         let agent = world.start_agent("n1");
-        let shown = "cat /local/app/link /local/page /secrets/key; ls -n /local/app/bin; exec sleep 10000";
-        let job = service("app", shown).restarts(3, 1).task(|t| {
+        let command = "cat /local/app/link /local/page /secrets/key; ls -n /local/app/bin; exec sleep 10000";
+        let job = service("app", command).restarts(3, 1).task(|t| {
             t["Meta"] = json!({ "version": "7" });
             t["Templates"] = json!([{ "SourcePath": "local/page.tmpl", "DestPath": "local/page", "ChangeMode": "noop" }]);
         });
-        let listed = format!("file:{}", url(&server, "SUMS"));
+        let checksum_url = format!("file:{}", url(&server, "SUMS"));
         let app = json!({
-            "GetterSource": url(&server, "app-${NOMAD_META_version}.tar.gz"), "GetterOptions": { "checksum": listed }, "Chown": true,
+            "GetterSource": url(&server, "app-${NOMAD_META_version}.tar.gz"), "GetterOptions": { "checksum": checksum_url }, "Chown": true,
         });
         let job = artifact(job, app);
         let job = artifact(
@@ -86,40 +86,40 @@ fn tasks_find_what_was_downloaded() {
         let output = agent.api().wait_output(&alloc, "t", "greeting");
         assert!(output.starts_with("hello\nt renders\n{{ env"), "{output}");
         assert!(output.contains(" 65534 "), "it belongs to the task's user: {output}");
-        let told = events(&agent.api().alloc(&alloc), "t");
-        assert_eq!(told, ["Received", "Task Setup", "Downloading Artifacts", "Started"]);
-        let authorizations: Vec<String> = server.asked("/page.tmpl").into_iter().filter_map(|r| r.authorization).collect();
+        let event_types = events(&agent.api().alloc(&alloc), "t");
+        assert_eq!(event_types, ["Received", "Task Setup", "Downloading Artifacts", "Started"]);
+        let authorizations: Vec<String> = server.requests("/page.tmpl").into_iter().filter_map(|r| r.authorization).collect();
         assert!(authorizations[0] == "Bearer g" && authorizations[1].starts_with("AWS4-HMAC-SHA256 Credential=AK/"), "{authorizations:?}");
         // Downloaded artifacts are not fetched again, even after an agent restart.
-        server.forget();
+        server.clear_log();
         agent.kill();
         agent.start();
         agent.api().put(&format!("/v1/client/allocation/{alloc}/restart"), &json!({}));
         let full = agent.api().wait_alloc(&alloc, "started again", |a| events(a, "t").iter().filter(|e| *e == "Started").count() == 2);
-        assert_eq!((events(&full, "t").iter().filter(|e| *e == "Downloading Artifacts").count(), server.asked("").len()), (1, 0));
+        assert_eq!((events(&full, "t").iter().filter(|e| *e == "Downloading Artifacts").count(), server.requests("").len()), (1, 0));
         assert!(!agent.data().join("alloc").join(&alloc).join("t/private/fetch").exists());
-        assert_eq!(helpers(world), 0);
+        assert_eq!(download_processes(world), 0);
     });
 }
 
 #[test]
-fn what_cannot_be_fetched_is_told_and_nothing_is_written_elsewhere() {
+fn failed_downloads_are_reported_and_leave_no_files() {
     world(|world| {
-        let (server, folder) = (Registry::start(), world.dir().join("files"));
+        let (server, dir) = (Registry::start(), world.dir().join("files"));
         script(
-            &folder,
+            &dir,
             "echo x >x && tar -P -cf up.tar --transform 's,^,../../,' x && ln -s / out && tar cf out.tar out \
              && head -c 1000001 /dev/zero >zeros && tar czf bomb.tar.gz x zeros",
         );
         for name in ["up.tar", "out.tar", "bomb.tar.gz"] {
-            server.put(&format!("/{name}"), fs::read(folder.join(name)).unwrap());
+            server.put(&format!("/{name}"), fs::read(dir.join(name)).unwrap());
         }
         server.put("/large", vec![0; 100_001]);
         server.put("/fits", vec![0; 100_000]);
         server.put("/slow", "slow");
         let (gate, serving) = (Arc::new(Gate::default()), server.clone());
-        let held = gate.clone();
-        server.rule(move |r, _| r.path.ends_with("/slow").then(|| Answer { gate: Some(held.clone()), ..serving.content(r) }));
+        let rule_gate = gate.clone();
+        server.rule(move |r, _| r.path.ends_with("/slow").then(|| Response { gate: Some(rule_gate.clone()), ..serving.content(r) }));
         let limits = json!({ "http_max_size": "100KB", "http_read_timeout": "2s", "decompression_size_limit": "1MB" });
         let agent = world.agent("n1").set(|c| c["client"]["artifact"] = limits).start();
         let plain = |id: &str, path: &str| artifact(batch(id, "true"), json!({ "GetterSource": url(&server, path) }));
@@ -139,10 +139,10 @@ fn what_cannot_be_fetched_is_told_and_nothing_is_written_elsewhere() {
             (artifact(batch("file", "true"), json!({ "GetterSource": "file:///etc/passwd" })), "client.artifact.file_folders"),
         ];
         cases.iter().for_each(|(job, _)| drop(agent.api().submit(job)));
-        for (job, words) in &cases {
-            let why = failure(&agent, job);
+        for (job, expected) in &cases {
+            let error = download_error(&agent, job);
             // The query string may contain credentials, so the error must omit it.
-            assert!(why.contains(words) && why.contains("artifact \"") && !why.contains('?'), "{}: {why}", job.id());
+            assert!(error.contains(expected) && error.contains("artifact \"") && !error.contains('?'), "{}: {error}", job.id());
             let task = agent.data().join("alloc").join(id(&agent.api().allocs(job)[0])).join("t");
             assert_eq!(fs::read_dir(task.join("local")).unwrap().count(), 0, "{}", job.id());
             assert!(!task.join("private/fetch").exists(), "{}", job.id());
@@ -150,39 +150,44 @@ fn what_cannot_be_fetched_is_told_and_nothing_is_written_elsewhere() {
         gate.open();
         let fits = plain("fits", "fits");
         agent.api().submit(&fits);
-        agent.api().wait("it fits", &fits.path("/allocations"), |all| (all[0]["ClientStatus"] == "complete").then_some(()));
-        assert_eq!(helpers(world), 0);
+        agent.api().wait("the download within the limit completes", &fits.path("/allocations"), |all| {
+            (all[0]["ClientStatus"] == "complete").then_some(())
+        });
+        assert_eq!(download_processes(world), 0);
     });
 }
 
 #[test]
-fn a_download_follows_the_restart_policy_and_ends_with_its_allocation_and_its_agent() {
+fn download_follows_restart_policy_and_stops_with_alloc_or_agent() {
     world(|world| {
         let server = Registry::start();
         server.put("/late", "late");
         let (gate, serving) = (Arc::new(Gate::default()), server.clone());
-        let held = gate.clone();
+        let rule_gate = gate.clone();
         // The first request gets a 404, and the next two hang.
         server.rule(move |r, before| match before {
-            0 => Some(Answer::status(404)),
-            1 | 2 => Some(Answer { gate: Some(held.clone()), ..serving.content(r) }),
+            0 => Some(Response::status(404)),
+            1 | 2 => Some(Response { gate: Some(rule_gate.clone()), ..serving.content(r) }),
             _ => None,
         });
         let agent = world.start_agent("n1");
         let job =
             artifact(service("late", "cat /local/late; exec sleep 10000").restarts(3, 1), json!({ "GetterSource": url(&server, "late") }));
         agent.api().submit(&job);
-        gate.wait_for_guest();
+        gate.wait_for_waiter();
         let alloc = id(&agent.api().allocs(&job)[0]);
-        let told = agent.api().wait_alloc(&alloc, "the second try is told", |a| events(a, "t").len() == 6);
-        assert_eq!(events(&told, "t")[2..], ["Downloading Artifacts", "Failed Artifact Download", "Restarting", "Downloading Artifacts"]);
-        assert_eq!(helpers(world), 1);
+        let retried = agent.api().wait_alloc(&alloc, "the second attempt is reported", |a| events(a, "t").len() == 6);
+        assert_eq!(
+            events(&retried, "t")[2..],
+            ["Downloading Artifacts", "Failed Artifact Download", "Restarting", "Downloading Artifacts"]
+        );
+        assert_eq!(download_processes(world), 1);
         agent.kill();
-        eventually("the download ended with its agent", || (helpers(world) == 0).then_some(()));
+        eventually("the download ended with its agent", || (download_processes(world) == 0).then_some(()));
         agent.start();
-        eventually("the next agent tries again", || (server.asked("/late").len() == 3).then_some(()));
+        eventually("the restarted agent retries", || (server.requests("/late").len() == 3).then_some(()));
         agent.api().stop(&job);
-        eventually("the download ended with its allocation", || (helpers(world) == 0).then_some(()));
+        eventually("the download ended with its allocation", || (download_processes(world) == 0).then_some(()));
         let again = job.set(|j| j["ID"] = json!("again"));
         let alloc = agent.api().run_one(&again);
         assert_eq!(agent.api().wait_output(&alloc, "t", "late"), "late");
@@ -191,7 +196,7 @@ fn a_download_follows_the_restart_policy_and_ends_with_its_allocation_and_its_ag
 }
 
 #[test]
-fn an_update_interrupts_nothing_before_its_artifacts_are_there() {
+fn update_keeps_old_alloc_until_artifacts_are_fetched() {
     world(|world| {
         let server = Registry::start();
         server.put("/one", "one");
@@ -201,33 +206,33 @@ fn an_update_interrupts_nothing_before_its_artifacts_are_there() {
         let old = agent.api().run_one(&job("one"));
         agent.api().wait_output(&old, "t", "one");
         // Submits the job and waits for a new allocation whose task states contain `expected`.
-        let told = |job: &Job, words: &str| {
+        let submit_until = |job: &Job, expected: &str| {
             agent.api().submit(job);
-            agent.api().wait(words, &job.path("/allocations"), |all| {
-                let new = |a: &&Value| id(a) != old && a["DesiredStatus"] == "run" && a["TaskStates"].to_string().contains(words);
+            agent.api().wait(expected, &job.path("/allocations"), |all| {
+                let new = |a: &&Value| id(a) != old && a["DesiredStatus"] == "run" && a["TaskStates"].to_string().contains(expected);
                 all.as_array()?.iter().find(new).map(id)
             })
         };
-        let mistyped = told(&job("tow"), "the server returned 404");
+        let mistyped = submit_until(&job("tow"), "the server returned 404");
         assert!(agent.try_task_pid(&old, "t").is_some());
-        let new = told(&job("two"), "\"Started\"");
+        let new = submit_until(&job("two"), "\"Started\"");
         assert_eq!(agent.api().wait_output(&new, "t", "two"), "two");
         for ended in [&old, &mistyped] {
             agent.api().wait_status(ended, "complete");
         }
         let steps = events(&agent.api().alloc(&new), "t");
         assert_eq!(steps, ["Received", "Downloading Artifacts", "Fetched", "Task Setup", "Started"]);
-        assert_eq!(server.asked("/two").len(), 1, "it was not fetched twice");
+        assert_eq!(server.requests("/two").len(), 1, "it was not fetched twice");
         assert_eq!(fs::read_dir(agent.data().join("alloc/.fetched")).unwrap().count(), 0);
     });
 }
 
 #[test]
-fn repositories_and_files_of_the_node_are_fetched() {
+fn fetches_git_repositories_and_local_files() {
     world(|world| {
-        let folder = world.dir().join("files");
+        let dir = world.dir().join("files");
         script(
-            &folder,
+            &dir,
             "chmod 755 .. . && echo shared >shared && mkdir repository && cd repository && git init -q -b main . && git config user.name t \
                          && git config user.email t@t && mkdir sub && echo one >sub/file && git add . && git commit -qm one && git tag v1 \
                          && git clone -q . ../library && git -c protocol.file.allow=always submodule -q add ../library \
@@ -237,14 +242,14 @@ fn repositories_and_files_of_the_node_are_fetched() {
         let serve = "exec $(git --exec-path)/git-daemon --export-all --listen=127.0.0.1 --reuseaddr --base-path=.";
         let mut daemon = world.program("sh", &["-c", serve]);
         daemon.env("GIT_CONFIG_COUNT", "1").env("GIT_CONFIG_KEY_0", "safe.directory").env("GIT_CONFIG_VALUE_0", "*");
-        let mut daemon = daemon.current_dir(&folder).stderr(Stdio::null()).spawn().unwrap();
+        let mut daemon = daemon.current_dir(&dir).stderr(Stdio::null()).spawn().unwrap();
         eventually("git listens", || std::net::TcpStream::connect(("127.0.0.1", 9418)).ok());
-        let agent = world.agent("n1").set(|c| c["client"]["artifact"] = json!({ "file_folders": [folder] })).start();
+        let agent = world.agent("n1").set(|c| c["client"]["artifact"] = json!({ "file_folders": [dir] })).start();
         let job = service("git", "cat /local/head/sub/file /local/head/library/sub/file /local/tag/file /local/shared; exec sleep 10000");
         let source = "git://127.0.0.1/repository";
         let job = artifact(job, json!({ "GetterSource": source, "RelativeDest": "local/head" }));
         let job = artifact(job, json!({ "GetterSource": format!("git::{source}//sub?ref=v1&depth=1"), "RelativeDest": "local/tag" }));
-        let job = artifact(job, json!({ "GetterSource": format!("file://{}/shared", folder.display()) }));
+        let job = artifact(job, json!({ "GetterSource": format!("file://{}/shared", dir.display()) }));
         let alloc = agent.api().run_one(&job);
         assert_eq!(agent.api().wait_output(&alloc, "t", "shared"), "two\none\none\nshared\n");
         daemon.kill().unwrap();
@@ -253,67 +258,67 @@ fn repositories_and_files_of_the_node_are_fetched() {
 }
 
 #[test]
-fn what_fetches_runs_nothing_that_it_fetched_and_writes_only_where_it_must() {
+fn download_sandbox_restricts_exec_and_writes() {
     world(|world| {
         // A compromised git. The container alone would allow all four operations.
-        let tries = "#!/bin/sh\ntry() { \"$@\" 2>/dev/null && printf 'yes ' >&2 || printf 'no ' >&2; }\n\
+        let fake_git = "#!/bin/sh\ntry() { \"$@\" 2>/dev/null && printf 'yes ' >&2 || printf 'no ' >&2; }\n\
                      try cp /bin/true /local/true; try /local/true; try touch /dev/shm/file; try touch /secrets/file; exit 1";
-        let git = world.file("programs/git", tries);
+        let git = world.file("programs/git", fake_git);
         script(git.parent().unwrap(), "chmod 755 . git");
-        let _shown = Shown::new(git.parent().unwrap(), "/usr/local/sbin");
+        let _mount = BindMount::new(git.parent().unwrap(), "/usr/local/sbin");
         let agent = world.agent("n1").env(&[("PATH", "/usr/local/sbin:/usr/bin".to_owned())]).start();
         let job = artifact(service("git", "").kind("batch").restarts(0, 1), json!({ "GetterSource": "git://127.0.0.1/repository" }));
         agent.api().submit(&job);
-        let said = failure(&agent, &job);
-        assert!(said.ends_with("yes no no no"), "has the kernel Landlock? {said}");
+        let error = download_error(&agent, &job);
+        assert!(error.ends_with("yes no no no"), "does the kernel support Landlock? {error}");
     });
 }
 
 #[test]
-fn a_repository_is_fetched_over_ssh_with_the_key_of_the_job() {
+fn fetches_git_over_ssh_with_the_job_key() {
     world(|world| {
-        let (folder, home) = (world.dir().join("files"), world.dir().join("home"));
+        let (dir, home) = (world.dir().join("files"), world.dir().join("home"));
         let keys = "mkdir -m 700 -p .ssh && ssh-keygen -q -t ed25519 -N '' -f key && base64 -w0 key >key.64 && cp key.pub .ssh/authorized_keys && dropbearkey -t ed25519 -f host >/dev/null 2>&1";
         script(&home, keys);
         let repository = "git init -q -b main . && git config user.name t && git config user.email t@t && echo secret >file && git add . && git commit -qm one";
-        script(&folder, repository);
+        script(&dir, repository);
         fs::set_permissions(&home, fs::Permissions::from_mode(0o700)).unwrap();
-        let _home = Shown::new(&home, "/root");
+        let _home = BindMount::new(&home, "/root");
         let mut server = world.program("dropbear", &["-F", "-s", "-r", "/root/host", "-P", "/root/pid", "-p", "127.0.0.1:22"]);
         let mut server = server.stderr(Stdio::null()).spawn().unwrap();
         eventually("ssh listens", || std::net::TcpStream::connect(("127.0.0.1", 22)).ok());
         let agent = world.start_agent("n1");
-        let source = format!("git::ssh://root@127.0.0.1{}", folder.display());
-        let with = |id: &str, key: &str| {
+        let source = format!("git::ssh://root@127.0.0.1{}", dir.display());
+        let job_with_key = |id: &str, key: &str| {
             let options = json!({ "sshkey": fs::read_to_string(home.join(key)).unwrap() });
             artifact(service(id, "cat /local/file; exec sleep 10000"), json!({ "GetterSource": source, "GetterOptions": options }))
         };
-        let alloc = agent.api().run_one(&with("mine", "key.64"));
+        let alloc = agent.api().run_one(&job_with_key("mine", "key.64"));
         assert_eq!(agent.api().wait_output(&alloc, "t", "secret"), "secret\n");
         script(&home, "ssh-keygen -q -t ed25519 -N '' -f other && base64 -w0 other >other.64");
-        let other = with("other", "other.64").kind("batch").restarts(0, 1);
+        let other = job_with_key("other", "other.64").kind("batch").restarts(0, 1);
         agent.api().submit(&other);
-        assert!(failure(&agent, &other).contains("Permission denied"));
+        assert!(download_error(&agent, &other).contains("Permission denied"));
         server.kill().unwrap();
         server.wait().unwrap();
     });
 }
 
 #[test]
-fn an_object_of_google_cloud_storage_is_fetched() {
+fn fetches_from_google_cloud_storage() {
     world(|world| {
-        let folder = world.dir().join("files");
+        let dir = world.dir().join("files");
         // In this world the GCS host name resolves to this machine, and only this certificate is trusted.
         let certificate = "printf '[req]\\ndistinguished_name=d\\nx509_extensions=x\\n[d]\\n[x]\\nbasicConstraints=CA:FALSE\\n\
                            subjectAltName=DNS:storage.googleapis.com\\n' >conf && mkdir certs bucket && openssl req -x509 -config conf -subj /CN=store \
                            -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -keyout key -out certs/ca-certificates.crt && echo afar >bucket/notes";
-        script(&folder, certificate);
+        script(&dir, certificate);
         let hosts = world.file("hosts", format!("127.0.0.1 localhost\n{HOST} storage.googleapis.com\n"));
-        let (_trust, _names) = (Shown::new(&folder.join("certs"), "/etc/ssl/certs"), Shown::new(&hosts, "/etc/hosts"));
+        let (_trust, _hosts_file) = (BindMount::new(&dir.join("certs"), "/etc/ssl/certs"), BindMount::new(&hosts, "/etc/hosts"));
         let accept = format!("{HOST}:443");
         let mut store =
             world.program("openssl", &["s_server", "-WWW", "-accept", &accept, "-cert", "certs/ca-certificates.crt", "-key", "key"]);
-        let mut store = store.current_dir(&folder).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let mut store = store.current_dir(&dir).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         eventually("the store listens", || std::net::TcpStream::connect((HOST, 443)).ok());
         let agent = world.start_agent("n1");
         let source = "gcs::https://www.googleapis.com/storage/v1/bucket/notes";
@@ -325,11 +330,11 @@ fn an_object_of_google_cloud_storage_is_fetched() {
 }
 
 #[test]
-fn the_example_serves_a_page_that_was_downloaded() {
+fn example_serves_a_downloaded_page() {
     world(|world| {
-        let (server, folder) = (Registry::start(), world.dir().join("files"));
-        script(&folder, "mkdir site && echo 'a page from afar' >site/index.html && tar czf site.tar.gz site");
-        server.put("/site.tar.gz", fs::read(folder.join("site.tar.gz")).unwrap());
+        let (server, dir) = (Registry::start(), world.dir().join("files"));
+        script(&dir, "mkdir site && echo 'a page from afar' >site/index.html && tar czf site.tar.gz site");
+        server.put("/site.tar.gz", fs::read(dir.join("site.tar.gz")).unwrap());
         let agent = world.start_agent("n1");
         let example = format!("{}/../../examples/artifact.hcl", env!("CARGO_MANIFEST_DIR"));
         world.floe(&["job", "run", "-var", &format!("from=http://{}", server.address), &example]).ok();

@@ -6,7 +6,7 @@ use crate::{
     command::{Outcome, run},
     http::Request,
     job::{Job, service},
-    world::{World, eventually, open_folder, world},
+    world::{World, create_public_dir, eventually, world},
 };
 use nix::{
     mount::{MntFlags, MsFlags, mount, umount, umount2},
@@ -30,7 +30,7 @@ const FLIPS: usize = 16;
 const TASK: &str = "task \"t\" {\n driver = \"exec\"\n config { command = \"/bin/true\" }\n }";
 
 #[test]
-fn a_bad_job_file_is_answered_with_place_and_line() {
+fn job_file_errors_include_file_and_line() {
     world(|world| {
         let cases = [
             ("unknown block", "job \"x\" {\n  group \"g\" {\n    colour \"blue\" {}\n  }\n}", &["unknown block.hcl:3:5", "colour"][..]),
@@ -39,8 +39,8 @@ fn a_bad_job_file_is_answered_with_place_and_line() {
             ("syntax", "job \"x\" {\n  group \"g\" {\n", &["syntax.hcl:"]),
             ("no job", "", &["job"]),
         ];
-        for (name, text, words) in cases {
-            validate(world, &format!("{name}.hcl"), text).fails(1, words);
+        for (name, text, expected) in cases {
+            validate(world, &format!("{name}.hcl"), text).fails(1, expected);
         }
         validate(world, "bad.nix", "{\n  job.x = {\n    priority = undefinedName;\n  };\n}").fails(1, &["bad.nix:3:", "undefinedName"]);
         validate(world, "bad.json", "{\"job\": {\"x\": {\n \"priority\": }}}").fails(1, &["bad.json:2"]);
@@ -48,7 +48,7 @@ fn a_bad_job_file_is_answered_with_place_and_line() {
 }
 
 #[test]
-fn a_job_that_breaks_rules_is_refused_with_every_reason() {
+fn invalid_job_reports_all_validation_errors() {
     world(|world| {
         let group = |name: &str, rest: &str| format!("group \"{name}\" {{\n {rest}\n }}\n");
         let job = |rest: &str| format!("job \"x\" {{\n{rest}}}\n");
@@ -62,29 +62,29 @@ fn a_job_that_breaks_rules_is_refused_with_every_reason() {
         let many = job(&format!("priority = 9999\n{}", group("g", &TASK.replace("\"t\"", "\"a/b\""))));
         validate(world, "g.hcl", &many).fails(1, &["2 problems", "priority", "a/b"]);
         validate(world, "h.hcl", &job(&group("g", &format!("count = -1\n{TASK}")))).fails(1, &["h.hcl:3:", "count"]);
-        let not_yet = job(&format!(
+        let unsupported = job(&format!(
             "periodic {{\n cron = \"* * * * *\"\n }}\n{}",
             group("g", &format!("consul {{\n namespace = \"x\"\n }}\n{TASK}"))
         ));
-        validate(world, "i.hcl", &not_yet).fails(1, &["not supported yet", "periodic", "consul"]);
+        validate(world, "i.hcl", &unsupported).fails(1, &["not supported yet", "periodic", "consul"]);
     });
 }
 
 #[test]
-fn fields_that_are_not_acted_on_are_refused_by_name() {
+fn unsupported_fields_are_rejected_by_name() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let refused = |job: Job, words: &[&str]| {
-            let answer = agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()));
-            assert_eq!(answer.status(), 400, "{words:?}: {}", answer.text());
-            for word in words.iter().chain(&["not supported yet"]) {
-                assert!(answer.text().contains(word), "{word:?} is not in {}", answer.text());
+        let assert_rejected = |job: Job, expected: &[&str]| {
+            let response = agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()));
+            assert_eq!(response.status(), 400, "{expected:?}: {}", response.text());
+            for fragment in expected.iter().chain(&["not supported yet"]) {
+                assert!(response.text().contains(fragment), "{fragment:?} is not in {}", response.text());
             }
         };
         let base = || service("x", "exec sleep 10000");
-        refused(base().set(|j| j["Multiregion"] = json!({ "Regions": [{ "Name": "west" }] })), &["multiregion"]);
-        refused(base().task(|t| t["Artifacts"] = json!([{ "GetterSource": "hg::http://x/y" }])), &["artifact"]);
-        refused(base().task(|t| t["Resources"]["IOPS"] = json!(5)), &["iops"]);
+        assert_rejected(base().set(|j| j["Multiregion"] = json!({ "Regions": [{ "Name": "west" }] })), &["multiregion"]);
+        assert_rejected(base().task(|t| t["Artifacts"] = json!([{ "GetterSource": "hg::http://x/y" }])), &["artifact"]);
+        assert_rejected(base().task(|t| t["Resources"]["IOPS"] = json!(5)), &["iops"]);
         assert_eq!(agent.api().get("/v1/jobs"), json!([]));
     });
 }
@@ -92,7 +92,7 @@ fn fields_that_are_not_acted_on_are_refused_by_name() {
 #[test]
 fn hostile_job_files_are_bounded() {
     world(|world| {
-        let began = std::time::Instant::now();
+        let started = std::time::Instant::now();
         let big = format!("job \"x\" {{ name = \"{}\" }}", "x".repeat(5 << 20));
         validate(world, "big.hcl", &big).fails(1, &["more than 4194304 bytes", "big.hcl"]);
         let deep = format!("job \"x\" {{ meta = {{ a = {}1{} }} }}", "[".repeat(100_000), "]".repeat(100_000));
@@ -102,11 +102,11 @@ fn hostile_job_files_are_bounded() {
         validate(world, "loop.nix", "let f = x: f x; in f 1").fails(1, &["loop.nix"]);
         validate(world, "memory.nix", "let f = s: f (s + s); in f \"xxxxxxxx\"").fails(1, &["memory.nix"]);
         validate(world, "out.nix", "{ job.x.name = builtins.readFile ../../../../../../etc/passwd; }").fails(1, &["out.nix"]);
-        let names = validate(world, "out.hcl", "job \"x\" { name = file(\"../../../../etc/passwd\") }").fails(1, &["out.hcl"]);
-        assert!(!names.contains("root:"), "{names}");
+        let stderr = validate(world, "out.hcl", "job \"x\" { name = file(\"../../../../etc/passwd\") }").fails(1, &["out.hcl"]);
+        assert!(!stderr.contains("root:"), "{stderr}");
         world.floe(&["job", "validate", "/dev/zero"]).fails(1, &["/dev/zero"]);
         world.floe(&["job", "validate", world.dir().to_str().unwrap()]).fails(1, &["directory"]);
-        assert!(began.elapsed().as_secs() < 60, "it took {:?}", began.elapsed());
+        assert!(started.elapsed().as_secs() < 60, "it took {:?}", started.elapsed());
     });
 }
 
@@ -122,8 +122,8 @@ fn a_bad_configuration_is_refused_before_anything_starts() {
         agent("b.hcl", &format!("{data}server {{\n enabled = true\n colour = 1\n}}")).fails(1, &["unknown key", "colour"]);
         agent("c.hcl", &format!("{data}server {{ enabled = true }}\ntls {{ verify_https_client = true }}"))
             .fails(1, &["not supported yet", "tls"]);
-        let clear = "bind_addr = \"192.0.2.1\"\ntls {\n rpc = false\n}\nserver {\n enabled = true\n}";
-        agent("d2.hcl", &format!("{data}{clear}")).fails(1, &["without TLS", "127.0.0.1"]);
+        let plaintext = "bind_addr = \"192.0.2.1\"\ntls {\n rpc = false\n}\nserver {\n enabled = true\n}";
+        agent("d2.hcl", &format!("{data}{plaintext}")).fails(1, &["without TLS", "127.0.0.1"]);
         agent("d3.hcl", &format!("{data}server {{\n enabled = true\n retry_join = [\"192.0.2.9\"]\n}}"))
             .fails(1, &["no token", "floe server token"]);
         agent("e.hcl", &format!("{data}client {{ enabled = true }}")).fails(1, &["servers"]);
@@ -141,16 +141,16 @@ fn a_bad_configuration_is_refused_before_anything_starts() {
 }
 
 #[test]
-fn a_second_agent_on_the_same_folder_or_ports_is_refused() {
+fn second_agent_on_the_same_data_dir_or_ports_is_rejected() {
     world(|world| {
         let first = world.start_agent("n1");
-        run(first.command_for_reading()).fails(1, &["n1"]);
-        let same_folder = world.agent("n2").set(|c| c["data_dir"] = json!(first.data())).build();
-        run(same_folder.command_for_reading()).fails(1, &["in use by process", first.data().to_str().unwrap(), "-data-dir"]);
+        run(first.base_command()).fails(1, &["n1"]);
+        let same_dir = world.agent("n2").set(|c| c["data_dir"] = json!(first.data())).build();
+        run(same_dir.base_command()).fails(1, &["in use by process", first.data().to_str().unwrap(), "-data-dir"]);
         let same_ports = world.agent("n3").set(|c| c["ports"] = json!({ "http": first.http().port(), "rpc": 0 })).build();
-        run(same_ports.command_for_reading()).fails(1, &["127.0.0.1:4646", "another process is using it"]);
+        run(same_ports.base_command()).fails(1, &["127.0.0.1:4646", "another process is using it"]);
         let same_bridge = world.agent("n4").set(|c| c["client"]["bridge_network_name"] = json!(first.bridge())).build();
-        run(same_bridge.command_for_reading()).fails(1, &["belongs to another floe agent", first.bridge()]);
+        run(same_bridge.base_command()).fails(1, &["belongs to another floe agent", first.bridge()]);
         let same_subnet = world.agent("n5").set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();
         // The second node logs why bridge networking is unavailable. The first node is unaffected.
         world.expect_errors(&["bridge networking is unavailable"]);
@@ -160,24 +160,24 @@ fn a_second_agent_on_the_same_folder_or_ports_is_refused() {
 }
 
 #[test]
-fn without_root_the_reason_is_given() {
+fn commands_that_need_root_report_it() {
     world(|world| {
-        open_folder(&world.tmp());
+        create_public_dir(&world.tmp());
         // Other users may have no access to the build directory.
         let binary = world.file("floe", "");
         let none: Option<&str> = None;
         mount(Some(crate::command::FLOE), &binary, none, MsFlags::MS_BIND, none).unwrap();
-        let nobody = |arguments: &[&str]| {
-            let own = ["--reuid", "65534", "--regid", "65534", "--clear-groups", binary.to_str().unwrap()];
-            run(world.program("setpriv", &[&own, arguments].concat()))
+        let as_nobody = |arguments: &[&str]| {
+            let flags = ["--reuid", "65534", "--regid", "65534", "--clear-groups", binary.to_str().unwrap()];
+            run(world.program("setpriv", &[&flags, arguments].concat()))
         };
         let example = world.file("hello.hcl", fs::read(format!("{}/../../examples/hello.hcl", env!("CARGO_MANIFEST_DIR"))).unwrap());
         fs::create_dir(world.dir().join("hello")).unwrap();
         world.file("hello/index.html.tmpl", "x");
-        nobody(&["up", example.to_str().unwrap()]).fails(1, &["root"]);
-        nobody(&["agent", "-dev"]).fails(1, &["root"]);
+        as_nobody(&["up", example.to_str().unwrap()]).fails(1, &["root"]);
+        as_nobody(&["agent", "-dev"]).fails(1, &["root"]);
         // Any user can validate a job file.
-        assert!(nobody(&["job", "validate", example.to_str().unwrap()]).ok().contains("successful"));
+        assert!(as_nobody(&["job", "validate", example.to_str().unwrap()]).ok().contains("successful"));
         // A server does not need root.
         let server = world.agent("s").server_only().build();
         fs::create_dir(server.data()).unwrap();
@@ -196,7 +196,7 @@ fn without_root_the_reason_is_given() {
                 server.config().to_str().unwrap(),
             ],
         ));
-        eventually("it answers", || server.api().try_get("/v1/status/leader"));
+        eventually("the server responds", || server.api().try_get("/v1/status/leader"));
         running.signal(nix::sys::signal::Signal::SIGTERM);
         assert!(running.wait().success());
         umount(&binary).unwrap();
@@ -204,7 +204,7 @@ fn without_root_the_reason_is_given() {
 }
 
 #[test]
-fn a_machine_without_cgroups_is_told_what_it_lacks() {
+fn missing_cgroups_are_reported() {
     world(|world| {
         // This affects only the world's own mount namespace.
         umount2("/sys/fs/cgroup", MntFlags::MNT_DETACH).unwrap();
@@ -216,26 +216,26 @@ fn a_machine_without_cgroups_is_told_what_it_lacks() {
     });
 }
 
-fn submit_some(agent: &Agent, from: usize, to: usize) -> BTreeSet<String> {
+fn submit_jobs(agent: &Agent, from: usize, to: usize) -> BTreeSet<String> {
     (from..to).map(|n| format!("j{n}")).inspect(|id| drop(agent.api().submit(&service(id, "true").copies(0)))).collect()
 }
 
-fn known(agent: &Agent) -> BTreeSet<String> {
+fn job_ids(agent: &Agent) -> BTreeSet<String> {
     agent.api().get("/v1/jobs").as_array().unwrap().iter().map(|j| text(&j["ID"]).to_owned()).collect()
 }
 
 #[test]
-fn a_cut_off_database_is_named_and_left_alone() {
+fn truncated_database_is_reported_and_not_modified() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let jobs = submit_some(&agent, 0, 20);
+        let jobs = submit_jobs(&agent, 0, 20);
         assert!(agent.terminate().success());
         for file in ["server/raft.redb", "client/state.redb"] {
             let path = agent.data().join(file);
-            let whole = fs::read(&path).unwrap();
-            for length in [0, 100, whole.len() / 2, whole.len() - 1000] {
-                fs::write(&path, &whole[..length]).unwrap();
-                let outcome = if length == 0 && file.starts_with("client") { None } else { Some(run(agent.command_for_reading())) };
+            let original = fs::read(&path).unwrap();
+            for length in [0, 100, original.len() / 2, original.len() - 1000] {
+                fs::write(&path, &original[..length]).unwrap();
+                let outcome = if length == 0 && file.starts_with("client") { None } else { Some(run(agent.base_command())) };
                 if let Some(outcome) = outcome {
                     outcome.fails(
                         1,
@@ -244,14 +244,14 @@ fn a_cut_off_database_is_named_and_left_alone() {
                     assert_eq!(fs::read(&path).unwrap().len(), length, "the damaged file was changed");
                 }
             }
-            fs::write(&path, &whole).unwrap();
+            fs::write(&path, &original).unwrap();
         }
         agent.start();
-        assert_eq!(known(&agent), jobs);
+        assert_eq!(job_ids(&agent), jobs);
     });
 }
 
-fn flip(path: &Path, at: u64) {
+fn flip_bit(path: &Path, at: u64) {
     let mut file = OpenOptions::new().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
     file.seek(SeekFrom::Start(at)).unwrap();
@@ -261,9 +261,9 @@ fn flip(path: &Path, at: u64) {
 }
 
 /// Flips one bit at a time at several offsets of a file. Each time, the agent must report the corruption or lose nothing.
-fn flips(world: &World, file: &str) {
+fn check_bit_flips(world: &World, file: &str) {
     let agent = world.start_agent("n1");
-    let mut jobs = submit_some(&agent, 0, 20);
+    let mut jobs = submit_jobs(&agent, 0, 20);
     let running: Vec<(String, i32)> = (0..3)
         .map(|n| agent.api().run_one(&service(&format!("run{n}"), "exec sleep 10000")))
         .map(|alloc| (alloc.clone(), agent.task_pid(&alloc, "t")))
@@ -271,20 +271,20 @@ fn flips(world: &World, file: &str) {
     jobs.extend((0..3).map(|n| format!("run{n}")));
     agent.kill();
     let path = agent.data().join(file);
-    let whole = fs::read(&path).unwrap();
-    let used: Vec<usize> = (0..whole.len()).filter(|at| whole[*at] != 0).collect();
+    let original = fs::read(&path).unwrap();
+    let used: Vec<usize> = (0..original.len()).filter(|at| original[*at] != 0).collect();
     let mut refused = 0;
-    for place in 0..FLIPS {
-        let at = used[used.len() * place / FLIPS];
-        flip(&path, at as u64);
+    for step in 0..FLIPS {
+        let at = used[used.len() * step / FLIPS];
+        flip_bit(&path, at as u64);
         agent.launch();
-        let came = eventually("it answers or ends", || match agent.ended() {
+        let outcome = eventually("the agent responds or exits", || match agent.exit_status() {
             Some(status) => Some(Err(status)),
             None => agent.api().try_get("/v1/jobs").map(Ok),
         });
-        match came {
+        match outcome {
             Ok(_) => {
-                assert_eq!(known(&agent), jobs, "byte {at} of {file}");
+                assert_eq!(job_ids(&agent), jobs, "byte {at} of {file}");
                 agent.wait_ready();
                 for (alloc, pid) in &running {
                     assert_eq!(agent.api().alloc(alloc)["ClientStatus"], "running", "byte {at} of {file}");
@@ -300,35 +300,35 @@ fn flips(world: &World, file: &str) {
                 assert!(last.contains(file), "byte {at}: the file is not named in {last:?}");
             }
         }
-        fs::write(&path, &whole).unwrap();
+        fs::write(&path, &original).unwrap();
     }
-    assert!(refused > 0, "no flip was ever noticed");
+    assert!(refused > 0, "no bit flip was detected");
     agent.start();
-    assert_eq!(known(&agent), jobs);
+    assert_eq!(job_ids(&agent), jobs);
     for (alloc, pid) in &running {
         assert_eq!((&agent.api().alloc(alloc)["ClientStatus"], agent.task_pid(alloc, "t")), (&json!("running"), *pid));
     }
 }
 
 #[test]
-fn a_flipped_bit_in_the_servers_log_is_noticed_or_harmless() {
-    world(|world| flips(world, "server/raft.redb"));
+fn bit_flip_in_raft_log_is_detected_or_harmless() {
+    world(|world| check_bit_flips(world, "server/raft.redb"));
 }
 
 #[test]
-fn a_flipped_bit_in_the_clients_state_is_noticed_or_harmless() {
-    world(|world| flips(world, "client/state.redb"));
+fn bit_flip_in_client_state_is_detected_or_harmless() {
+    world(|world| check_bit_flips(world, "client/state.redb"));
 }
 
 #[test]
-fn a_full_disk_is_reported_and_costs_nothing_acknowledged() {
+fn full_disk_is_reported_and_loses_no_acknowledged_write() {
     world(|world| {
         let data = world.dir().join("n1.data");
         fs::create_dir(&data).unwrap();
         mount(Some("full"), &data, Some("tmpfs"), MsFlags::empty(), Some("size=64m")).unwrap();
         world.expect_errors(&["o space left", "raft", "disk"]);
         let agent = world.start_agent("n1");
-        let mut jobs = submit_some(&agent, 0, 10);
+        let mut jobs = submit_jobs(&agent, 0, 10);
         let filler = data.join("filler");
         // Fill the remaining space, down to the last page.
         let mut file = fs::File::create(&filler).unwrap();
@@ -339,22 +339,22 @@ fn a_full_disk_is_reported_and_costs_nothing_acknowledged() {
         for number in 10..400 {
             let job = big(number);
             match Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()).send(agent.http()) {
-                Ok(answer) if answer.status() == 200 => drop(jobs.insert(job.id().to_owned())),
-                Ok(answer) => {
-                    refused = Some(answer.text());
+                Ok(response) if response.status() == 200 => drop(jobs.insert(job.id().to_owned())),
+                Ok(response) => {
+                    refused = Some(response.text());
                     break;
                 }
-                Err(error) => panic!("the agent went away without an answer: {error}"),
+                Err(error) => panic!("the agent exited without responding: {error}"),
             }
         }
-        let words = refused.expect("a disk that is full takes no jobs");
-        assert!(words.to_lowercase().contains("space") || words.contains("log"), "{words}");
+        let message = refused.expect("job submission fails on a full disk");
+        assert!(message.to_lowercase().contains("space") || message.contains("log"), "{message}");
         let status = agent.wait();
         assert_eq!(status.code(), Some(1));
         assert!(agent.log().contains("o space left"), "{}", agent.log());
         fs::remove_file(&filler).unwrap();
         agent.start();
-        let found = known(&agent);
+        let found = job_ids(&agent);
         assert!(found.is_superset(&jobs), "lost: {:?}", jobs.difference(&found));
         agent.api().run_one(&service("after", "exec sleep 10000"));
         agent.api().stop_all_jobs();

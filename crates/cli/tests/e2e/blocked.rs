@@ -19,7 +19,7 @@ fn with_memory(id: &str, mebibytes: u64) -> Job {
 }
 
 #[test]
-fn a_job_that_waits_for_room_gets_it_when_another_stops() {
+fn blocked_job_is_placed_when_another_stops() {
     world(|world| {
         let agent = small_node(world);
         let (first, second) = (with_memory("first", 120), with_memory("second", 120));
@@ -38,31 +38,31 @@ fn a_job_that_waits_for_room_gets_it_when_another_stops() {
         });
         agent
             .api()
-            .wait("the blocked evaluation is over", &format!("/v1/evaluation/{blocked}"), |e| (e["Status"] == "complete").then_some(()));
+            .wait("the blocked evaluation completes", &format!("/v1/evaluation/{blocked}"), |e| (e["Status"] == "complete").then_some(()));
         assert!(!world.floe(&["job", "status", "second"]).ok().contains("Placement Failure"));
     });
 }
 
 #[test]
-fn what_waits_gets_room_from_what_ends_by_itself_and_from_a_smaller_count() {
+fn blocked_job_is_placed_after_completion_or_scale_down() {
     world(|world| {
         let agent = small_node(world);
-        let ends = with_memory("ends", 120).kind("batch").script("while [ ! -e /local/go ]; do sleep 0.02; done");
-        let running = agent.api().run_one(&ends);
-        let waits = with_memory("waits", 90).copies(2);
-        let eval = agent.api().evaluate(&waits);
+        let finishing = with_memory("ends", 120).kind("batch").script("while [ ! -e /local/go ]; do sleep 0.02; done");
+        let running = agent.api().run_one(&finishing);
+        let waiting = with_memory("waits", 90).copies(2);
+        let eval = agent.api().evaluate(&waiting);
         assert_ne!(eval["BlockedEval"], "");
         std::fs::write(agent.data().join(format!("alloc/{running}/t/local/go")), "").unwrap();
-        let count = |n: usize, what: &str| {
-            agent.api().wait(what, &waits.path("/allocations"), |all| {
+        let wait_running = |n: usize, what: &str| {
+            agent.api().wait(what, &waiting.path("/allocations"), |all| {
                 (all.as_array()?.iter().filter(|a| a["ClientStatus"] == "running").count() == n).then_some(())
             });
         };
-        count(2, "both run");
+        wait_running(2, "both run");
         let third = with_memory("third", 90);
         assert_ne!(agent.api().evaluate(&third)["BlockedEval"], "");
-        agent.api().submit(&waits.clone().copies(1));
-        count(1, "one is left");
+        agent.api().submit(&waiting.clone().copies(1));
+        wait_running(1, "one is left");
         agent.api().wait("the third runs", &third.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id)
         });
@@ -70,7 +70,7 @@ fn what_waits_gets_room_from_what_ends_by_itself_and_from_a_smaller_count() {
 }
 
 #[test]
-fn a_blocked_job_is_still_blocked_after_a_restart_and_wakes_then() {
+fn blocked_job_survives_restart_and_is_placed_later() {
     world(|world| {
         let agent = small_node(world);
         let (first, second) = (with_memory("first", 120), with_memory("second", 120));
@@ -87,11 +87,11 @@ fn a_blocked_job_is_still_blocked_after_a_restart_and_wakes_then() {
 }
 
 #[test]
-fn every_reason_why_nothing_fits_is_told() {
+fn job_status_reports_each_placement_failure() {
     world(|world| {
         let agent = world.agent("n1").set(|c| c["client"]["raw_exec"] = json!(false)).start();
         let base = |id: &str| service(id, "exec sleep 10000");
-        let constraint = |l: &str, op: &str, r: &str| json!([{ "LTarget": l, "Operand": op, "RTarget": r }]);
+        let constraint = |left: &str, op: &str, right: &str| json!([{ "LTarget": left, "Operand": op, "RTarget": right }]);
         let reasons: Vec<(Job, &str)> = vec![
             (base("os").set(|j| j["Constraints"] = constraint("${attr.kernel.name}", "=", "windows")), "${attr.kernel.name} = windows"),
             (base("version").set(|j| j["Constraints"] = constraint("${attr.kernel.version}", "version", "> 99.0")), "version > 99.0"),
@@ -118,7 +118,7 @@ fn every_reason_why_nothing_fits_is_told() {
 }
 
 #[test]
-fn a_node_tells_its_drivers_and_what_it_is() {
+fn node_reports_drivers_and_attributes() {
     world(|world| {
         let agent = world.start_agent("n1");
         let node = agent.api().get(&format!("/v1/node/{}", id(&agent.api().get("/v1/nodes")[0])));
@@ -143,7 +143,7 @@ fn a_node_tells_its_drivers_and_what_it_is() {
 }
 
 #[test]
-fn jobs_that_still_do_not_fit_cost_no_writes() {
+fn reblocking_causes_no_writes() {
     world(|world| {
         let agent = small_node(world);
         let api = agent.api();
@@ -159,7 +159,7 @@ fn jobs_that_still_do_not_fit_cost_no_writes() {
         api.wait_status(&api.run_one(&with_memory("small", 20).kind("batch").script("true")), "complete");
         // The last job was re-blocked without a write, and must still be unblocked.
         api.stop(&holder);
-        api.wait("it is placed", &waiting.path("/allocations"), |all| all.as_array()?.first().map(id));
+        api.wait("the waiting job is placed", &waiting.path("/allocations"), |all| all.as_array()?.first().map(id));
         assert_eq!(evaluations(), before);
     });
 }

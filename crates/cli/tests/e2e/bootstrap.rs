@@ -4,7 +4,7 @@ use crate::{
     agent::Agent,
     api::text,
     command::run,
-    histories::{asked, mix},
+    histories::{env_number, mix},
     http::Request,
     world::{World, eventually, world},
 };
@@ -27,7 +27,7 @@ fn secret(world: &World, name: &str) -> PathBuf {
 }
 
 /// Configures `count` servers to bootstrap a cluster together, without starting them.
-fn founders(world: &World, count: usize) -> Vec<Arc<Agent>> {
+fn initial_servers(world: &World, count: usize) -> Vec<Arc<Agent>> {
     let secret = secret(world, "secret");
     let built: Vec<Arc<Agent>> = (1..=count).map(|n| world.agent(&format!("s{n}")).server_only().build()).collect();
     let all: Vec<String> = built.iter().map(|s| s.rpc()).collect();
@@ -51,19 +51,19 @@ fn wait_one_cluster(servers: &[Arc<Agent>]) {
     for server in servers {
         server.wait_ready();
         eventually(&format!("{} knows {names:?} as voters", server.name()), || {
-            let answer = server.api().try_get("/v1/operator/raft/configuration")?;
-            let members = answer["Servers"].as_array()?;
+            let response = server.api().try_get("/v1/operator/raft/configuration")?;
+            let members = response["Servers"].as_array()?;
             let voters: BTreeSet<String> = members.iter().filter(|m| m["Voter"] == true).map(|m| text(&m["Node"]).to_owned()).collect();
             (voters == names && members.len() == names.len()).then_some(())
         });
     }
-    let begun: usize = servers.iter().map(|s| s.log().matches("bootstrapping a new cluster").count()).sum();
+    let bootstraps: usize = servers.iter().map(|s| s.log().matches("bootstrapping a new cluster").count()).sum();
     // The message is logged after the state is persisted, so a server killed in between never logs it.
-    assert!(begun <= 1, "two clusters were made");
+    assert!(bootstraps <= 1, "two clusters were bootstrapped");
 }
 
-fn wait_log(server: &Agent, words: &str) {
-    eventually(&format!("{} says {words:?}", server.name()), || server.log().contains(words).then_some(()));
+fn wait_log(server: &Agent, expected: &str) {
+    eventually(&format!("{} logs {expected:?}", server.name()), || server.log().contains(expected).then_some(()));
 }
 
 fn restart_all(servers: &[Arc<Agent>]) {
@@ -73,10 +73,10 @@ fn restart_all(servers: &[Arc<Agent>]) {
 }
 
 #[test]
-fn three_servers_begin_one_cluster_in_whatever_order_they_start() {
+fn three_servers_bootstrap_in_any_start_order() {
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         world(|world| {
-            let servers = founders(world, 3);
+            let servers = initial_servers(world, 3);
             for n in order {
                 servers[n].launch();
                 wait_log(&servers[n], "waiting to bootstrap a cluster of 3 servers");
@@ -91,9 +91,9 @@ fn three_servers_begin_one_cluster_in_whatever_order_they_start() {
 }
 
 #[test]
-fn two_servers_begin_a_cluster_and_are_warned() {
+fn two_servers_bootstrap_with_a_warning() {
     world(|world| {
-        let servers = founders(world, 2);
+        let servers = initial_servers(world, 2);
         servers.iter().for_each(|s| s.launch());
         wait_one_cluster(&servers);
         assert!(servers[0].log().contains("2 voters: the cluster tolerates no failure"));
@@ -102,9 +102,9 @@ fn two_servers_begin_a_cluster_and_are_warned() {
 }
 
 #[test]
-fn five_servers_begin_a_cluster() {
+fn five_servers_bootstrap() {
     world(|world| {
-        let servers = founders(world, 5);
+        let servers = initial_servers(world, 5);
         servers.iter().for_each(|s| s.launch());
         wait_one_cluster(&servers);
     });
@@ -112,18 +112,18 @@ fn five_servers_begin_a_cluster() {
 
 /// `FLOE_ORDERS=7` derives the start order from seed 7. Without it, each run uses a different seed.
 #[test]
-fn five_servers_begin_one_cluster_in_whatever_order_they_start() {
+fn five_servers_bootstrap_in_any_start_order() {
     let now = || u64::from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_micros());
-    let seed = asked("FLOE_ORDERS").unwrap_or_else(now);
+    let seed = env_number("FLOE_ORDERS").unwrap_or_else(now);
     for round in 0..3 {
-        let drawn = |turn| mix(seed + round, turn);
+        let random = |index| mix(seed + round, index);
         let mut order: Vec<u64> = (0..5).collect();
-        order.sort_by_key(|n| drawn(*n));
+        order.sort_by_key(|n| random(*n));
         // The sleeps are part of the test: some end before a server listens, others long after it has found no peers.
-        let pauses: Vec<Duration> = (5..10).map(|turn| Duration::from_millis(drawn(turn) % 2_000)).collect();
+        let pauses: Vec<Duration> = (5..10).map(|index| Duration::from_millis(random(index) % 2_000)).collect();
         eprintln!("FLOE_ORDERS={seed}, round {round}: {order:?} with {pauses:?}");
         world(|world| {
-            let servers = founders(world, 5);
+            let servers = initial_servers(world, 5);
             for (n, pause) in order.iter().zip(&pauses) {
                 servers[usize::try_from(*n).unwrap()].launch();
                 thread::sleep(*pause);
@@ -134,8 +134,8 @@ fn five_servers_begin_one_cluster_in_whatever_order_they_start() {
 }
 
 #[test]
-fn a_server_that_is_killed_on_the_way_is_in_the_cluster_all_the_same() {
-    for moment in [
+fn server_killed_during_bootstrap_still_joins() {
+    for log_line in [
         "waiting to bootstrap",
         "will bootstrap the cluster",
         "bootstrapping a new cluster",
@@ -143,9 +143,9 @@ fn a_server_that_is_killed_on_the_way_is_in_the_cluster_all_the_same() {
         "joining the cluster",
     ] {
         world(|world| {
-            let servers = founders(world, 3);
+            let servers = initial_servers(world, 3);
             servers.iter().for_each(|s| s.launch());
-            let victim = eventually(&format!("a server comes to {moment:?}"), || servers.iter().find(|s| s.log().contains(moment)));
+            let victim = eventually(&format!("a server logs {log_line:?}"), || servers.iter().find(|s| s.log().contains(log_line)));
             victim.kill();
             victim.launch();
             wait_one_cluster(&servers);
@@ -154,9 +154,9 @@ fn a_server_that_is_killed_on_the_way_is_in_the_cluster_all_the_same() {
 }
 
 #[test]
-fn servers_that_are_killed_again_and_again_begin_one_cluster_all_the_same() {
+fn bootstrap_survives_repeated_kills() {
     world(|world| {
-        let servers = founders(world, 3);
+        let servers = initial_servers(world, 3);
         servers.iter().for_each(|s| s.launch());
         // The pauses spread the kills over all the phases of a server's first second.
         for round in 0..24 {
@@ -171,32 +171,32 @@ fn servers_that_are_killed_again_and_again_begin_one_cluster_all_the_same() {
 }
 
 #[test]
-fn what_keeps_servers_from_beginning_is_said() {
+fn bootstrap_obstacles_are_reported() {
     world(|world| {
-        let servers = founders(world, 3);
+        let servers = initial_servers(world, 3);
         servers[0].launch();
         wait_log(&servers[0], "waiting for 2 more servers");
         let api = format!("http://{}", servers[0].http());
-        let said = format!("{} does not respond: Connection refused", servers[1].rpc());
-        wait_log(&servers[0], &said);
-        world.floe(&["server", "members", "-address", &api]).fails(1, &["has not joined a cluster yet", &said]);
+        let message = format!("{} does not respond: Connection refused", servers[1].rpc());
+        wait_log(&servers[0], &message);
+        world.floe(&["server", "members", "-address", &api]).fails(1, &["has not joined a cluster yet", &message]);
         assert_eq!(Request::get("/healthz").send(servers[0].http()).unwrap().status(), 503);
         let other = secret(world, "other");
         let good = world.dir().join("secret");
-        let with_secret = |server: &Agent, path: &Path| server.reconfigure(|c| c["server"]["bootstrap_secret_file"] = json!(path));
-        let expecting = |server: &Agent, n: u16| server.reconfigure(|c| c["server"]["bootstrap_expect"] = json!(n));
-        with_secret(&servers[1], &other);
-        expecting(&servers[2], 5);
+        let set_secret = |server: &Agent, path: &Path| server.reconfigure(|c| c["server"]["bootstrap_secret_file"] = json!(path));
+        let set_expect = |server: &Agent, n: u16| server.reconfigure(|c| c["server"]["bootstrap_expect"] = json!(n));
+        set_secret(&servers[1], &other);
+        set_expect(&servers[2], 5);
         servers[1].launch();
         servers[2].launch();
         wait_log(&servers[0], "it was not authenticated with this server's bootstrap secret");
         wait_log(&servers[0], &format!("{} has bootstrap_expect = 5, but this server has 3", servers[2].rpc()));
         wait_log(&servers[2], &format!("{} has bootstrap_expect = 3, but this server has 5", servers[0].rpc()));
         for server in [&servers[1], &servers[2]] {
-            assert!(server.terminate().success(), "a server that waits ends when it is asked to");
+            assert!(server.terminate().success(), "a waiting server exits cleanly on SIGTERM");
         }
-        with_secret(&servers[1], &good);
-        expecting(&servers[2], 3);
+        set_secret(&servers[1], &good);
+        set_expect(&servers[2], 3);
         servers[1].launch();
         servers[2].launch();
         wait_one_cluster(&servers);
@@ -204,9 +204,9 @@ fn what_keeps_servers_from_beginning_is_said() {
 }
 
 #[test]
-fn a_server_of_a_cluster_does_not_mind_how_it_began() {
+fn members_ignore_bootstrap_settings() {
     world(|world| {
-        let servers = founders(world, 3);
+        let servers = initial_servers(world, 3);
         servers.iter().for_each(|s| s.launch());
         wait_one_cluster(&servers);
         restart_all(&servers);
@@ -219,9 +219,9 @@ fn a_server_of_a_cluster_does_not_mind_how_it_began() {
 }
 
 #[test]
-fn the_secret_lets_in_only_those_who_began_the_cluster() {
+fn bootstrap_secret_admits_only_initial_servers() {
     world(|world| {
-        let servers = founders(world, 3);
+        let servers = initial_servers(world, 3);
         servers.iter().for_each(|s| s.launch());
         wait_one_cluster(&servers);
         let late = world.agent("late").server_only().set(|c| {
@@ -232,12 +232,12 @@ fn the_secret_lets_in_only_those_who_began_the_cluster() {
                 "retry_join": [servers[0].rpc(), servers[1].rpc()],
             });
         });
-        run(late.build().command_for_reading()).fails(1, &["not one of this cluster's initial servers", "floe server token -server"]);
+        run(late.build().base_command()).fails(1, &["not one of this cluster's initial servers", "floe server token -server"]);
         // An initial server with a wiped disk counts as a different server. Without the secret, it cannot even try to join.
         servers[2].kill();
         fs::remove_dir_all(servers[2].data()).unwrap();
-        run(servers[2].command_for_reading()).fails(1, &["not one of this cluster's initial servers"]);
+        run(servers[2].base_command()).fails(1, &["not one of this cluster's initial servers"]);
         fs::remove_file(world.dir().join("secret")).unwrap();
-        run(servers[2].command_for_reading()).fails(1, &["there is no bootstrap secret", "floe server bootstrap-secret"]);
+        run(servers[2].base_command()).fails(1, &["there is no bootstrap secret", "floe server bootstrap-secret"]);
     });
 }

@@ -15,10 +15,10 @@ use std::{
 };
 
 /// A web job on port `http` with an HTTP check. `overrides` replaces fields of the check.
-fn checked(edit: Value) -> Job {
+fn job_with_check(overrides: Value) -> Job {
     let mut check = json!({ "Name": "page", "Type": "http", "Path": "/index.html", "Interval": seconds(1), "Timeout": seconds(5) });
-    check.as_object_mut().unwrap().extend(edit.as_object().unwrap().clone());
-    web("web").announced("web", &[]).group(|g| {
+    check.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
+    web("web").with_service("web", &[]).group(|g| {
         g["Services"][0]["TaskName"] = json!("t");
         g["Services"][0]["Checks"] = json!([check]);
         g["Update"] = json!({ "MinHealthyTime": seconds(1), "HealthyDeadline": seconds(60) });
@@ -26,33 +26,33 @@ fn checked(edit: Value) -> Job {
 }
 
 #[test]
-fn a_page_that_is_gone_is_served_anew_by_a_restart() {
+fn failing_check_restarts_the_task() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let job = checked(json!({ "CheckRestart": { "Limit": 2, "Grace": seconds(1) } })).restarts(3, 100);
+        let job = job_with_check(json!({ "CheckRestart": { "Limit": 2, "Grace": seconds(1) } })).restarts(3, 100);
         let alloc = agent.api().run_one(&job);
         agent.api().wait_alloc(&alloc, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
         let pid = agent.task_pid(&alloc, "t");
         fs::remove_file(agent.data().join(format!("alloc/{alloc}/t/local/www/index.html"))).unwrap();
-        let full = agent.api().wait_alloc(&alloc, "was started anew", |a| {
-            a["TaskStates"]["t"]["Restarts"] == 1 && a["TaskStates"]["t"]["State"] == "running"
-        });
-        let why = event(&full, "t", "Restart Signaled");
-        let said = text(&why["DisplayMessage"]);
-        assert!(said.starts_with("check \"page\" failed 2 times in a row: "), "{said}");
+        let full = agent
+            .api()
+            .wait_alloc(&alloc, "was restarted", |a| a["TaskStates"]["t"]["Restarts"] == 1 && a["TaskStates"]["t"]["State"] == "running");
+        let restart = event(&full, "t", "Restart Signaled");
+        let message = text(&restart["DisplayMessage"]);
+        assert!(message.starts_with("check \"page\" failed 2 times in a row: "), "{message}");
         assert_ne!(agent.task_pid(&alloc, "t"), pid);
         assert_eq!(wait_page(HOST, port(&full, "http")).trim(), alloc);
     });
 }
 
 #[test]
-fn what_its_check_never_finds_well_is_not_healthy() {
+fn alloc_is_unhealthy_if_its_check_never_passes() {
     world(|world| {
         let agent = world.start_agent("n1");
-        for (n, edit) in
+        for (n, overrides) in
             [json!({ "Path": "/nothing" }), json!({ "Type": "tcp", "PortLabel": "1", "AddressMode": "alloc" })].into_iter().enumerate()
         {
-            let job = checked(edit).group(|g| g["Update"]["HealthyDeadline"] = json!(seconds(2))).set(|j| {
+            let job = job_with_check(overrides).group(|g| g["Update"]["HealthyDeadline"] = json!(seconds(2))).set(|j| {
                 j["ID"] = json!(format!("bad{n}"));
                 j["Name"] = json!(format!("bad{n}"));
                 j["TaskGroups"][0]["Reschedule"] = json!({ "Attempts": 0, "Unlimited": false });
@@ -61,8 +61,8 @@ fn what_its_check_never_finds_well_is_not_healthy() {
             let full = agent.api().wait_alloc(&alloc, "is unhealthy", |a| a["DeploymentStatus"]["Healthy"] == false);
             assert_eq!(full["TaskStates"]["t"]["State"], "running", "a check without check_restart restarts nothing");
         }
-        let well = agent.api().run_one(&checked(json!({ "Type": "tcp", "AddressMode": "alloc" })));
-        agent.api().wait_alloc(&well, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
+        let healthy = agent.api().run_one(&job_with_check(json!({ "Type": "tcp", "AddressMode": "alloc" })));
+        agent.api().wait_alloc(&healthy, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
     });
 }
 
@@ -93,7 +93,7 @@ fn http_checks_send_common_headers_follow_redirects_and_do_not_wait_for_the_body
         let services = json!([{ "Name": "s", "PortLabel": listener.local_addr().unwrap().port().to_string(), "Checks": checks }]);
         let alloc = id(&agent.api().run(&service("s", "exec sleep 10000").group(|g| g["Services"] = services))[0]);
         let mut open = Vec::new();
-        let results = eventually("all checks were made", || {
+        let results = eventually("all checks have run", || {
             open.extend(listener.incoming().map_while(Result::ok).inspect(respond));
             let all: Vec<_> = agent.api().get(&format!("/v1/client/allocation/{alloc}/checks")).as_object()?.values().cloned().collect();
             (all.len() == 6 && all.iter().all(|result| result["Status"] != "pending")).then_some(all)

@@ -13,24 +13,24 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, fs, sync::Arc, thread, time::Duration};
 
 /// Shortens the autopilot thresholds so that new servers are promoted to voters quickly.
-pub(crate) fn quick(builder: AgentBuilder<'_>) -> AgentBuilder<'_> {
+pub(crate) fn fast_autopilot(builder: AgentBuilder<'_>) -> AgentBuilder<'_> {
     builder.set(|c| c["autopilot"] = json!({ "server_stabilization_time": "1s", "last_contact_threshold": "1s" }))
 }
 
 /// Starts three voting servers. The first one bootstraps the cluster.
-pub(crate) fn three(world: &World) -> Vec<Arc<Agent>> {
-    three_with(world, |_| {})
+pub(crate) fn three_servers(world: &World) -> Vec<Arc<Agent>> {
+    three_servers_with(world, |_| {})
 }
 
 /// Like [`three_servers`], with additional settings.
-pub(crate) fn three_with(world: &World, set: impl Fn(&mut Value)) -> Vec<Arc<Agent>> {
-    three_of(world, |builder| builder.set(&set))
+pub(crate) fn three_servers_with(world: &World, set: impl Fn(&mut Value)) -> Vec<Arc<Agent>> {
+    three_servers_from(world, |builder| builder.set(&set))
 }
 
-pub(crate) fn three_of<'w>(world: &'w World, make: impl Fn(AgentBuilder<'w>) -> AgentBuilder<'w>) -> Vec<Arc<Agent>> {
-    let mut servers = vec![make(quick(world.agent("s1").server_only())).start()];
+pub(crate) fn three_servers_from<'w>(world: &'w World, configure: impl Fn(AgentBuilder<'w>) -> AgentBuilder<'w>) -> Vec<Arc<Agent>> {
+    let mut servers = vec![configure(fast_autopilot(world.agent("s1").server_only())).start()];
     for name in ["s2", "s3"] {
-        servers.push(make(quick(world.agent(name)).joins(&servers[0])).start());
+        servers.push(configure(fast_autopilot(world.agent(name)).joins(&servers[0])).start());
     }
     wait_voters(&servers[0], &["s1", "s2", "s3"]);
     servers
@@ -68,37 +68,37 @@ pub(crate) fn write(server: &Agent, id: &str) -> bool {
 }
 
 /// Retries [`write`] until it is acknowledged, because a busy machine can lose its leader at any time.
-pub(crate) fn written(server: &Agent, id: &str) {
+pub(crate) fn write_retrying(server: &Agent, id: &str) {
     eventually("a write", || write(server, id).then_some(()));
 }
 
-pub(crate) fn jobs(server: &Agent) -> Vec<String> {
+pub(crate) fn job_ids(server: &Agent) -> Vec<String> {
     server.api().get("/v1/jobs").as_array().unwrap().iter().map(|j| text(&j["ID"]).to_owned()).collect()
 }
 
 #[test]
-fn three_servers_survive_each_of_them_and_shrink_back_to_one() {
+fn three_servers_survive_leader_failures_and_shrink_to_one() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         for server in &servers {
-            assert!(write(server, &format!("by-{}", server.name())), "every server takes writes");
-            assert!(jobs(server).contains(&format!("by-{}", server.name())), "and shows at once what it took");
+            assert!(write(server, &format!("by-{}", server.name())), "every server accepts writes");
+            assert!(job_ids(server).contains(&format!("by-{}", server.name())), "every server reads its own writes");
         }
         for round in 0..3 {
             let victim = leader(&servers, &servers[round]).clone();
             victim.kill();
             let survivor = servers.iter().find(|s| s.is_running()).unwrap();
-            eventually("the others take writes again", || write(survivor, &format!("round-{round}")).then_some(()));
+            eventually("the other servers accept writes again", || write(survivor, &format!("round-{round}")).then_some(()));
             victim.start();
-            eventually("it has what it missed", || {
+            eventually("the restarted server catches up", || {
                 let stale = victim.api().try_get("/v1/jobs?stale")?;
                 stale.as_array()?.iter().any(|j| j["ID"] == format!("round-{round}")).then_some(())
             });
         }
-        let all = jobs(&servers[0]);
+        let all = job_ids(&servers[0]);
         assert_eq!(all.len(), 6, "nothing acknowledged is lost: {all:?}");
-        for gone in ["s3", "s2"] {
-            let server = servers.iter().find(|s| s.name() == gone).unwrap();
+        for removed in ["s3", "s2"] {
+            let server = servers.iter().find(|s| s.name() == removed).unwrap();
             let out = world.floe(&[
                 "operator",
                 "raft",
@@ -109,30 +109,30 @@ fn three_servers_survive_each_of_them_and_shrink_back_to_one() {
                 &server.rpc(),
             ]);
             assert!(out.ok().contains("Removed"));
-            eventually("it is gone", || members(&servers[0])?.iter().all(|m| m["Node"] != gone).then_some(()));
-            eventually("it knows", || server.log().contains("this server was removed from the cluster").then_some(()));
+            eventually("the server is no longer a member", || members(&servers[0])?.iter().all(|m| m["Node"] != removed).then_some(()));
+            eventually("the server logs its removal", || server.log().contains("this server was removed from the cluster").then_some(()));
             server.terminate();
             // The server still has its identity and log, but is not admitted again.
             server.launch();
-            eventually("it knows again", || (server.log().matches("this server was removed").count() > 1).then_some(()));
-            assert!(members(&servers[0]).unwrap().iter().all(|m| m["Node"] != gone));
+            eventually("the server logs its removal again", || (server.log().matches("this server was removed").count() > 1).then_some(()));
+            assert!(members(&servers[0]).unwrap().iter().all(|m| m["Node"] != removed));
             server.terminate();
         }
-        written(&servers[0], "alone");
+        write_retrying(&servers[0], "alone");
         wait_voters(&servers[0], &["s1"]);
     });
 }
 
 #[test]
-fn a_leader_that_stops_makes_way_first() {
+fn leader_transfers_leadership_on_shutdown() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         for _ in 0..2 {
             let first = leader(&servers, &servers[0]).clone();
             assert!(first.terminate().success());
             assert!(!first.log().contains("failed to transfer leadership"), "{}", first.log());
             let other = servers.iter().find(|server| server.name() != first.name()).unwrap();
-            written(other, &format!("without-{}", first.name()));
+            write_retrying(other, &format!("without-{}", first.name()));
             first.start();
             wait_voters(&first, &["s1", "s2", "s3"]);
         }
@@ -140,19 +140,20 @@ fn a_leader_that_stops_makes_way_first() {
 }
 
 #[test]
-fn a_token_lets_one_machine_in() {
+fn join_token_admits_one_machine() {
     world(|world| {
-        let first = quick(world.agent("s1").server_only()).start();
-        let second = quick(world.agent("s2")).joins(&first).start();
+        let first = fast_autopilot(world.agent("s1").server_only()).start();
+        let second = fast_autopilot(world.agent("s2")).joins(&first).start();
         wait_voters(&first, &["s1", "s2"]);
-        let thief = quick(world.agent("thief")).joins(&first).set(|c| c["join_token_file"] = json!(world.dir().join("s2.token"))).build();
-        let out = run(thief.command_for_reading()).fails(1, &["rejected the join request", "already used", "floe server token"]);
+        let thief =
+            fast_autopilot(world.agent("thief")).joins(&first).set(|c| c["join_token_file"] = json!(world.dir().join("s2.token"))).build();
+        let out = run(thief.base_command()).fails(1, &["rejected the join request", "already used", "floe server token"]);
         assert!(!out.contains("panicked"));
         let as_client = world.agent("c").client_of(&first).set(|c| {
             c["client"]["enabled"] = json!(false);
             c["server"] = json!({ "enabled": true, "retry_join": [first.rpc()] });
         });
-        run(as_client.build().command_for_reading()).fails(1, &["is for a client", "-server"]);
+        run(as_client.build().base_command()).fails(1, &["is for a client", "-server"]);
         // A member no longer needs its token or the token file.
         second.terminate();
         fs::remove_file(world.dir().join("s2.token")).unwrap();
@@ -162,17 +163,17 @@ fn a_token_lets_one_machine_in() {
 }
 
 #[test]
-fn a_client_goes_on_with_another_server_when_its_own_dies() {
+fn client_fails_over_to_another_server() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let client = world.agent("c").client_of(&servers[0]).start();
         let job = web("web").copies(2);
         servers[1].api().run(&job);
-        let by_way_of = client.api().with_token_of(&servers[1].api());
-        assert_eq!(by_way_of.get("/v1/jobs")[0]["ID"], "web", "a client passes requests on");
+        let via_client = client.api().with_token_of(&servers[1].api());
+        assert_eq!(via_client.get("/v1/jobs")[0]["ID"], "web", "a client forwards requests");
         servers[0].kill();
-        eventually("the client finds another server", || by_way_of.try_get("/v1/jobs").map(drop));
-        eventually("the others place work on it", || write(&servers[1], "other").then_some(()));
+        eventually("the client finds another server", || via_client.try_get("/v1/jobs").map(drop));
+        eventually("the other servers accept writes", || write(&servers[1], "other").then_some(()));
         let grown = web("web").copies(3);
         servers[2].api().run(&grown);
         let node = &servers[2].api().get("/v1/nodes")[0];
@@ -182,10 +183,10 @@ fn a_client_goes_on_with_another_server_when_its_own_dies() {
 }
 
 #[test]
-fn a_cluster_whose_addresses_all_changed_finds_itself_again() {
+fn cluster_recovers_after_all_addresses_change() {
     world(|world| {
-        let servers = three(world);
-        written(&servers[0], "before");
+        let servers = three_servers(world);
+        write_retrying(&servers[0], "before");
         servers.iter().for_each(|s| assert!(s.terminate().success()));
         for (server, port) in servers.iter().zip(7001..) {
             server.reconfigure(|c| {
@@ -199,15 +200,15 @@ fn a_cluster_whose_addresses_all_changed_finds_itself_again() {
             let all = members(&servers[0])?;
             all.iter().all(|m| text(&m["Address"]).starts_with("127.0.0.1:700")).then_some(())
         });
-        written(&servers[1], "after");
-        assert_eq!(jobs(&servers[2]), ["after", "before"]);
+        write_retrying(&servers[1], "after");
+        assert_eq!(job_ids(&servers[2]), ["after", "before"]);
     });
 }
 
 #[test]
-fn without_a_majority_writes_name_who_is_missing_and_work_goes_on() {
+fn quorum_loss_names_missing_servers_and_keeps_tasks_running() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let client = world.agent("c").client_of(&servers[0]).start();
         let job = web("web");
         let alloc = servers[0].api().run_one(&job);
@@ -225,18 +226,18 @@ fn without_a_majority_writes_name_who_is_missing_and_work_goes_on() {
             assert!(refused.contains(name), "{name} is not in: {refused}");
         }
         let stale = Request::new("GET", "/v1/jobs?stale").send(servers[0].http()).unwrap();
-        assert!(stale.text().contains("\"ID\":\"web\""), "stale reads go on: {}", stale.text());
+        assert!(stale.text().contains("\"ID\":\"web\""), "stale reads still work: {}", stale.text());
         assert_eq!(stale.header("x-nomad-knownleader"), Some("false"));
-        let silent_ms: u64 = stale.header("x-nomad-lastcontact").unwrap().parse().unwrap();
-        assert!(silent_ms > 0, "it says how old it may be");
+        let last_contact_ms: u64 = stale.header("x-nomad-lastcontact").unwrap().parse().unwrap();
+        assert!(last_contact_ms > 0, "the response reports its staleness");
         let api = format!("http://{}", servers[0].http());
         world.floe(&["job", "status", "-address", &api]).fails(1, &["do not respond"]);
         assert!(world.floe(&["job", "status", "-stale", "-address", &api]).ok().contains("web"));
         let alive = world.floe(&["server", "members", "-address", &api]).ok();
         assert!(alive.lines().any(|l| l.starts_with("s1") && l.contains("alive")) && alive.matches("failed").count() == 2, "{alive}");
-        assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "tasks run on");
+        assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "tasks keep running");
         servers[1].start();
-        eventually("two are a majority", || write(&servers[0], "again").then_some(()));
+        eventually("two servers form a quorum", || write(&servers[0], "again").then_some(()));
         servers[2].start();
         assert_eq!(client.task_pid(&alloc, "t"), pid);
     });
@@ -245,13 +246,13 @@ fn without_a_majority_writes_name_who_is_missing_and_work_goes_on() {
 #[test]
 fn a_server_that_lost_its_disk_joins_as_a_new_one() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let lost = &servers[2];
         let old = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
         lost.kill();
         // A server that lost only its log must refuse to start.
         fs::rename(lost.data().join("server"), world.dir().join("server.gone")).unwrap();
-        let out = run(lost.command_for_reading()).fails(1, &["log is gone", "join again with a token"]);
+        let out = run(lost.base_command()).fails(1, &["log is gone", "join again with a token"]);
         assert!(!out.contains("panicked"));
         fs::remove_dir_all(lost.data()).unwrap();
         let token = servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "server" }));
@@ -261,46 +262,46 @@ fn a_server_that_lost_its_disk_joins_as_a_new_one() {
         wait_voters(&servers[0], &["s1", "s2", "s3"]);
         let new = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
         assert_ne!(new["ID"], old["ID"]);
-        written(lost, "by-the-new-one");
+        write_retrying(lost, "by-the-new-one");
     });
 }
 
 #[test]
-fn nobody_is_removed_whom_a_majority_needs_and_what_is_in_doubt_is_said_to_be() {
+fn removal_preserves_quorum_and_indeterminate_writes_are_reported() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let first = leader(&servers, &servers[0]).clone();
         let others: Vec<_> = servers.iter().filter(|s| s.name() != first.name()).collect();
-        let floe = |agent: &Agent, words: &[&str]| world.floe(&[words, &["-address", &format!("http://{}", agent.http())]].concat());
+        let floe = |agent: &Agent, args: &[&str]| world.floe(&[args, &["-address", &format!("http://{}", agent.http())]].concat());
         others[0].kill();
         let all = members(&first).unwrap();
         let id = |server: &Agent| text(&all.iter().find(|m| m["Node"] == server.name()).unwrap()["ID"]).to_owned();
-        eventually("the dead one is missed", || {
+        eventually("the dead server is unhealthy", || {
             let health = first.api().try_send(&Request::new("GET", "/v1/operator/autopilot/health")).ok()?.json();
             health["Servers"].as_array()?.iter().any(|s| s["Name"] == others[0].name() && s["Healthy"] == false).then_some(())
         });
         // Send the request to the leader and to the server being removed.
-        for asked in [&first, others[1]] {
-            floe(asked, &["operator", "raft", "remove-peer", "-peer-id", &id(others[1])])
+        for target in [&first, others[1]] {
+            floe(target, &["operator", "raft", "remove-peer", "-peer-id", &id(others[1])])
                 .fails(1, &["1 of the resulting 2 voters are reachable"]);
         }
-        written(&first, "still");
+        write_retrying(&first, "still");
         others[1].signal(Signal::SIGSTOP);
         let file = "job \"doubt\" {\n group \"g\" {\n count = 0\n task \"t\" {\n driver = \"exec\"\n config { command = \"/bin/true\" }\n }\n }\n}";
         let file = world.file("doubt.hcl", file);
         let run = || floe(&first, &["job", "run", "-detach", file.to_str().unwrap()]);
         run().fails(1, &["may still be applied"]);
         others[1].signal(Signal::SIGCONT);
-        eventually("they take writes again", || run().code.filter(|code| *code == 0));
+        eventually("the cluster accepts writes again", || run().code.filter(|code| *code == 0));
     });
 }
 
 #[test]
-fn a_server_that_was_removed_is_taken_in_again_under_its_id() {
+fn removed_server_can_be_readded_with_its_id() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let api = format!("http://{}", servers[0].http());
-        let operator = |words: &[&str]| world.floe(&[&["operator", "raft", words[0], "-address", &api], &words[1..]].concat());
+        let operator = |args: &[&str]| world.floe(&[&["operator", "raft", args[0], "-address", &api], &args[1..]].concat());
         let old = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
         let (id, address) = (text(&old["ID"]), servers[2].rpc());
         let add = |id: &str, address: &str| operator(&["add-peer", "-peer-id", id, "-peer-address", address]);
@@ -308,8 +309,8 @@ fn a_server_that_was_removed_is_taken_in_again_under_its_id() {
         add("11111111-1111-8111-8111-111111111111", &address).fails(1, &["was removed from this cluster", "floe server token -server"]);
         let out = operator(&["remove-peer", "-peer-id", id]);
         assert!(out.stderr.contains("2 voters: the cluster tolerates no failure"), "{out:#?}");
-        eventually("it knows", || servers[2].log().contains("add it back with its current state").then_some(()));
-        written(&servers[0], "meanwhile");
+        eventually("the server logs its removal", || servers[2].log().contains("add it back with its current state").then_some(()));
+        write_retrying(&servers[0], "meanwhile");
         add(id, "nowhere").fails(1, &["is not an RPC address"]);
         for round in 0..2 {
             // First while the server is running, then while it is stopped and returns at another address.
@@ -326,17 +327,17 @@ fn a_server_that_was_removed_is_taken_in_again_under_its_id() {
         }
         let new = members(&servers[0]).unwrap().into_iter().find(|m| m["Node"] == "s3").unwrap();
         assert_eq!((text(&new["ID"]), text(&new["Address"])), (id, "127.0.0.1:7003"));
-        written(&servers[2], "again");
-        assert_eq!(jobs(&servers[2]), ["again", "meanwhile"]);
+        write_retrying(&servers[2], "again");
+        assert_eq!(job_ids(&servers[2]), ["again", "meanwhile"]);
     });
 }
 
 /// The removed server still has the list of removed members from the time of its own removal.
 #[test]
-fn a_removed_server_that_starts_again_removes_nobody() {
+fn restarting_a_removed_server_does_not_evict_members() {
     world(|world| {
-        let servers = three(world);
-        let fourth = quick(world.agent("s4")).joins(&servers[0]).start();
+        let servers = three_servers(world);
+        let fourth = fast_autopilot(world.agent("s4")).joins(&servers[0]).start();
         wait_voters(&servers[0], &["s1", "s2", "s3", "s4"]);
         let all: Vec<Arc<Agent>> = servers.iter().cloned().chain([fourth.clone()]).collect();
         let addresses: Vec<String> = all.iter().map(|s| s.rpc()).collect();
@@ -348,11 +349,11 @@ fn a_removed_server_that_starts_again_removes_nobody() {
         let ids: BTreeMap<String, String> =
             members(&servers[0]).unwrap().iter().map(|m| (text(&m["Node"]).to_owned(), text(&m["ID"]).to_owned())).collect();
         let api = format!("http://{}", servers[0].http());
-        let operator = |words: &[&str]| world.floe(&[&["operator", "raft", words[0], "-address", &api], &words[1..]].concat());
+        let operator = |args: &[&str]| world.floe(&[&["operator", "raft", args[0], "-address", &api], &args[1..]].concat());
         for name in ["s2", "s3", "s4"] {
             operator(&["remove-peer", "-peer-id", &ids[name]]).ok();
         }
-        eventually("the last one knows of the others", || fourth.log().contains("was removed from the cluster").then_some(()));
+        eventually("the last server logs its removal", || fourth.log().contains("was removed from the cluster").then_some(()));
         fourth.terminate();
         for server in &servers[1..] {
             operator(&["add-peer", "-peer-id", &ids[server.name()], "-peer-address", &server.rpc()]).ok();
@@ -371,38 +372,38 @@ fn a_removed_server_that_starts_again_removes_nobody() {
 }
 
 #[test]
-fn a_machine_whose_token_is_not_there_begins_nothing() {
+fn missing_join_token_does_not_bootstrap_a_cluster() {
     world(|world| {
         let lost = world.agent("s1").set(|c| c["join_token_file"] = json!("/nonexistent")).build();
-        run(lost.command_for_reading()).fails(1, &["join token file /nonexistent is missing or empty", "floe server token -server"]);
+        run(lost.base_command()).fails(1, &["join token file /nonexistent is missing or empty", "floe server token -server"]);
     });
 }
 
 #[test]
-fn a_server_that_autopilot_removed_comes_back_by_itself() {
+fn server_removed_by_autopilot_rejoins_automatically() {
     world(|world| {
-        let servers = three_with(world, |c| c["autopilot"]["dead_server_timeout"] = json!("2s"));
+        let servers = three_servers_with(world, |c| c["autopilot"]["dead_server_timeout"] = json!("2s"));
         let id = |server: &Agent| members(server)?.iter().find(|m| m["Node"] == "s3").map(|m| text(&m["ID"]).to_owned());
         let old = id(&servers[0]).unwrap();
         servers[2].kill();
-        eventually("autopilot removes it", || members(&servers[0])?.iter().all(|m| m["Node"] != "s3").then_some(()));
-        written(&servers[0], "meanwhile");
+        eventually("autopilot removes the server", || members(&servers[0])?.iter().all(|m| m["Node"] != "s3").then_some(()));
+        write_retrying(&servers[0], "meanwhile");
         // No operator action is needed: the server was removed only for being dead.
         servers[2].start();
         wait_voters(&servers[0], &["s1", "s2", "s3"]);
-        assert_eq!(id(&servers[1]).as_deref(), Some(old.as_str()), "it is the same one");
-        written(&servers[2], "again");
-        assert_eq!(jobs(&servers[2]), ["again", "meanwhile"]);
+        assert_eq!(id(&servers[1]).as_deref(), Some(old.as_str()), "the member ID is unchanged");
+        write_retrying(&servers[2], "again");
+        assert_eq!(job_ids(&servers[2]), ["again", "meanwhile"]);
         // The server counts towards quorum again, so one of the others may fail.
         servers[1].kill();
-        eventually("writes go on", || write(&servers[2], "without-s2").then_some(()));
+        eventually("writes resume", || write(&servers[2], "without-s2").then_some(()));
     });
 }
 
 #[test]
 fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let lost = world.agent("x1").client_of(&servers[0]).start();
         let node = text(&servers[0].api().get("/v1/nodes")[0]["ID"]).to_owned();
         let old = servers[0].api().run_one(&web("web"));
@@ -414,7 +415,7 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
         let server = text(&members(&servers[0]).unwrap()[0]["ID"]).to_owned();
         revoke(&server).fails(1, &["is a server", "remove-peer"]);
         assert!(revoke("x1").ok().contains(&node));
-        eventually("its work goes elsewhere", || {
+        eventually("the allocation is rescheduled", || {
             let allocs = servers[0].api().get("/v1/job/web/allocations");
             allocs.as_array()?.iter().any(|a| a["ClientStatus"] == "running" && a["ID"] != old).then_some(())
         });
@@ -424,11 +425,11 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
             assert_eq!((status("x1"), status("x2")), (json!("down"), json!("ready")));
         }
         // Every server rejects the revoked client's requests.
-        let refused = |asked: &str| {
-            lost.reconfigure(|c| c["client"]["servers"] = json!([asked]));
+        let refused = |target: &str| {
+            lost.reconfigure(|c| c["client"]["servers"] = json!([target]));
             lost.terminate();
             lost.launch();
-            eventually(&format!("{asked} refuses it"), || {
+            eventually(&format!("{target} rejects the client"), || {
                 let response = Request::get("/v1/jobs").send(lost.http()).ok()?;
                 (response.status() == 403).then(|| response.text())
             })
@@ -436,11 +437,11 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
         for server in &servers {
             assert!(refused(&server.rpc()).contains("was removed from the cluster for good"));
         }
-        assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "what ran there runs on: nobody can tell it to stop");
+        assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "the task keeps running, because no server can stop it");
         // Once stopped and wiped, the machine can join as a new node.
         lost.terminate();
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
-        eventually("its task ends", || (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
+        eventually("the task exits", || (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
         // Simulate a reboot.
         world.unmount_all();
         fs::remove_dir_all(lost.data()).unwrap();
@@ -454,9 +455,9 @@ fn a_client_whose_certificate_is_revoked_is_refused_by_every_server() {
         let other = text(&nodes.iter().find(|n| n["Name"] == "x2").unwrap()["ID"]).to_owned();
         let namesake = &other[..4];
         world.agent(namesake).client_of(&servers[0]).start();
-        let said = revoke(namesake).ok();
+        let output = revoke(namesake).ok();
         let nodes = servers[0].api().get("/v1/nodes");
-        let meant = nodes.as_array().unwrap().iter().find(|n| n["Name"] == namesake).unwrap().clone();
-        assert!(said.contains(text(&meant["ID"])) && !said.contains(&other), "{said}");
+        let named = nodes.as_array().unwrap().iter().find(|n| n["Name"] == namesake).unwrap().clone();
+        assert!(output.contains(text(&named["ID"])) && !output.contains(&other), "{output}");
     });
 }

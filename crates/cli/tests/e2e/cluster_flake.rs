@@ -10,14 +10,14 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 const KEY: &str = r#"ssh-ed25519 AAAAC3Nza me "${x}"@home"#;
 
 /// `floe cluster` in the world's directory, which is also the home directory.
-fn cluster(world: &World, words: &[&str]) -> Outcome {
-    let mut command = world.command(&[&["cluster"], words].concat());
+fn cluster(world: &World, args: &[&str]) -> Outcome {
+    let mut command = world.command(&[&["cluster"], args].concat());
     command.current_dir(world.dir()).env("HOME", world.dir());
     run(command)
 }
 
-fn init(world: &World, words: &[&str]) -> Outcome {
-    cluster(world, &[&["init", "-floe", "git+file:///src/floe"], words].concat())
+fn init(world: &World, args: &[&str]) -> Outcome {
+    cluster(world, &[&["init", "-floe", "git+file:///src/floe"], args].concat())
 }
 
 fn read(world: &World, path: &str) -> String {
@@ -66,8 +66,8 @@ fn a_secret_in_the_flake_stops_everything_before_nix_or_ssh_run() {
     world(|world| {
         world.file(".ssh/id_ed25519.pub", KEY);
         init(world, &["site"]).ok();
-        let refuses = |words: &[&str], message: &str| {
-            let mut command = world.command(&[&["cluster", "apply", "site"], words].concat());
+        let refuses = |args: &[&str], message: &str| {
+            let mut command = world.command(&[&["cluster", "apply", "site"], args].concat());
             command.current_dir(world.dir()).env("HOME", world.dir()).env("PATH", "/nonexistent");
             run(command).fails(1, &[message]);
         };

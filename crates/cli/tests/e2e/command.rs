@@ -1,6 +1,6 @@
 //! Runs the binary under test as a user would.
 
-use crate::world::{PATIENCE, World};
+use crate::world::{WAIT_TIMEOUT, World};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -19,7 +19,7 @@ use std::{
 pub(crate) const FLOE: &str = env!("CARGO_BIN_EXE_floe");
 
 /// Tags a process as belonging to the world, and removes inherited address, token, logging and proxy variables.
-pub(crate) fn marked(command: &mut Command, tag: &str, tmp: &Path) {
+pub(crate) fn isolate_env(command: &mut Command, tag: &str, tmp: &Path) {
     for name in ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_NAMESPACE", "NOMAD_NAMESPACE", "FLOE_TOKEN", "NOMAD_TOKEN", "FLOE_LOG"] {
         command.env_remove(name);
     }
@@ -44,10 +44,10 @@ impl Outcome {
         self.stdout
     }
     /// Asserts that the command exited with `code` and that its standard error contains all of `expected`. Returns standard error.
-    pub(crate) fn fails(self, code: i32, words: &[&str]) -> String {
+    pub(crate) fn fails(self, code: i32, expected: &[&str]) -> String {
         assert_eq!(self.code, Some(code), "{self:#?}");
-        for word in words {
-            assert!(self.stderr.contains(word), "{word:?} is not in {self:#?}");
+        for fragment in expected {
+            assert!(self.stderr.contains(fragment), "{fragment:?} is not in {self:#?}");
         }
         self.stderr
     }
@@ -68,7 +68,7 @@ impl World {
     pub(crate) fn program(&self, program: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::null());
-        marked(&mut command, self.tag(), &self.tmp());
+        isolate_env(&mut command, self.tag(), &self.tmp());
         command
     }
 
@@ -83,11 +83,11 @@ pub(crate) fn run(mut command: Command) -> Outcome {
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let running = Running::start(command);
     let status = running.wait();
-    Outcome { code: status.code(), stdout: running.stdout(), stderr: running.stderr() }.checked()
+    Outcome { code: status.code(), stdout: running.stdout(), stderr: running.stderr() }.assert_no_panic()
 }
 
 impl Outcome {
-    fn checked(self) -> Self {
+    fn assert_no_panic(self) -> Self {
         assert!(!self.stderr.contains("panicked"), "{self:#?}");
         self
     }
@@ -103,21 +103,21 @@ pub(crate) struct Running {
 #[derive(Default)]
 struct Output {
     text: Mutex<(Vec<u8>, bool)>,
-    more: Condvar,
+    changed: Condvar,
 }
 
 impl Output {
-    fn collect(from: impl Read + Send + 'static) -> Arc<Self> {
+    fn collect(reader: impl Read + Send + 'static) -> Arc<Self> {
         let output = Arc::new(Output::default());
-        let (into, mut from) = (output.clone(), from);
+        let (sink, mut reader) = (output.clone(), reader);
         thread::spawn(move || {
-            let mut piece = [0; 8192];
+            let mut chunk = [0; 8192];
             loop {
-                let read = from.read(&mut piece).unwrap_or(0);
-                let mut text = into.text.lock().unwrap();
-                text.0.extend_from_slice(&piece[..read]);
+                let read = reader.read(&mut chunk).unwrap_or(0);
+                let mut text = sink.text.lock().unwrap();
+                text.0.extend_from_slice(&chunk[..read]);
                 text.1 = read == 0;
-                into.more.notify_all();
+                sink.changed.notify_all();
                 if read == 0 {
                     return;
                 }
@@ -127,17 +127,17 @@ impl Output {
     }
 
     /// Waits until `is_enough` accepts the output or the stream ends.
-    fn wait_for(&self, enough: impl Fn(&[u8]) -> bool) -> String {
-        let deadline = Instant::now() + PATIENCE;
+    fn wait_for(&self, is_enough: impl Fn(&[u8]) -> bool) -> String {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut text = self.text.lock().unwrap();
         loop {
             let so_far = || String::from_utf8_lossy(&text.0).into_owned();
-            if text.1 || enough(&text.0) {
+            if text.1 || is_enough(&text.0) {
                 return so_far();
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            assert!(!left.is_zero(), "waited {PATIENCE:?} in vain for more than:\n{}", so_far());
-            text = self.more.wait_timeout(text, left).unwrap().0;
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            assert!(!remaining.is_zero(), "timed out after {WAIT_TIMEOUT:?}; output so far:\n{}", so_far());
+            text = self.changed.wait_timeout(text, remaining).unwrap().0;
         }
     }
 }
@@ -160,9 +160,9 @@ impl Running {
     }
 
     /// Waits until standard output contains `expected`.
-    pub(crate) fn wait_for(&self, words: &str) -> String {
-        let text = self.out.wait_for(|t| String::from_utf8_lossy(t).contains(words));
-        assert!(text.contains(words), "the command ended without {words:?}:\n{text}\n{}", self.stderr());
+    pub(crate) fn wait_for(&self, expected: &str) -> String {
+        let text = self.out.wait_for(|t| String::from_utf8_lossy(t).contains(expected));
+        assert!(text.contains(expected), "the command exited without printing {expected:?}:\n{text}\n{}", self.stderr());
         text
     }
 
@@ -174,7 +174,7 @@ impl Running {
     /// Waits for the command to exit and for its standard output to end.
     pub(crate) fn wait(&self) -> ExitStatus {
         self.out.wait_for(|_| false);
-        crate::world::eventually("a command ends", || self.child.lock().unwrap().try_wait().unwrap())
+        crate::world::eventually("the command exits", || self.child.lock().unwrap().try_wait().unwrap())
     }
 }
 

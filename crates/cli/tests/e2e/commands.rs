@@ -9,26 +9,26 @@ use crate::{
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-fn file_of(world: &World, job: &Job) -> PathBuf {
+fn job_file(world: &World, job: &Job) -> PathBuf {
     world.file(&format!("{}.json", job.id()), json!({ "Job": job.json() }).to_string())
 }
 
 #[test]
-fn a_job_from_its_file_to_its_end() {
+fn job_lifecycle_from_validate_to_purge() {
     world(|world| {
         let agent = world.start_agent("n1");
         let path = format!("{}/../../examples/hello.hcl", env!("CARGO_MANIFEST_DIR"));
         assert!(world.floe(&["job", "validate", &path]).ok().contains("Job validation successful"));
-        let said = world.floe(&["job", "run", &path]).ok();
-        for words in ["job \"hello\" submitted", "placed", "started", "healthy"] {
-            assert!(said.contains(words), "{words:?} is not in:\n{said}");
+        let output = world.floe(&["job", "run", &path]).ok();
+        for expected in ["job \"hello\" submitted", "placed", "started", "healthy"] {
+            assert!(output.contains(expected), "{expected:?} is not in:\n{output}");
         }
         let listed = world.floe(&["job", "status"]).ok();
         assert!(listed.contains("hello") && listed.contains("running"), "{listed}");
         // An unambiguous ID prefix is enough.
         let status = world.floe(&["job", "status", "hel"]).ok();
-        for words in ["ID          = hello", "Status      = running", "Latest Deployment", "successful", "Allocations"] {
-            assert!(status.contains(words), "{words:?} is not in:\n{status}");
+        for expected in ["ID          = hello", "Status      = running", "Latest Deployment", "successful", "Allocations"] {
+            assert!(status.contains(expected), "{expected:?} is not in:\n{status}");
         }
         let inspected = world.floe(&["job", "inspect", "hello"]).json();
         assert_eq!(inspected["Job"]["TaskGroups"][0]["Networks"][0]["ReservedPorts"][0]["Value"], 8080);
@@ -42,29 +42,29 @@ fn a_job_from_its_file_to_its_end() {
 }
 
 #[test]
-fn what_json_prints_is_json() {
+fn json_flag_prints_valid_json() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let alloc = agent.api().run_one(&web("web").announced("page", &["x"]));
+        let alloc = agent.api().run_one(&web("web").with_service("page", &["x"]));
         let node = id(&agent.api().get("/v1/nodes")[0]);
-        let of = |arguments: &[&str]| world.floe(arguments).json();
-        assert_eq!(of(&["job", "status", "-json"])[0]["ID"], "web");
-        assert_eq!(of(&["job", "status", "-json", "web"])["Job"]["ID"], "web");
-        assert_eq!(of(&["job", "inspect", "-json", "web"])["Job"]["ID"], "web");
-        assert_eq!(of(&["alloc", "status", "-json"])[0]["ID"], alloc.as_str());
-        assert_eq!(of(&["alloc", "status", "-json", &alloc[..8]])["ID"], alloc.as_str());
-        assert_eq!(of(&["node", "status", "-json"])[0]["ID"], node.as_str());
-        assert_eq!(of(&["node", "status", "-json", "-self"])["ID"], node.as_str());
-        assert_eq!(of(&["node", "status", "-json", &node[..4]])["ID"], node.as_str());
-        assert_eq!(of(&["service", "list", "-json"])[0]["Services"][0]["ServiceName"], "page");
-        assert_eq!(of(&["service", "info", "-json", "page"])[0]["AllocID"], alloc.as_str());
-        let output = of(&["job", "run", "-output", file_of(world, &service("x", "true")).to_str().unwrap()]);
+        let run_json = |arguments: &[&str]| world.floe(arguments).json();
+        assert_eq!(run_json(&["job", "status", "-json"])[0]["ID"], "web");
+        assert_eq!(run_json(&["job", "status", "-json", "web"])["Job"]["ID"], "web");
+        assert_eq!(run_json(&["job", "inspect", "-json", "web"])["Job"]["ID"], "web");
+        assert_eq!(run_json(&["alloc", "status", "-json"])[0]["ID"], alloc.as_str());
+        assert_eq!(run_json(&["alloc", "status", "-json", &alloc[..8]])["ID"], alloc.as_str());
+        assert_eq!(run_json(&["node", "status", "-json"])[0]["ID"], node.as_str());
+        assert_eq!(run_json(&["node", "status", "-json", "-self"])["ID"], node.as_str());
+        assert_eq!(run_json(&["node", "status", "-json", &node[..4]])["ID"], node.as_str());
+        assert_eq!(run_json(&["service", "list", "-json"])[0]["Services"][0]["ServiceName"], "page");
+        assert_eq!(run_json(&["service", "info", "-json", "page"])[0]["AllocID"], alloc.as_str());
+        let output = run_json(&["job", "run", "-output", job_file(world, &service("x", "true")).to_str().unwrap()]);
         assert_eq!(output["Job"]["ID"], "x");
     });
 }
 
 #[test]
-fn ids_may_be_short_and_unknown_ones_are_named() {
+fn id_prefixes_resolve_and_unknown_ids_are_reported() {
     world(|world| {
         let agent = world.start_agent("n1");
         let alloc = agent.api().run_one(&service("web-1", "exec sleep 1000"));
@@ -88,18 +88,18 @@ fn ids_may_be_short_and_unknown_ones_are_named() {
 }
 
 #[test]
-fn output_of_a_task() {
+fn alloc_logs_prints_task_output() {
     world(|world| {
         let agent = world.start_agent("n1");
         let script = "for i in 1 2 3 4 5 6 7 8 9 10 11 12; do echo line $i; done; echo trouble >&2; \
                       while [ ! -e /local/go ]; do sleep 0.02; done; echo after; while [ ! -e /local/end ]; do sleep 0.02; done; echo last";
         let alloc = agent.api().run_one(&batch("b", script));
         agent.api().wait_output(&alloc, "t", "line 12\n");
-        let whole: String = (1..=12).map(|i| format!("line {i}\n")).collect();
-        assert_eq!(world.floe(&["alloc", "logs", &alloc[..8]]).ok(), whole);
-        assert_eq!(world.floe(&["alloc", "logs", &alloc, "t"]).ok(), whole);
-        assert_eq!(world.floe(&["alloc", "logs", "-task", "t", &alloc]).ok(), whole);
-        assert_eq!(world.floe(&["alloc", "logs", "-job", "b"]).ok(), whole);
+        let all_lines: String = (1..=12).map(|i| format!("line {i}\n")).collect();
+        assert_eq!(world.floe(&["alloc", "logs", &alloc[..8]]).ok(), all_lines);
+        assert_eq!(world.floe(&["alloc", "logs", &alloc, "t"]).ok(), all_lines);
+        assert_eq!(world.floe(&["alloc", "logs", "-task", "t", &alloc]).ok(), all_lines);
+        assert_eq!(world.floe(&["alloc", "logs", "-job", "b"]).ok(), all_lines);
         assert_eq!(world.floe(&["alloc", "logs", "-stderr", &alloc]).ok(), "trouble\n");
         assert_eq!(world.floe(&["alloc", "logs", "-tail", "-n", "2", &alloc]).ok(), "line 11\nline 12\n");
         assert_eq!(world.floe(&["alloc", "logs", "-tail", "-c", "8", &alloc]).ok(), "line 12\n");
@@ -113,7 +113,7 @@ fn output_of_a_task() {
         std::fs::write(local.join("end"), "").unwrap();
         // `logs -f` exits by itself once the task has exited.
         assert!(following.wait().success());
-        assert_eq!(following.stdout(), format!("{whole}after\nlast\n"));
+        assert_eq!(following.stdout(), format!("{all_lines}after\nlast\n"));
         let following = Running::start(world.command(&["alloc", "logs", "-f", "-tail", "-n", "1", &alloc]));
         assert!(following.wait().success());
         assert_eq!(following.stdout(), "last\n");
@@ -126,10 +126,10 @@ fn a_stopped_allocation_is_replaced() {
         let agent = world.start_agent("n1");
         let job = web("web");
         let first = agent.api().run_one(&job);
-        let said = world.floe(&["alloc", "stop", &first[..8]]).ok();
-        assert!(said.contains("is stopping"), "{said}");
+        let output = world.floe(&["alloc", "stop", &first[..8]]).ok();
+        assert!(output.contains("is stopping"), "{output}");
         agent.api().wait_status(&first, "complete");
-        let second = agent.api().wait("a second one runs", &job.path("/allocations"), |allocs| {
+        let second = agent.api().wait("the replacement is running", &job.path("/allocations"), |allocs| {
             allocs.as_array()?.iter().find(|a| a["DesiredStatus"] == "run" && a["ClientStatus"] == "running").map(id)
         });
         assert_ne!(first, second);
@@ -140,13 +140,13 @@ fn a_stopped_allocation_is_replaced() {
 }
 
 #[test]
-fn the_name_nomad_does_the_same() {
+fn binary_works_when_invoked_as_nomad() {
     world(|world| {
         let agent = world.start_agent("n1");
         let link = world.dir().join("nomad");
         std::os::unix::fs::symlink(FLOE, &link).unwrap();
         let nomad = |arguments: &[&str]| run(world.program(link.to_str().unwrap(), arguments));
-        let file = file_of(world, &service("web", "exec sleep 1000"));
+        let file = job_file(world, &service("web", "exec sleep 1000"));
         assert!(nomad(&["run", "-detach", file.to_str().unwrap()]).ok().contains("submitted"));
         assert!(nomad(&["status", "web"]).ok().contains("ID          = web"));
         assert_eq!(nomad(&["version"]).ok(), world.floe(&["version"]).ok());
@@ -164,13 +164,13 @@ fn the_name_nomad_does_the_same() {
 }
 
 #[test]
-fn a_submission_that_does_not_come_up_says_so_with_its_exit_code() {
+fn job_run_reports_failure_in_its_exit_code() {
     world(|world| {
         let agent = world.start_agent("n1");
         let big = service("big", "exec sleep 1000").task(|t| t["Resources"]["MemoryMB"] = json!(100_000_000));
-        let result = world.floe(&["job", "run", "-detach", file_of(world, &big).to_str().unwrap()]);
+        let result = world.floe(&["job", "run", "-detach", job_file(world, &big).to_str().unwrap()]);
         assert_eq!(result.code, Some(0));
-        let running = Running::start(world.command(&["job", "run", file_of(world, &big).to_str().unwrap()]));
+        let running = Running::start(world.command(&["job", "run", job_file(world, &big).to_str().unwrap()]));
         running.wait_for("memory");
         drop(running);
         // A service's deployment fails once its deadline has passed.
@@ -179,27 +179,27 @@ fn a_submission_that_does_not_come_up_says_so_with_its_exit_code() {
             j["Update"]["ProgressDeadline"] = json!(seconds(3));
             j["TaskGroups"][0]["Tasks"][0]["KillTimeout"] = json!(seconds(1));
         });
-        let result = world.floe(&["job", "run", file_of(world, &bad).to_str().unwrap()]);
+        let result = world.floe(&["job", "run", job_file(world, &bad).to_str().unwrap()]);
         assert_eq!(result.code, Some(2), "{result:#?}");
         assert!(result.stdout.contains("/no/such/program"), "{result:#?}");
-        let checked = world.floe(&["job", "run", "-check-index", "0", file_of(world, &big).to_str().unwrap()]);
+        let checked = world.floe(&["job", "run", "-check-index", "0", job_file(world, &big).to_str().unwrap()]);
         checked.fails(1, &["job modify index"]);
         drop(agent);
     });
 }
 
 #[test]
-fn without_an_agent_commands_say_how_to_get_one() {
+fn unreachable_agent_error_gives_a_hint() {
     world(|world| {
         world.floe(&["job", "status"]).fails(1, &["127.0.0.1:4646", "is it running?"]);
-        let file = file_of(world, &service("web", "true"));
+        let file = job_file(world, &service("web", "true"));
         // Validating a job needs no agent.
         assert!(world.floe(&["job", "validate", file.to_str().unwrap()]).ok().contains("successful"));
     });
 }
 
 #[test]
-fn a_follower_sees_the_next_life_of_its_task() {
+fn following_logs_continues_across_task_restarts() {
     world(|world| {
         let agent = world.start_agent("n1");
         let script = "echo life $(cat /local/lives 2>/dev/null | wc -l); echo x >>/local/lives; while [ ! -e /local/go ]; do sleep 0.02; done; rm /local/go; exit 1";

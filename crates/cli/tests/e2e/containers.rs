@@ -20,14 +20,15 @@ pub(crate) fn docker(world: &World, registry: &Registry, name: &str, run: Value,
 /// Runs a batch job, asserts that it succeeds and returns its output.
 pub(crate) fn output(agent: &Agent, job: &Job) -> String {
     agent.api().submit(job);
-    let ended = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "complete" || a["ClientStatus"] == "failed").cloned();
-    let alloc = agent.api().wait("it ended", &job.path("/allocations"), ended);
+    let find_terminal =
+        |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "complete" || a["ClientStatus"] == "failed").cloned();
+    let alloc = agent.api().wait("the allocation is terminal", &job.path("/allocations"), find_terminal);
     assert_eq!(alloc["ClientStatus"], "complete", "{}: {}", alloc["TaskStates"], agent.api().logs(&id(&alloc), "t", "stderr"));
     agent.api().logs(&id(&alloc), "t", "stdout")
 }
 
 #[test]
-fn an_image_gets_what_docker_gives_it() {
+fn container_environment_matches_docker() {
     world(|world| {
         let (registry, agent) = (Registry::start(), world.start_agent("n1"));
         let script =
@@ -48,7 +49,7 @@ fn an_image_gets_what_docker_gives_it() {
 }
 
 #[test]
-fn volumes_take_dockers_sources_and_options() {
+fn volumes_accept_docker_sources_and_options() {
     world(|world| {
         let registry = Registry::start();
         let agent = world.agent("n1").set(|c| c["client"]["images"] = json!({ "host_paths": true })).start();

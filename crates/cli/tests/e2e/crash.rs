@@ -22,18 +22,18 @@ pub(crate) fn shims(agent: &Agent) -> BTreeSet<String> {
 }
 
 /// Runs a command on the world's host and asserts that it succeeds.
-fn host(world: &World, program: &str, arguments: &[&str]) {
+fn run_on_host(world: &World, program: &str, arguments: &[&str]) {
     run(world.program(program, arguments)).ok();
 }
 
 #[test]
-fn a_restart_that_was_waited_for_comes_once_when_the_agent_was_killed_meanwhile() {
+fn pending_restart_happens_once_across_an_agent_crash() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job =
             service("s", "echo x >>/alloc/data/lives; [ $(wc -l </alloc/data/lives) -ge 2 ] && exec sleep 10000; exit 1").restarts(3, 1500);
         agent.api().submit(&job);
-        let alloc = agent.api().wait("it waits for its restart", &job.path("/allocations"), |all| {
+        let alloc = agent.api().wait("the task is waiting to restart", &job.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| events(a, "t").contains(&"Restarting".to_owned())).map(id)
         });
         agent.kill();
@@ -43,8 +43,8 @@ fn a_restart_that_was_waited_for_comes_once_when_the_agent_was_killed_meanwhile(
         let count = |kind: &str| kinds.iter().filter(|k| *k == kind).count();
         assert_eq!((count("Started"), count("Terminated"), count("Restarting")), (2, 1, 1), "{kinds:?}");
         assert_eq!(full["TaskStates"]["t"]["Restarts"], 1);
-        let lives = fs::read_to_string(agent.data().join(format!("alloc/{alloc}/alloc/data/lives"))).unwrap();
-        assert_eq!(lives, "x\nx\n");
+        let runs = fs::read_to_string(agent.data().join(format!("alloc/{alloc}/alloc/data/lives"))).unwrap();
+        assert_eq!(runs, "x\nx\n");
     });
 }
 
@@ -55,20 +55,20 @@ fn shim_pid(agent: &Agent, alloc: &str) -> Pid {
 }
 
 #[test]
-fn a_task_whose_supervisor_is_killed_is_started_again() {
+fn task_restarts_when_its_shim_is_killed() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = web("web").restarts(5, 1);
         let alloc = agent.api().run_one(&job);
         let first = agent.task_pid(&alloc, "t");
         kill(shim_pid(&agent, &alloc), Signal::SIGKILL).unwrap();
-        let again = |restarts: u64| {
+        let wait_restarted = |restarts: u64| {
             agent.api().wait_alloc(&alloc, "runs again", |a| {
                 let state = &a["TaskStates"]["t"];
                 state["State"] == "running" && state["Restarts"] == restarts
             })
         };
-        let full = again(1);
+        let full = wait_restarted(1);
         assert_eq!(wait_page(HOST, port(&full, "http")).trim(), alloc);
         assert!(!Path::new(&format!("/proc/{first}")).exists());
         // Repeat while the agent is down.
@@ -76,14 +76,14 @@ fn a_task_whose_supervisor_is_killed_is_started_again() {
         agent.kill();
         kill(shim_pid(&agent, &alloc), Signal::SIGKILL).unwrap();
         agent.start();
-        let full = again(2);
+        let full = wait_restarted(2);
         assert_eq!(wait_page(HOST, port(&full, "http")).trim(), alloc);
         assert!(!Path::new(&format!("/proc/{second}")).exists());
     });
 }
 
 #[test]
-fn a_host_that_lost_its_rules_and_bridge_gets_them_back() {
+fn lost_firewall_rules_and_bridge_are_recreated() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = web("web").restarts(5, 1);
@@ -92,13 +92,13 @@ fn a_host_that_lost_its_rules_and_bridge_gets_them_back() {
         wait_page(HOST, http);
         let pid = agent.task_pid(&alloc, "t");
         agent.kill();
-        host(world, "nft", &["delete", "table", "ip", agent.bridge()]);
+        run_on_host(world, "nft", &["delete", "table", "ip", agent.bridge()]);
         assert!(world.outside(|| page(HOST, http)).is_none());
         agent.start();
         assert_eq!(world.outside(|| wait_page(HOST, http)).trim(), alloc);
-        assert_eq!(agent.task_pid(&alloc, "t"), pid, "rules are no reason to restart a task");
+        assert_eq!(agent.task_pid(&alloc, "t"), pid, "restoring firewall rules must not restart the task");
         agent.kill();
-        host(world, "ip", &["link", "delete", agent.bridge()]);
+        run_on_host(world, "ip", &["link", "delete", agent.bridge()]);
         agent.start();
         assert_eq!(world.outside(|| wait_page(HOST, http)).trim(), alloc);
         // If the allocation's network namespace is gone, its task has to be restarted.
@@ -113,7 +113,7 @@ fn a_host_that_lost_its_rules_and_bridge_gets_them_back() {
 }
 
 #[test]
-fn a_machine_that_was_rebooted_starts_its_work_again() {
+fn tasks_restart_after_a_reboot() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = web("web").restarts(5, 1);
@@ -128,8 +128,8 @@ fn a_machine_that_was_rebooted_starts_its_work_again() {
         nix::mount::umount(netns.as_str()).unwrap();
         fs::remove_dir_all("/run/n1").unwrap();
         fs::remove_dir_all("/run/floe").unwrap();
-        host(world, "nft", &["delete", "table", "ip", agent.bridge()]);
-        host(world, "ip", &["link", "delete", agent.bridge()]);
+        run_on_host(world, "nft", &["delete", "table", "ip", agent.bridge()]);
+        run_on_host(world, "ip", &["link", "delete", agent.bridge()]);
         agent.start();
         let full = agent.api().wait_alloc(&alloc, "runs again", |a| a["TaskStates"]["t"]["State"] == "running");
         assert_eq!(wait_page(HOST, port(&full, "http")).trim(), alloc);
@@ -138,7 +138,7 @@ fn a_machine_that_was_rebooted_starts_its_work_again() {
 }
 
 #[test]
-fn a_node_whose_memory_was_moved_away_runs_its_work_anew() {
+fn tasks_restart_after_client_state_is_lost() {
     world(|world| {
         let agent = world
             .agent("n1")
@@ -153,36 +153,36 @@ fn a_node_whose_memory_was_moved_away_runs_its_work_anew() {
         agent.kill();
         fs::rename(agent.data().join("client/state.redb"), world.dir().join("moved.redb")).unwrap();
         agent.start();
-        eventually("the task that nobody remembers ends", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
+        eventually("the orphaned task exits", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
         // The node's key still identifies it as the same node, so the server sends it its allocations again.
-        eventually("it runs anew", || agent.try_task_pid(&alloc, "t").filter(|new| *new != pid));
-        let again = agent.api().wait_status(&alloc, "running");
-        assert_eq!(again["NodeID"], node);
-        assert_eq!(wait_page(HOST, port(&again, "http")).trim(), alloc);
+        eventually("the task is restarted", || agent.try_task_pid(&alloc, "t").filter(|new| *new != pid));
+        let recovered = agent.api().wait_status(&alloc, "running");
+        assert_eq!(recovered["NodeID"], node);
+        assert_eq!(wait_page(HOST, port(&recovered, "http")).trim(), alloc);
     });
 }
 
 #[test]
-fn a_frozen_client_is_replaced_and_stops_its_work_when_it_thaws() {
+fn frozen_client_is_replaced_and_stops_its_tasks_on_resume() {
     world(|world| {
-        let quick = |c: &mut Value| {
+        let short_heartbeats = |c: &mut Value| {
             c["server"]["min_heartbeat_ttl"] = json!("1s");
             c["server"]["heartbeat_grace"] = json!("1s");
         };
-        let server = world.agent("s").server_only().set(quick).start();
+        let server = world.agent("s").server_only().set(short_heartbeats).start();
         let clients = ["c1", "c2"].map(|name| world.agent(name).client_of(&server).start());
         let job = web("web").static_port("fixed", 8080, 9000);
         let alloc = server.api().run_one(&job);
-        let on = |a: &Value| clients.iter().find(|c| a["NodeName"] == c.name()).unwrap().clone();
-        let frozen = on(&server.api().alloc(&alloc));
+        let client_running = |a: &Value| clients.iter().find(|c| a["NodeName"] == c.name()).unwrap().clone();
+        let frozen = client_running(&server.api().alloc(&alloc));
         let pid = frozen.task_pid(&alloc, "t");
         frozen.signal(Signal::SIGSTOP);
-        let second = server.api().wait("it runs elsewhere", &job.path("/allocations"), |all| {
+        let second = server.api().wait("the job runs on the other client", &job.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && a["NodeName"] != frozen.name()).map(id)
         });
         frozen.signal(Signal::SIGCONT);
-        eventually("the stale task ends", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
-        let other = on(&server.api().alloc(&second));
+        eventually("the stale task exits", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
+        let other = client_running(&server.api().alloc(&second));
         assert!(Path::new(&format!("/proc/{}", other.task_pid(&second, "t"))).exists());
         assert_eq!(server.api().alloc(&alloc)["ClientStatus"], "lost");
         assert_eq!(server.api().allocs(&job).iter().filter(|a| a["ClientStatus"] == "running").count(), 1);
@@ -190,19 +190,19 @@ fn a_frozen_client_is_replaced_and_stops_its_work_when_it_thaws() {
 }
 
 #[test]
-fn an_agent_that_stops_does_not_wait_for_its_tasks() {
+fn agent_shutdown_does_not_wait_for_tasks() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let stubborn =
+        let ignores_signals =
             service("s", "trap '' INT TERM; echo up; while :; do sleep 0.05; done").task(|t| t["KillTimeout"] = json!(seconds(30)));
-        let alloc = agent.api().run_one(&stubborn);
+        let alloc = agent.api().run_one(&ignores_signals);
         agent.api().wait_output(&alloc, "t", "up");
-        let began = std::time::Instant::now();
+        let started = std::time::Instant::now();
         assert!(agent.terminate().success());
-        assert!(began.elapsed() < Duration::from_secs(5), "it took {:?}", began.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(5), "it took {:?}", started.elapsed());
         agent.start();
         // A pending stop survives an agent restart.
-        agent.api().delete(&stubborn.path(""));
+        agent.api().delete(&ignores_signals.path(""));
         agent.api().wait_alloc(&alloc, "is being killed", |a| events(a, "t").contains(&"Killing".to_owned()));
         assert!(agent.terminate().success());
         let pid = agent.task_pid(&alloc, "t");
@@ -213,7 +213,7 @@ fn an_agent_that_stops_does_not_wait_for_its_tasks() {
 }
 
 #[test]
-fn a_batch_that_ended_is_not_run_again_by_a_restart() {
+fn completed_batch_job_is_not_rerun_after_restart() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = batch("b", "echo x >>/alloc/data/lives");
@@ -225,8 +225,8 @@ fn a_batch_that_ended_is_not_run_again_by_a_restart() {
         }
         agent.api().evaluate(&job);
         assert_eq!(agent.api().allocs(&job).len(), 1);
-        let lives = fs::read_to_string(agent.data().join(format!("alloc/{alloc}/alloc/data/lives"))).unwrap();
-        assert_eq!(lives, "x\n");
+        let runs = fs::read_to_string(agent.data().join(format!("alloc/{alloc}/alloc/data/lives"))).unwrap();
+        assert_eq!(runs, "x\n");
         assert_eq!(agent.api().logs(&alloc, "t", "stdout"), "");
     });
 }

@@ -7,7 +7,7 @@ use crate::{
 };
 
 #[test]
-fn what_the_guide_says_about_debugging_works() {
+fn debugging_guide_commands_work() {
     let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guide/debugging.md")).unwrap();
     let commands: Vec<Vec<&str>> = guide
         .lines()
@@ -20,11 +20,11 @@ fn what_the_guide_says_about_debugging_works() {
         let alloc = agent.api().run_one(&service("s", "echo data >/local/data; echo said; exec sleep 10000"));
         agent.api().wait_output(&alloc, "t", "said");
         for command in commands {
-            let words: Vec<&str> = command.iter().map(|word| if *word == "5c8a" { alloc.as_str() } else { word }).collect();
-            let told = floe(world, &agent, &words).ok();
-            assert!(!told.is_empty(), "{command:?}");
+            let args: Vec<&str> = command.iter().map(|arg| if *arg == "5c8a" { alloc.as_str() } else { arg }).collect();
+            let output = floe(world, &agent, &args).ok();
+            assert!(!output.is_empty(), "{command:?}");
         }
-        eventually("no command is left", || {
+        eventually("no exec process is left", || {
             let stats = agent.api().get(&format!("/v1/client/allocation/{alloc}/stats"));
             (stats["ResourceUsage"]["PidCount"].as_u64()? <= 2).then_some(())
         });

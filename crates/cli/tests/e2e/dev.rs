@@ -20,7 +20,7 @@ fn api() -> Api {
     Api::new((Ipv4Addr::LOCALHOST, 4646).into(), None)
 }
 
-fn dev(world: &World, arguments: &[&str]) -> Running {
+fn start_dev(world: &World, arguments: &[&str]) -> Running {
     let mut all = vec!["agent", "-dev"];
     all.extend(arguments);
     let running = Running::start(world.command(&all));
@@ -32,12 +32,12 @@ fn dev(world: &World, arguments: &[&str]) -> Running {
 }
 
 #[test]
-fn a_dev_agent_is_ready_in_seconds_and_leaves_nothing() {
+fn dev_agent_starts_in_seconds_and_cleans_up() {
     world_with_defaults(|world| {
-        let began = Instant::now();
-        let agent = dev(world, &[]);
+        let started = Instant::now();
+        let agent = start_dev(world, &[]);
         // Startup takes about a second on an idle machine, but tests share the CPU.
-        assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
         api().run_one(&web("web").group(|g| g["Networks"][0]["DynamicPorts"] = json!(null)).static_port("http", 8080, 0));
         wait_page(HOST, 8080);
         // The API is not reachable from other machines.
@@ -49,13 +49,13 @@ fn a_dev_agent_is_ready_in_seconds_and_leaves_nothing() {
 }
 
 #[test]
-fn a_killed_dev_agent_is_tidied_up_after_by_the_next() {
+fn dev_agent_cleans_up_after_a_killed_predecessor() {
     world_with_defaults(|world| {
-        let first = dev(world, &[]);
+        let first = start_dev(world, &[]);
         api().run_one(&web("web"));
         first.signal(Signal::SIGKILL);
         first.wait();
-        let second = dev(world, &[]);
+        let second = start_dev(world, &[]);
         assert_eq!(api().get("/v1/jobs"), json!([]));
         second.signal(Signal::SIGINT);
         assert!(second.wait().success());
@@ -63,16 +63,16 @@ fn a_killed_dev_agent_is_tidied_up_after_by_the_next() {
 }
 
 #[test]
-fn a_dev_agent_with_a_folder_keeps_its_work() {
+fn dev_agent_with_a_data_dir_keeps_its_tasks() {
     world_with_defaults(|world| {
         let data = world.dir().join("kept");
         let arguments = ["-data-dir", data.to_str().unwrap()];
-        let first = dev(world, &arguments);
+        let first = start_dev(world, &arguments);
         let job = service("s", "exec sleep 10000");
         let alloc = api().run_one(&job);
         first.signal(Signal::SIGTERM);
         assert!(first.wait().success());
-        let second = dev(world, &arguments);
+        let second = start_dev(world, &arguments);
         assert_eq!(api().alloc(&alloc)["ClientStatus"], "running");
         assert_eq!(api().alloc(&alloc)["TaskStates"]["t"]["Restarts"], 0);
         api().stop(&job);
@@ -92,18 +92,18 @@ fn a_dev_agent_with_a_folder_keeps_its_work() {
 }
 
 #[test]
-fn a_configuration_may_come_in_pieces() {
+fn configuration_files_are_merged() {
     world(|world| {
         let agent = world.agent("n1").build();
         world.file("pieces/10-base.json", std::fs::read(agent.config()).unwrap());
         world.file("pieces/20-more.hcl", "datacenter = \"dc9\"\nclient {\n  node_class = \"big\"\n  meta {\n    rack = \"r7\"\n  }\n}\n");
         world.file("pieces/ignored.txt", "not a configuration");
-        let pieces = world.dir().join("pieces");
+        let config_dir = world.dir().join("pieces");
         let last = world.file("last.hcl", "client {\n  node_class = \"bigger\"\n}\n");
         let running = Running::start(world.command(&[
             "agent",
             "-config",
-            pieces.to_str().unwrap(),
+            config_dir.to_str().unwrap(),
             "-config",
             last.to_str().unwrap(),
             "-node",
@@ -127,7 +127,7 @@ fn a_configuration_may_come_in_pieces() {
 }
 
 #[test]
-fn up_makes_way_for_who_has_the_ports_already() {
+fn up_avoids_ports_in_use() {
     world_with_defaults(|world| {
         let holder = TcpListener::bind((Ipv4Addr::LOCALHOST, 4646)).unwrap();
         let example = format!("{}/../../examples/hello.nix", env!("CARGO_MANIFEST_DIR"));
@@ -139,7 +139,7 @@ fn up_makes_way_for_who_has_the_ports_already() {
 }
 
 #[test]
-fn up_beside_an_agent_that_runs_as_a_service_disturbs_nobody() {
+fn up_does_not_disturb_a_running_agent() {
     world_with_defaults(|world| {
         let agent = world.start_agent("n1");
         let alloc = agent.api().run_one(&web("web"));
@@ -156,36 +156,37 @@ fn up_beside_an_agent_that_runs_as_a_service_disturbs_nobody() {
 }
 
 #[test]
-fn up_with_a_job_that_cannot_come_up_says_why_and_leaves_nothing() {
+fn up_reports_a_failing_job_and_cleans_up() {
     world_with_defaults(|world| {
         let holder = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).unwrap();
         let file = |job: &crate::job::Job| world.file("job.json", json!({ "Job": job.json() }).to_string());
-        let quick = |job: crate::job::Job| {
+        let short_deadlines = |job: crate::job::Job| {
             job.set(|j| {
                 j["Update"]["HealthyDeadline"] = json!(crate::job::seconds(2));
                 j["Update"]["ProgressDeadline"] = json!(crate::job::seconds(3));
                 j["TaskGroups"][0]["Tasks"][0]["KillTimeout"] = json!(crate::job::seconds(1));
             })
         };
-        let taken = quick(web("web").group(|g| g["Networks"][0]["DynamicPorts"] = json!(null)).static_port("http", 8080, 0));
-        let running = Running::start(world.command(&["up", file(&taken).to_str().unwrap(), "--once"]));
+        let port_conflict =
+            short_deadlines(web("web").group(|g| g["Networks"][0]["DynamicPorts"] = json!(null)).static_port("http", 8080, 0));
+        let running = Running::start(world.command(&["up", file(&port_conflict).to_str().unwrap(), "--once"]));
         assert_eq!(running.wait().code(), Some(2), "{}", running.stdout());
         assert!(running.stdout().contains("8080"), "{}", running.stdout());
-        world.check_nothing_left();
+        world.assert_no_leaks();
         drop(holder);
         let too_big = web("big").task(|t| t["Resources"]["MemoryMB"] = json!(100_000_000));
         let running = Running::start(world.command(&["up", file(&too_big).to_str().unwrap(), "--once"]));
         running.wait_for("memory");
         running.signal(Signal::SIGINT);
         running.wait();
-        world.check_nothing_left();
+        world.assert_no_leaks();
         let bad = world.file("bad.hcl", "job \"x\" {");
         run(world.command(&["up", bad.to_str().unwrap()])).fails(1, &["bad.hcl"]);
     });
 }
 
 #[test]
-fn a_job_comes_from_standard_input_with_variables() {
+fn job_is_read_from_stdin_with_variables() {
     world(|world| {
         let agent = world.start_agent("n1");
         let text = "variable \"count\" {\n  type = number\n}\nvariable \"greeting\" {\n  default = \"hello\"\n}\n\
@@ -201,24 +202,24 @@ fn a_job_comes_from_standard_input_with_variables() {
             let output = child.wait_with_output().unwrap();
             (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr))
         };
-        let (code, said) = piped(&[]);
-        assert!(code == Some(1) && said.contains("count"), "{said}");
-        let (code, said) = piped(&["-var", "count=2", "-var-file", file.to_str().unwrap()]);
-        assert_eq!(code, Some(0), "{said}");
+        let (code, printed) = piped(&[]);
+        assert!(code == Some(1) && printed.contains("count"), "{printed}");
+        let (code, printed) = piped(&["-var", "count=2", "-var-file", file.to_str().unwrap()]);
+        assert_eq!(code, Some(0), "{printed}");
         let allocs = agent.api().wait("both run", "/v1/job/piped/allocations", |all| {
             let all = all.as_array()?;
             (all.len() == 2 && all.iter().all(|a| a["ClientStatus"] == "running")).then(|| all.clone())
         });
-        let mut said: Vec<String> = allocs.iter().map(|a| agent.api().wait_output(&crate::api::id(a), "t", "bonjour")).collect();
-        said.sort();
-        assert_eq!(said, ["bonjour 0\n", "bonjour 1\n"]);
-        let (code, said) = piped(&["-var", "count=2", "-var", "unknown=1"]);
-        assert!(code == Some(1) && said.contains("unknown"), "{said}");
+        let mut printed: Vec<String> = allocs.iter().map(|a| agent.api().wait_output(&crate::api::id(a), "t", "bonjour")).collect();
+        printed.sort();
+        assert_eq!(printed, ["bonjour 0\n", "bonjour 1\n"]);
+        let (code, printed) = piped(&["-var", "count=2", "-var", "unknown=1"]);
+        assert!(code == Some(1) && printed.contains("unknown"), "{printed}");
     });
 }
 
 #[test]
-fn completions_and_the_manual_are_written() {
+fn completions_and_man_pages_are_generated() {
     world(|world| {
         let script = world.floe(&["completions", "bash"]).ok();
         let file = world.file("floe.bash", &script);
@@ -227,13 +228,14 @@ fn completions_and_the_manual_are_written() {
         for shell in ["fish", "zsh"] {
             assert!(world.floe(&["completions", shell]).ok().contains("floe"));
         }
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path();
-        world.floe(&["man", folder.to_str().unwrap()]).ok();
-        for (page, says) in [("floe.1", "cluster orchestrator"), ("floe-job-run.1", "detach"), ("floe-operator-raft-list-peers.1", "raft")]
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        world.floe(&["man", dir.to_str().unwrap()]).ok();
+        for (page, expected) in
+            [("floe.1", "cluster orchestrator"), ("floe-job-run.1", "detach"), ("floe-operator-raft-list-peers.1", "raft")]
         {
-            let page = std::fs::read_to_string(folder.join(page)).unwrap();
-            assert!(page.contains(".TH floe") && page.contains(says), "{page}");
+            let page = std::fs::read_to_string(dir.join(page)).unwrap();
+            assert!(page.contains(".TH floe") && page.contains(expected), "{page}");
         }
         world.floe(&["man", "/nowhere"]).fails(1, &["write man pages to /nowhere"]);
         assert!(world.floe(&["--help"]).ok().contains("agent"));

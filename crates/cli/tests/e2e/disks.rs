@@ -10,20 +10,20 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 #[test]
-fn an_allocation_that_takes_more_than_it_asked_for_fails_and_says_how_much() {
+fn exceeding_the_disk_size_fails_the_allocation() {
     world(|world| {
         let agent = world.start_agent("n1");
         // Logs have their own limits: the group's disk is 10 MiB, and two tasks may log 2 MiB on each of two streams.
-        let talks = "echo up; head -c 4000000 /dev/zero | tr '\\0' x; \
+        let chatty = "echo up; head -c 4000000 /dev/zero | tr '\\0' x; \
                      head -c 4000000 /dev/zero | tr '\\0' y >&2; head -c 9000000 /dev/urandom > /local/data; echo; echo written; exec sleep 10000";
-        let within = agent.api().run_one(&service("within", talks));
+        let within = agent.api().run_one(&service("within", chatty));
         agent.api().wait_output(&within, "t", "written");
         let greedy = "echo up; head -c 40000000 /dev/zero > /alloc/data/large; exec sleep 10000";
         let above = agent.api().run_one(&service("above", greedy));
         let failed = agent.api().wait_status(&above, "failed");
-        let said = text(&event(&failed, "t", "Disk Resources Exceeded")["DisplayMessage"]).to_owned();
-        assert!(said.contains("and its ephemeral_disk has 10 MiB: raise its size, or let the tasks write less"), "{said}");
-        assert!(text(&failed["ClientDescription"]).contains(&said), "{failed:#}");
+        let message = text(&event(&failed, "t", "Disk Resources Exceeded")["DisplayMessage"]).to_owned();
+        assert!(message.contains("and its ephemeral_disk has 10 MiB: raise its size, or let the tasks write less"), "{message}");
+        assert!(text(&failed["ClientDescription"]).contains(&message), "{failed:#}");
         let status = world.floe(&["alloc", "status", &above]).ok();
         assert!(status.contains("Disk Resources Exceeded"), "{status}");
         assert_eq!(agent.api().alloc(&within)["ClientStatus"], "running");
@@ -31,32 +31,32 @@ fn an_allocation_that_takes_more_than_it_asked_for_fails_and_says_how_much() {
 }
 
 #[test]
-fn a_disk_that_is_nearly_full_loses_what_has_ended() {
+fn disk_pressure_collects_terminal_allocations() {
     world(|world| {
         // A threshold of 0% is always exceeded.
         let agent = world.agent("n1").set(|c| c["client"]["gc_disk_usage_threshold"] = json!(0)).start();
-        let runs = agent.api().run_one(&service("runs", "echo here > /local/data; echo up; exec sleep 10000"));
-        agent.api().wait_output(&runs, "t", "up");
-        let ends = |id: &str, sticky: bool| {
+        let running = agent.api().run_one(&service("runs", "echo here > /local/data; echo up; exec sleep 10000"));
+        agent.api().wait_output(&running, "t", "up");
+        let run_to_completion = |id: &str, sticky: bool| {
             let job = batch(id, "echo over").group(|g| g["EphemeralDisk"]["Sticky"] = json!(sticky));
             let alloc = agent.api().run_one(&job);
             agent.api().wait_status(&alloc, "complete");
             agent.data().join("alloc").join(alloc)
         };
-        let (kept, goes) = (ends("sticky", true), ends("ends", false));
-        eventually("what ended is gone", || (!goes.exists()).then_some(()));
-        assert!(kept.exists(), "its data may be wanted");
-        let collected = goes.file_name().unwrap().to_str().unwrap();
-        let why = "was garbage-collected because the node used more than 0% of its disk space (client.gc_disk_usage_threshold)";
-        world.floe(&["alloc", "logs", collected]).fails(1, &[why]);
-        world.floe(&["alloc", "fs", collected]).fails(1, &[why]);
-        assert!(agent.data().join("alloc").join(&runs).join("t/local/data").exists());
-        assert_eq!(agent.api().alloc(&runs)["ClientStatus"], "running");
+        let (kept, removed) = (run_to_completion("sticky", true), run_to_completion("ends", false));
+        eventually("the terminal allocation is collected", || (!removed.exists()).then_some(()));
+        assert!(kept.exists(), "a sticky disk is kept");
+        let collected = removed.file_name().unwrap().to_str().unwrap();
+        let reason = "was garbage-collected because the node used more than 0% of its disk space (client.gc_disk_usage_threshold)";
+        world.floe(&["alloc", "logs", collected]).fails(1, &[reason]);
+        world.floe(&["alloc", "fs", collected]).fails(1, &[reason]);
+        assert!(agent.data().join("alloc").join(&running).join("t/local/data").exists());
+        assert_eq!(agent.api().alloc(&running)["ClientStatus"], "running");
     });
 }
 
 #[test]
-fn what_cannot_be_measured_is_too_much() {
+fn unmeasurable_usage_counts_as_exceeded() {
     world(|world| {
         let agent = world.start_agent("n1");
         let deep = "n=$(printf '%0250d' 0); cd /local; for i in $(seq 20); do mkdir $n; cd -P $n 2>/dev/null || cd $n; done; \
@@ -68,7 +68,7 @@ fn what_cannot_be_measured_is_too_much() {
 }
 
 #[test]
-fn a_sticky_disk_goes_to_whoever_takes_the_place() {
+fn sticky_disk_moves_to_the_replacement() {
     world(|world| {
         let agent = world.start_agent("n1");
         let script = "cat /alloc/data/count /local/own /tmp/none 2>/dev/null; echo $NOMAD_META_v >> /alloc/data/count; echo own$NOMAD_META_v > /local/own; \
@@ -82,9 +82,9 @@ fn a_sticky_disk_goes_to_whoever_takes_the_place() {
         let second = agent.api().run_one(&version("2", true));
         assert_eq!(agent.api().wait_output(&second, "t", "wrote"), "1\nown1\nwrote\n");
         let full = agent.api().alloc(&second);
-        let told = format!("Inherited alloc/data, t/local of allocation {first}");
+        let expected = format!("Inherited alloc/data, t/local of allocation {first}");
         let all = full["TaskStates"]["t"]["Events"].as_array().unwrap();
-        assert!(all.iter().any(|e| e["Type"] == "Task Setup" && e["DisplayMessage"] == told), "{full:#}");
+        assert!(all.iter().any(|e| e["Type"] == "Task Setup" && e["DisplayMessage"] == expected), "{full:#}");
         assert_eq!(full["PreviousAllocation"], first.as_str());
         // The data is moved, not copied, and an agent restart does not affect it.
         assert!(!agent.data().join("alloc").join(&first).join("alloc/data").exists());
@@ -109,7 +109,7 @@ fn two_nodes(world: &World) -> (Arc<Agent>, Arc<Agent>, Arc<Agent>) {
 }
 
 /// A job on nodes of `class` that prints the data it inherited and then appends a line.
-fn keeper(class: &str, size_mb: u64) -> Job {
+fn migrating_job(class: &str, size_mb: u64) -> Job {
     let script = "cat /alloc/data/lines /local/own 2>/dev/null; readlink /alloc/data/link; stat -c %u /alloc/data/lines 2>/dev/null; \
                   echo $NOMAD_META_v >> /alloc/data/lines; ln -sf /etc/passwd /alloc/data/link; echo own > /local/own; mkfifo /local/pipe; \
                   head -c 12000000 /dev/urandom > /alloc/data/large; echo wrote; trap 'sleep 1; echo last >> /alloc/data/lines; exit' TERM INT; \
@@ -120,106 +120,110 @@ fn keeper(class: &str, size_mb: u64) -> Job {
         .set(|j| j["Constraints"] = json!([{ "LTarget": "${node.class}", "Operand": "=", "RTarget": class }]))
 }
 
-fn setups(alloc: &Value) -> String {
+fn setup_messages(alloc: &Value) -> String {
     let all = alloc["TaskStates"]["t"]["Events"].as_array().unwrap();
     all.iter().filter(|e| e["Type"] == "Task Setup").map(|e| text(&e["DisplayMessage"])).collect::<Vec<_>>().join("\n")
 }
 
 #[test]
-fn data_follows_to_another_node_when_what_wrote_it_has_ended() {
+fn data_migrates_after_the_previous_allocation_exits() {
     world(|world| {
         let (server, left, right) = two_nodes(world);
-        let first = server.api().run_one(&keeper("left", 20));
+        let first = server.api().run_one(&migrating_job("left", 20));
         assert_eq!(left.api().wait_output(&first, "t", "wrote"), "wrote\n");
-        let second = server.api().run_one(&keeper("right", 20));
+        let second = server.api().run_one(&migrating_job("right", 20));
         // The line `last` was written during shutdown, while the replacement was waiting.
         assert_eq!(right.api().wait_output(&second, "t", "wrote"), "left\nlast\nown\n/etc/passwd\n65534\nwrote\n");
         let full = server.api().alloc(&second);
-        assert!(setups(&full).contains(&format!("Inherited alloc/data, t/local of allocation {first} from another node")), "{full:#}");
-        let folder = |agent: &Agent, alloc: &str| agent.data().join("alloc").join(alloc);
-        assert!(!folder(&right, &second).join(".incoming").exists() && folder(&left, &first).join("alloc/data/lines").exists());
+        assert!(
+            setup_messages(&full).contains(&format!("Inherited alloc/data, t/local of allocation {first} from another node")),
+            "{full:#}"
+        );
+        let alloc_dir = |agent: &Agent, alloc: &str| agent.data().join("alloc").join(alloc);
+        assert!(!alloc_dir(&right, &second).join(".incoming").exists() && alloc_dir(&left, &first).join("alloc/data/lines").exists());
 
         // Data that exceeds the new disk size is not migrated, and no partial copy remains.
-        let third = server.api().run_one(&keeper("left", 10));
+        let third = server.api().run_one(&migrating_job("left", 10));
         assert_eq!(left.api().wait_output(&third, "t", "wrote"), "wrote\n");
         let full = server.api().alloc(&third);
-        let told = setups(&full);
+        let messages = setup_messages(&full);
         assert!(
-            told.contains(&format!("failed to migrate the data of allocation {second}: "))
-                && told.contains("it exceeds the limit of 10485760 bytes"),
-            "{told}"
+            messages.contains(&format!("failed to migrate the data of allocation {second}: "))
+                && messages.contains("it exceeds the limit of 10485760 bytes"),
+            "{messages}"
         );
-        assert!(!folder(&left, &third).join(".incoming").exists());
+        assert!(!alloc_dir(&left, &third).join(".incoming").exists());
         server.api().stop_all_jobs();
     });
 }
 
 #[test]
-fn data_of_a_node_that_is_gone_is_missed_and_nobody_waits_for_it() {
+fn migration_from_a_down_node_fails_without_blocking() {
     world(|world| {
         let (server, left, right) = two_nodes(world);
         server.reconfigure(|c| c["server"]["heartbeat_grace"] = json!("1s"));
         server.terminate();
         server.start();
-        let job = keeper("left", 20).set(|j| j["Constraints"] = json!([]));
+        let job = migrating_job("left", 20).set(|j| j["Constraints"] = json!([]));
         let first = server.api().run_one(&job);
-        let (has, other) = if server.api().alloc(&first)["NodeName"] == "left" { (left, right) } else { (right, left) };
-        has.api().wait_output(&first, "t", "wrote");
-        has.kill();
-        let second = server.api().wait("another one runs", &job.path("/allocations"), |all| {
+        let (owner, other) = if server.api().alloc(&first)["NodeName"] == "left" { (left, right) } else { (right, left) };
+        owner.api().wait_output(&first, "t", "wrote");
+        owner.kill();
+        let second = server.api().wait("the replacement is running", &job.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && a["ID"] != first.as_str()).map(id)
         });
         assert_eq!(other.api().wait_output(&second, "t", "wrote"), "wrote\n");
         let full = server.api().alloc(&second);
         assert!(
-            setups(&full).contains("failed to migrate the data of allocation") && setups(&full).contains("cannot reach node"),
+            setup_messages(&full).contains("failed to migrate the data of allocation")
+                && setup_messages(&full).contains("cannot reach node"),
             "{full:#}"
         );
-        has.start();
+        owner.start();
         server.api().wait_status(&second, "running");
         server.api().stop_all_jobs();
     });
 }
 
 #[test]
-fn data_outlives_an_update_that_never_started() {
+fn data_survives_an_update_that_never_started() {
     world(|world| {
         let (server, left, right) = two_nodes(world);
         let artifacts = crate::images::registry::Registry::start();
         artifacts.put("/there", "there");
-        let with = |class: &str, path: &str| {
-            keeper(class, 20).task(|t| t["Artifacts"] = json!([{ "GetterSource": format!("http://{}/{path}", artifacts.address) }]))
+        let with_artifact = |class: &str, path: &str| {
+            migrating_job(class, 20).task(|t| t["Artifacts"] = json!([{ "GetterSource": format!("http://{}/{path}", artifacts.address) }]))
         };
-        left.api().wait_output(&server.api().run_one(&keeper("left", 20)), "t", "wrote");
+        left.api().wait_output(&server.api().run_one(&migrating_job("left", 20)), "t", "wrote");
         for (node, lines) in [(&left, "left\nlast\nown\n"), (&right, "left\nlast\nleft\nlast\nown\n")] {
-            let mistyped = with(node.name(), "missing");
+            let mistyped = with_artifact(node.name(), "missing");
             server.api().submit(&mistyped);
-            server.api().wait("it is not found", &mistyped.path("/allocations"), |all| {
+            server.api().wait("the artifact download fails", &mistyped.path("/allocations"), |all| {
                 all.as_array()?
                     .iter()
                     .find(|a| a["ClientStatus"] == "pending" && a.to_string().contains("Failed Artifact Download"))
                     .map(drop)
             });
-            let said = node.api().wait_output(&server.api().run_one(&with(node.name(), "there")), "t", "wrote");
-            assert!(said.starts_with(lines), "{said}");
+            let output = node.api().wait_output(&server.api().run_one(&with_artifact(node.name(), "there")), "t", "wrote");
+            assert!(output.starts_with(lines), "{output}");
         }
         server.api().stop_all_jobs();
     });
 }
 
 #[test]
-fn data_waits_for_an_agent_that_starts_again() {
+fn migration_waits_for_a_restarting_agent() {
     world(|world| {
         let (server, left, right) = two_nodes(world);
-        let first = server.api().run_one(&keeper("left", 20));
+        let first = server.api().run_one(&migrating_job("left", 20));
         left.api().wait_output(&first, "t", "wrote");
         right.kill();
-        let job = keeper("right", 20);
+        let job = migrating_job("right", 20);
         server.api().submit(&job);
         let second = text(&server.api().wait_status(&first, "complete")["NextAllocation"]).to_owned();
         left.kill();
         right.start();
-        eventually("it has asked in vain", || right.log().contains("previous allocation's data; retrying").then_some(()));
+        eventually("the first migration attempt fails", || right.log().contains("previous allocation's data; retrying").then_some(()));
         left.start();
         server.api().wait_status(&second, "running");
         assert!(right.api().wait_output(&second, "t", "wrote").starts_with("left\nlast\n"));
@@ -228,11 +232,13 @@ fn data_waits_for_an_agent_that_starts_again() {
 }
 
 #[test]
-fn data_outlives_a_collection_and_an_update_that_its_node_never_saw() {
+fn data_survives_gc_and_an_update_that_the_node_missed() {
     world(|world| {
         let (server, left, _right) = two_nodes(world);
         let version = |v: &str| {
-            keeper("left", 20).group(|g| g["EphemeralDisk"] = json!({ "SizeMB": 20, "Sticky": true })).task(|t| t["Meta"]["v"] = json!(v))
+            migrating_job("left", 20)
+                .group(|g| g["EphemeralDisk"] = json!({ "SizeMB": 20, "Sticky": true }))
+                .task(|t| t["Meta"]["v"] = json!(v))
         };
         left.api().wait_output(&server.api().run_one(&version("1")), "t", "wrote");
         left.kill();
@@ -245,7 +251,7 @@ fn data_outlives_a_collection_and_an_update_that_its_node_never_saw() {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(left.task_pid(&third, "t")), nix::sys::signal::Signal::SIGKILL).unwrap();
         server.api().wait_status(&third, "failed");
         server.api().put("/v1/system/gc", &json!({}));
-        assert!(server.api().try_get(&format!("/v1/allocation/{third}")).is_some(), "it has the data");
+        assert!(server.api().try_get(&format!("/v1/allocation/{third}")).is_some(), "the allocation that holds the data is kept");
         server.api().stop_all_jobs();
     });
 }

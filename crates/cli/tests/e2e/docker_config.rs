@@ -3,19 +3,19 @@
 use crate::{
     agent::Agent,
     containers::{docker, output},
-    images::registry::{Answer, Registry},
+    images::registry::{Registry, Response},
     job::Job,
     world::world,
 };
 use serde_json::{Value, json};
 
-fn with(job: Job, config: &Value) -> Job {
+fn with_config(job: Job, config: &Value) -> Job {
     job.task(|t| t["Config"].as_object_mut().unwrap().extend(config.as_object().unwrap().clone()))
 }
 
-fn assert_unplaced(agent: &Agent, job: &Job, why: &str) {
+fn assert_unplaced(agent: &Agent, job: &Job, reason: &str) {
     agent.api().submit(job);
-    agent.api().wait(why, &job.path("/evaluations"), |all: &Value| all.to_string().contains(why).then_some(()));
+    agent.api().wait(reason, &job.path("/evaluations"), |all: &Value| all.to_string().contains(reason).then_some(()));
 }
 
 fn sh(script: &str) {
@@ -26,7 +26,7 @@ fn sh(script: &str) {
 fn terminals_volumes_and_cpusets_need_no_permission() {
     world(|world| {
         let (registry, agent) = (Registry::start(), world.start_agent("n1"));
-        let job = |name: &str, script: &str, config: Value| with(docker(world, &registry, name, json!({}), script), &config);
+        let job = |name: &str, script: &str, config: Value| with_config(docker(world, &registry, name, json!({}), script), &config);
         let run = |name: &str, script: &str, config: Value| output(&agent, &job(name, script, config));
         assert_eq!(run("tty", "busybox tty >/dev/tty", json!({ "tty": "true" })), "/dev/pts/0\r\n");
         assert_eq!(run("stdin", "cat /proc/$$/fd/0 & sleep 0.2; kill $! && echo open", json!({ "interactive": true })), "open\n");
@@ -34,12 +34,12 @@ fn terminals_volumes_and_cpusets_need_no_permission() {
         // Mounted over /bin, the volume works only if it was filled from the image.
         run("first", "echo kept >/bin/note", json!({ "mount": { "source": "state", "target": "/bin" } }));
         assert_eq!(run("second", "cat /s/note", json!({ "volumes": ["state:/s"], "volume_driver": "local" })), "kept\n");
-        for (name, config, why) in [
+        for (name, config, reason) in [
             ("caps", json!({ "cap_add": ["net_admin"] }), "NET_ADMIN (client.images.allow_caps)"),
             ("seccomp", json!({ "security_opt": ["seccomp=unconfined"] }), "client.images.allow_unconfined"),
             ("gpu", json!({ "runtime": "nvidia" }), "client.images.allow_runtimes"),
         ] {
-            assert_unplaced(&agent, &job(name, "true", config), why);
+            assert_unplaced(&agent, &job(name, "true", config), reason);
         }
     });
 }
@@ -52,8 +52,9 @@ fn a_node_can_allow_capabilities_and_shared_mounts() {
         sh(&format!("mkdir {dir}; mount -t tmpfs none {dir}; mount --make-shared {dir}; mkdir {dir}/sub"));
         let images = json!({ "allow_caps": ["all"], "allow_unconfined": true, "host_paths": true });
         let agent = world.agent("n1").set(|c| c["client"]["images"] = images.clone()).start();
-        let run =
-            |name: &str, script: &str, config: Value| output(&agent, &with(docker(world, &registry, name, json!({}), script), &config));
+        let run = |name: &str, script: &str, config: Value| {
+            output(&agent, &with_config(docker(world, &registry, name, json!({}), script), &config))
+        };
         assert_eq!(
             run("vpn", "busybox ip link set eth0 mtu 1300; cat /sys/class/net/eth0/mtu", json!({ "cap_add": ["NET_ADMIN"] })),
             "1300\n"
@@ -91,9 +92,9 @@ fn cni_networks_join_the_bridge_and_are_released() {
                 c["client"]["bridge_network_isolate_namespaces"] = json!(true);
             })
             .start();
-        let job = |name: &str, script: &str, config: Value| with(docker(world, &registry, name, json!({}), script), &config);
-        for (name, why) in [("gone", "is not in client.cni_path"), ("clash", "overlaps with the bridge"), ("cut", "10-cut.conf: EOF")] {
-            assert_unplaced(&agent, &job(name, "true", json!({ "network_mode": name })), why);
+        let job = |name: &str, script: &str, config: Value| with_config(docker(world, &registry, name, json!({}), script), &config);
+        for (name, reason) in [("gone", "is not in client.cni_path"), ("clash", "overlaps with the bridge"), ("cut", "10-cut.conf: EOF")] {
+            assert_unplaced(&agent, &job(name, "true", json!({ "network_mode": name })), reason);
         }
         let fixed = job("fixed", "busybox ip addr show eth0", json!({ "network_mode": "lan", "ipv4_address": "198.51.100.9" }));
         assert!(output(&agent, &fixed).contains("198.51.100.9/24"));
@@ -104,8 +105,8 @@ fn cni_networks_join_the_bridge_and_are_released() {
         let both = job("both", "sleep 600", json!({}))
             .group(|g| g["Networks"] = json!([{ "Mode": "bridge", "ReservedPorts": [port] }, { "Mode": "cni/lan" }]));
         let alloc = agent.api().run_one(&both);
-        let shown = world.floe(&["alloc", "status", "-network", &alloc]).ok().to_string();
-        assert!(["eth1", "cni/lan", "[::]:5353 -> DNAT -> [fd00:f10e::2]:53"].iter().all(|part| shown.contains(part)), "{shown}");
+        let status = world.floe(&["alloc", "status", "-network", &alloc]).ok().to_string();
+        assert!(["eth1", "cni/lan", "[::]:5353 -> DNAT -> [fd00:f10e::2]:53"].iter().all(|part| status.contains(part)), "{status}");
         let legacy = job("legacy", "sleep 600", json!({ "port_map": [{ "http": 80 }] }))
             .task(|t| t["Resources"]["Networks"] = json!([{ "ReservedPorts": [{ "Label": "http", "Value": 8080 }] }]))
             .group(|g| g["Networks"] = json!([{ "Mode": "host" }]));
@@ -130,7 +131,7 @@ fn credential_helpers_archives_and_visible_gpus() {
         crate::images::copy(world, &[&format!("oci:{dir}/layout:v1"), &format!("docker-archive:{dir}/saved:saved:v1")]);
         registry.rule(|request, _| {
             (request.authorization.as_deref() != Some("Basic dTpw"))
-                .then(|| Answer::status(401).header("www-authenticate", "Basic realm=\"r\""))
+                .then(|| Response::status(401).header("www-authenticate", "Basic realm=\"r\""))
         });
         let agent = world
             .agent("n1")
@@ -140,11 +141,12 @@ fn credential_helpers_archives_and_visible_gpus() {
             })
             .start();
         let gpu = docker(world, &registry, "gpu", json!({ "Env": ["NVIDIA_VISIBLE_DEVICES=all"] }), "echo /dev/nvidia*");
-        assert_eq!(output(&agent, &with(gpu, &json!({ "runtime": "nvidia" }))), "/dev/nvidia0\n");
+        assert_eq!(output(&agent, &with_config(gpu, &json!({ "runtime": "nvidia" }))), "/dev/nvidia0\n");
         let files = Registry::start();
         files.put("/saved", std::fs::read(format!("{dir}/saved")).unwrap());
-        let loaded = with(docker(world, &registry, "other", json!({}), "cat /etc/hello"), &json!({ "load": "saved", "entrypoint": [] }))
-            .task(|t| t["Artifacts"] = json!([{ "GetterSource": format!("http://{}", files.name("saved")) }]));
+        let loaded =
+            with_config(docker(world, &registry, "other", json!({}), "cat /etc/hello"), &json!({ "load": "saved", "entrypoint": [] }))
+                .task(|t| t["Artifacts"] = json!([{ "GetterSource": format!("http://{}", files.name("saved")) }]));
         assert_eq!(output(&agent, &loaded), "hello from saved\n");
     });
 }

@@ -21,7 +21,7 @@ use std::{
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/driver/plain.py");
 /// A script that prints `here` on SIGHUP and exits on SIGINT.
-const STAYS: &str = "trap 'echo here' HUP; trap 'echo bye; exit 0' INT; echo on; while :; do sleep 0.1; done";
+const SIGNAL_LOOP: &str = "trap 'echo here' HUP; trap 'echo bye; exit 0' INT; echo on; while :; do sleep 0.1; done";
 
 /// The example driver's process, which tests start and kill.
 struct Driver<'w> {
@@ -39,19 +39,19 @@ impl<'w> Driver<'w> {
         self.world.dir().join("plain.sock")
     }
     /// The driver's state directory, with one subdirectory per task.
-    fn folder(&self) -> PathBuf {
+    fn state_dir(&self) -> PathBuf {
         self.world.dir().join("plain")
     }
-    fn tasks(&self) -> usize {
-        fs::read_dir(self.folder()).map_or(0, |entries| entries.count())
+    fn task_count(&self) -> usize {
+        fs::read_dir(self.state_dir()).map_or(0, |entries| entries.count())
     }
     fn start(&self) {
         let _ = fs::remove_file(self.socket());
-        let (socket, folder) = (self.socket(), self.folder());
+        let (socket, state_dir) = (self.socket(), self.state_dir());
         // Ignore signals as a background `nohup` would. The driver's tasks must still receive them.
         let mut command = self
             .world
-            .program("env", &["--ignore-signal=HUP,INT,QUIT", "python3", EXAMPLE, socket.to_str().unwrap(), folder.to_str().unwrap()]);
+            .program("env", &["--ignore-signal=HUP,INT,QUIT", "python3", EXAMPLE, socket.to_str().unwrap(), state_dir.to_str().unwrap()]);
         *self.child.lock().unwrap() = Some(command.stdout(Stdio::null()).spawn().unwrap());
         eventually("the driver listens", || self.socket().exists().then_some(()));
     }
@@ -80,30 +80,30 @@ fn plain(job: Job, script: &str) -> Job {
 }
 
 /// Sends SIGHUP to the task and waits until it has printed `here` a total of `times` times.
-fn call(agent: &Agent, alloc: &str, times: usize) {
+fn ping(agent: &Agent, alloc: &str, times: usize) {
     agent.api().put(&format!("/v1/client/allocation/{alloc}/signal"), &json!({ "Task": "t", "Signal": "SIGHUP" }));
     agent.api().wait_output(alloc, "t", &"here\n".repeat(times));
 }
 
-fn failure(agent: &Agent, job: &Job) -> Value {
+fn wait_failed(agent: &Agent, job: &Job) -> Value {
     agent.api().submit(job);
     let failed = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").cloned();
-    agent.api().wait("it failed", &job.path("/allocations"), failed)
+    agent.api().wait("an allocation fails", &job.path("/allocations"), failed)
 }
 
 #[test]
-fn a_task_of_an_external_driver_outlives_agent_and_driver() {
+fn external_driver_task_survives_agent_and_driver_restarts() {
     world(|world| {
         let driver = Driver::new(world);
         let agent = driver.agent();
-        let job = plain(service("s", ""), &format!("echo $GREETING >&2; {STAYS}")).task(|t| {
+        let job = plain(service("s", ""), &format!("echo $GREETING >&2; {SIGNAL_LOOP}")).task(|t| {
             t["Env"] = json!({ "GREETING": "hello" });
             t["KillTimeout"] = json!(seconds(60));
         });
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "on\n");
         assert_eq!(agent.api().logs(&alloc, "t", "stderr"), "hello\n");
-        call(&agent, &alloc, 1);
+        ping(&agent, &alloc, 1);
         let usage = agent.api().get(&format!("/v1/client/allocation/{alloc}/stats"));
         assert!(usage["ResourceUsage"]["PidCount"].as_u64().unwrap() >= 2, "{usage:#}");
         let address = format!("http://{}", agent.http());
@@ -113,78 +113,78 @@ fn a_task_of_an_external_driver_outlives_agent_and_driver() {
 
         agent.kill();
         agent.start();
-        call(&agent, &alloc, 2);
+        ping(&agent, &alloc, 2);
         driver.kill();
         driver.start();
-        call(&agent, &alloc, 3);
+        ping(&agent, &alloc, 3);
         assert_eq!(events(&agent.api().alloc(&alloc), "t").iter().filter(|kind| *kind == "Started").count(), 1);
 
         // A stop requested while the driver is down takes effect when the driver returns.
         driver.kill();
         agent.api().delete(&job.path(""));
-        agent.api().wait_alloc(&alloc, "it is to stop", |a| events(a, "t").iter().any(|kind| kind == "Killing"));
+        agent.api().wait_alloc(&alloc, "is being killed", |a| events(a, "t").iter().any(|kind| kind == "Killing"));
         driver.start();
-        let over = agent.api().wait_status(&alloc, "complete");
-        assert_eq!(event(&over, "t", "Terminated")["ExitCode"], 0, "{over:#}");
+        let stopped = agent.api().wait_status(&alloc, "complete");
+        assert_eq!(event(&stopped, "t", "Terminated")["ExitCode"], 0, "{stopped:#}");
         assert!(agent.api().logs(&alloc, "t", "stdout").ends_with("bye\n"));
-        assert_eq!(driver.tasks(), 0);
+        assert_eq!(driver.task_count(), 0);
 
-        let ended = failure(&agent, &plain(batch("b", ""), "exit 3"));
-        assert_eq!(event(&ended, "t", "Terminated")["ExitCode"], 3);
+        let exited = wait_failed(&agent, &plain(batch("b", ""), "exit 3"));
+        assert_eq!(event(&exited, "t", "Terminated")["ExitCode"], 3);
     });
 }
 
 #[test]
-fn what_a_driver_refuses_forgets_or_loses_is_told() {
+fn driver_rejections_and_lost_tasks_are_reported() {
     world(|world| {
         let driver = Driver::new(world);
         let agent = driver.agent();
-        let refused = failure(&agent, &plain(service("refused", ""), "").task(|t| t["Config"]["image"] = json!("x")));
-        let words = event(&refused, "t", "Driver Failure");
-        assert!(text(&words["DisplayMessage"]).contains("driver \"plain\": config: unknown key image"), "{words}");
-        let missing = failure(&agent, &plain(service("missing", ""), "").task(|t| t["Config"]["command"] = json!(["/no/such"])));
+        let refused = wait_failed(&agent, &plain(service("refused", ""), "").task(|t| t["Config"]["image"] = json!("x")));
+        let driver_failure = event(&refused, "t", "Driver Failure");
+        assert!(text(&driver_failure["DisplayMessage"]).contains("driver \"plain\": config: unknown key image"), "{driver_failure}");
+        let missing = wait_failed(&agent, &plain(service("missing", ""), "").task(|t| t["Config"]["command"] = json!(["/no/such"])));
         assert!(text(&event(&missing, "t", "Driver Failure")["DisplayMessage"]).contains("No such file"), "{missing:#}");
 
         // When the shim is killed, the task restarts and the driver's old task is removed.
-        let job = plain(service("s", ""), STAYS).restarts(5, 10);
+        let job = plain(service("s", ""), SIGNAL_LOOP).restarts(5, 10);
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "on\n");
         let records = agent.data().join(format!("client/shims/{alloc}.t/started.json"));
         let shim: Value = serde_json::from_slice(&fs::read(&records).unwrap()).unwrap();
         kill(Pid::from_raw(i32::try_from(shim["shim"]["pid"].as_i64().unwrap()).unwrap()), Signal::SIGKILL).unwrap();
         agent.api().wait_output(&alloc, "t", "on\non\n");
-        assert_eq!(driver.tasks(), 1);
+        assert_eq!(driver.task_count(), 1);
 
         driver.kill();
-        fs::remove_dir_all(driver.folder()).unwrap();
+        fs::remove_dir_all(driver.state_dir()).unwrap();
         driver.start();
         agent.api().wait_output(&alloc, "t", "on\non\non\n");
-        let told = agent.api().alloc(&alloc)["TaskStates"]["t"]["Events"].to_string();
-        assert!(told.contains("does not know the task any more"), "{told}");
+        let event_log = agent.api().alloc(&alloc)["TaskStates"]["t"]["Events"].to_string();
+        assert!(event_log.contains("does not know the task any more"), "{event_log}");
         agent.api().stop(&job);
     });
 }
 
 #[test]
-fn a_node_offers_a_driver_only_while_it_answers_and_is_trusted() {
+fn driver_is_healthy_only_while_responsive_and_trusted() {
     world(|world| {
         let driver = Driver::new(world);
         let agent = driver.agent();
         let node = format!("/v1/node/{}", id(&agent.api().get("/v1/nodes")[0]));
-        let is = |words: &str| {
-            agent.api().wait(words, &node, |n| text(&n["Drivers"]["plain"]["HealthDescription"]).contains(words).then(|| n.clone()));
+        let wait_health = |expected: &str| {
+            agent.api().wait(expected, &node, |n| text(&n["Drivers"]["plain"]["HealthDescription"]).contains(expected).then(|| n.clone()));
         };
-        is("Healthy");
+        wait_health("Healthy");
         assert_eq!(agent.api().get(&node)["Attributes"]["driver.plain.version"], "1.0");
         fs::set_permissions(driver.socket(), fs::Permissions::from_mode(0o777)).unwrap();
-        is("non-root users can control it");
+        wait_health("non-root users can control it");
         driver.kill();
-        is("does not respond");
-        let job = plain(service("s", ""), STAYS);
+        wait_health("does not respond");
+        let job = plain(service("s", ""), SIGNAL_LOOP);
         let eval = agent.api().evaluate(&job);
         assert!(eval["FailedTGAllocs"].to_string().contains("missing drivers"), "{eval:#}");
         driver.start();
-        assert_eq!(agent.api().run(&job).len(), 1, "it waited for the driver");
+        assert_eq!(agent.api().run(&job).len(), 1, "the job waited for the driver");
         agent.api().stop(&job);
     });
 }

@@ -3,7 +3,7 @@
 use crate::{
     agent::Agent,
     api::{id, text},
-    cluster::{leader, three_with, wait_voters},
+    cluster::{leader, three_servers_with, wait_voters},
     http::Request,
     job::{Job, service},
     load::Load,
@@ -26,20 +26,20 @@ const ROUNDS: usize = 12;
 /// Number of concurrent job submitters.
 const CLIENTS: usize = 3;
 /// One in this many jobs has a task.
-const WITH_TASK: usize = 8;
+const TASK_INTERVAL: usize = 8;
 
 /// Minimum number of leader kills. `FLOE_LEADER_KILLS` overrides it.
 fn leader_kills() -> usize {
     std::env::var("FLOE_LEADER_KILLS").map_or(25, |count| count.parse().expect("FLOE_LEADER_KILLS is a number"))
 }
 /// Minimum duration of the leader-kill loop.
-const KILLING: Duration = Duration::from_secs(60);
+const MIN_KILL_DURATION: Duration = Duration::from_secs(60);
 
 /// The highest acknowledged edition of each job, by job ID.
 type Acknowledged = Mutex<BTreeMap<String, u64>>;
 
 fn job(number: usize, edition: u64) -> Job {
-    let count = usize::from(number.is_multiple_of(WITH_TASK));
+    let count = usize::from(number.is_multiple_of(TASK_INTERVAL));
     service(&format!("j{number}"), "exec sleep 10000").copies(count).set(|j| j["Meta"] = json!({ "edition": edition.to_string() }))
 }
 
@@ -49,18 +49,18 @@ fn submit(agent: &Agent, next: &AtomicUsize, acknowledged: &Acknowledged, stop: 
     while !stop.load(Ordering::Relaxed) {
         let number = next.fetch_add(1, Ordering::Relaxed);
         sent.push(number);
-        let again = sent[sent.len() / 2];
-        for number in [number, again] {
+        let earlier = sent[sent.len() / 2];
+        for number in [number, earlier] {
             let edition = acknowledged.lock().unwrap().get(&format!("j{number}")).map_or(0, |e| e + 1);
             let job = job(number, edition);
             let body = json!({ "Job": job.json() }).to_string();
             match Request::new("POST", "/v1/jobs").body(body).send(agent.http()) {
-                Ok(answer) if answer.status() == 200 => {
+                Ok(response) if response.status() == 200 => {
                     let mut acknowledged = acknowledged.lock().unwrap();
-                    let known = acknowledged.entry(job.id().to_owned()).or_default();
-                    *known = edition.max(*known);
+                    let highest = acknowledged.entry(job.id().to_owned()).or_default();
+                    *highest = edition.max(*highest);
                 }
-                Ok(answer) => assert!(answer.status() >= 500, "{}: {}", answer.status(), answer.text()),
+                Ok(response) => assert!(response.status() >= 500, "{}: {}", response.status(), response.text()),
                 // Interrupted by the kill: the write may or may not have been applied.
                 Err(_) => return,
             }
@@ -69,13 +69,13 @@ fn submit(agent: &Agent, next: &AtomicUsize, acknowledged: &Acknowledged, stop: 
 }
 
 /// A pseudo-random delay between 2 ms and about 600 ms.
-fn some_time() -> Duration {
+fn random_delay() -> Duration {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     Duration::from_micros(u64::from(now.subsec_nanos()) / 7 % 600_000 + 2_000)
 }
 
 #[test]
-fn kills_at_random_moments_lose_nothing_acknowledged() {
+fn random_kills_lose_no_acknowledged_write() {
     world(|world| {
         let agent = world.start_agent("n1");
         let (next, acknowledged) = (AtomicUsize::new(0), Acknowledged::default());
@@ -86,36 +86,37 @@ fn kills_at_random_moments_lose_nothing_acknowledged() {
                     scope.spawn(|| submit(&agent, &next, &acknowledged, &stop));
                 }
                 // This sleep picks the time of the kill. It does not wait for a condition.
-                thread::sleep(some_time());
+                thread::sleep(random_delay());
                 agent.kill();
                 stop.store(true, Ordering::Relaxed);
             });
             agent.start();
-            let known: BTreeMap<String, u64> = agent.api().get("/v1/jobs?meta=true").as_array().unwrap().iter().map(known).collect();
+            let stored: BTreeMap<String, u64> =
+                agent.api().get("/v1/jobs?meta=true").as_array().unwrap().iter().map(id_and_edition).collect();
             for (id, edition) in acknowledged.lock().unwrap().iter() {
-                let found = known.get(id);
+                let found = stored.get(id);
                 assert!(found.is_some_and(|f| f >= edition), "round {round}: job {id} was acknowledged with {edition}, found {found:?}");
             }
         }
         let acknowledged = acknowledged.into_inner().unwrap();
-        assert!(acknowledged.len() > ROUNDS, "only {} jobs were taken", acknowledged.len());
-        each_task_runs_once(&agent);
+        assert!(acknowledged.len() > ROUNDS, "only {} jobs were acknowledged", acknowledged.len());
+        assert_each_task_runs_once(&agent);
     });
 }
 
-fn known(job: &serde_json::Value) -> (String, u64) {
+fn id_and_edition(job: &serde_json::Value) -> (String, u64) {
     (id(job), text(&job["Meta"]["edition"]).parse().unwrap_or_else(|_| panic!("no edition in {job}")))
 }
 
 /// Checks that each job with a task has exactly one running allocation, and that no other task is running.
-fn each_task_runs_once(agent: &Agent) {
+fn assert_each_task_runs_once(agent: &Agent) {
     let api = agent.api();
     let wanted = api
         .get("/v1/jobs")
         .as_array()
         .unwrap()
         .iter()
-        .filter(|j| j["ID"].as_str().unwrap()[1..].parse::<usize>().unwrap() % WITH_TASK == 0)
+        .filter(|j| j["ID"].as_str().unwrap()[1..].parse::<usize>().unwrap() % TASK_INTERVAL == 0)
         .count();
     let shims = || -> BTreeSet<String> {
         let entries = std::fs::read_dir(agent.data().join("client/shims")).unwrap();
@@ -127,38 +128,38 @@ fn each_task_runs_once(agent: &Agent) {
         allocs.as_array().unwrap().iter().filter(|a| a["ClientStatus"] == "running").map(|a| format!("{}.t", id(a))).collect()
     };
     let settled = || running().len() == wanted && running() == shims();
-    let same = catch_unwind(AssertUnwindSafe(|| eventually("one task and one supervisor for each job", || settled().then_some(()))));
-    if same.is_err() {
-        for odd in shims().symmetric_difference(&running()) {
-            eprintln!("{odd}: {:#}", api.alloc(odd.trim_end_matches(".t")));
+    let result = catch_unwind(AssertUnwindSafe(|| eventually("one task and one shim for each job", || settled().then_some(()))));
+    if result.is_err() {
+        for mismatch in shims().symmetric_difference(&running()) {
+            eprintln!("{mismatch}: {:#}", api.alloc(mismatch.trim_end_matches(".t")));
         }
-        panic!("{wanted} jobs want a task, {} run, and {} have a supervisor", running().len(), shims().len());
+        panic!("{wanted} jobs want a task, {} run, and {} have a shim", running().len(), shims().len());
     }
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_however_often_the_leader_is_killed() {
+fn repeated_leader_kills_lose_no_acknowledged_write() {
     world(|world| {
         // Longer election timeouts, so that a busy machine holds an election only when a server is really down.
-        let servers = three_with(world, |c| c["server"]["raft_multiplier"] = json!(3));
+        let servers = three_servers_with(world, |c| c["server"]["raft_multiplier"] = json!(3));
         let load = Load::default();
         servers.iter().for_each(|server| load.add(server));
-        let (began, mut kills) = (Instant::now(), 0);
+        let (started, mut kills) = (Instant::now(), 0);
         load.during(|| {
-            while kills < leader_kills() || began.elapsed() < KILLING {
-                load.wait_written(&format!("after {kills} kills"));
+            while kills < leader_kills() || started.elapsed() < MIN_KILL_DURATION {
+                load.wait_acked(&format!("after {kills} kills"));
                 let victim = leader(&servers, &servers[kills % servers.len()]);
                 victim.kill();
                 kills += 1;
                 // Every second victim restarts only after another server leads. The others may be re-elected.
                 if kills.is_multiple_of(2) {
-                    load.wait_written(&format!("without {}", victim.name()));
+                    load.wait_acked(&format!("without {}", victim.name()));
                 }
                 victim.launch();
             }
-            load.wait_taken("at last");
+            load.wait_acked_by_all("at last");
         });
-        eprintln!("the leader was killed {kills} times in {:?}", began.elapsed());
+        eprintln!("the leader was killed {kills} times in {:?}", started.elapsed());
         for server in &servers {
             wait_voters(server, &["s1", "s2", "s3"]);
             load.check(server);

@@ -4,7 +4,7 @@ use crate::{
     agent::Agent,
     api::id,
     command::{Outcome, Running, run},
-    files::{cluster, floe, parties},
+    files::{cluster, floe, owner_and_other},
     http::Request,
     job::service,
     world::{World, eventually, world},
@@ -31,51 +31,51 @@ fn exec(world: &World, agent: &Agent, arguments: &[&str]) -> Outcome {
 }
 
 /// Runs `floe alloc exec` with `input` on standard input and returns its output.
-fn exec_with(world: &World, agent: &Agent, arguments: &[&str], input: &str) -> String {
+fn exec_with_input(world: &World, agent: &Agent, arguments: &[&str], input: &str) -> String {
     let mut command = command(world, agent, arguments);
     command.stdin(File::open(world.file("input", input)).unwrap());
     run(command).ok()
 }
 
 /// The allocation's process count.
-fn processes(agent: &Agent, alloc: &str) -> u64 {
+fn process_count(agent: &Agent, alloc: &str) -> u64 {
     agent.api().get(&format!("/v1/client/allocation/{alloc}/stats"))["ResourceUsage"]["PidCount"].as_u64().unwrap()
 }
 
-const STAYS: &str = "trap '' HUP INT TERM; echo started; sleep 12345 & while :; do sleep 1; done";
+const IGNORES_SIGNALS: &str = "trap '' HUP INT TERM; echo started; sleep 12345 & while :; do sleep 1; done";
 
 #[test]
 fn a_command_runs_in_a_task_through_any_server() {
     world(|world| {
         let (server, clients) = cluster(world);
         let alloc = server.api().run(&service("s", "echo mine >/local/f; echo on; exec sleep 10000")).remove(0);
-        let (owner, other) = parties(&clients, &alloc);
+        let (owner, other) = owner_and_other(&clients, &alloc);
         let alloc = id(&alloc);
         server.api().wait_output(&alloc, "t", "on");
         for agent in [server.as_ref(), owner] {
             let exec = |arguments: &[&str]| exec(world, agent, arguments);
             assert_eq!(exec(&[&alloc, "cat", "/local/f"]).ok(), "mine\n");
-            let ended = exec(&[&alloc, "sh", "-c", "echo out; echo err >&2; exit 7"]);
-            assert_eq!((ended.code, ended.stdout.as_str(), ended.stderr.as_str()), (Some(7), "out\n", "err\n"));
+            let outcome = exec(&[&alloc, "sh", "-c", "echo out; echo err >&2; exit 7"]);
+            assert_eq!((outcome.code, outcome.stdout.as_str(), outcome.stderr.as_str()), (Some(7), "out\n", "err\n"));
             assert_eq!(exec(&[&alloc, "sh", "-c", "kill -9 $$"]).code, Some(137));
             let long = "0123456789".repeat(30_000);
-            assert!(exec_with(world, agent, &[&alloc, "cat"], &long) == long);
-            assert_eq!(exec_with(world, agent, &["-i=false", &alloc, "cat"], "not passed on"), "");
-            let shown = exec(&["-t", &alloc, "sh", "-c", "tty; [ -t 1 ] && echo terminal"]).ok();
-            assert!(shown.contains("/dev/pts/") && shown.contains("terminal"), "{shown:?}");
+            assert!(exec_with_input(world, agent, &[&alloc, "cat"], &long) == long);
+            assert_eq!(exec_with_input(world, agent, &["-i=false", &alloc, "cat"], "not passed on"), "");
+            let output = exec(&["-t", &alloc, "sh", "-c", "tty; [ -t 1 ] && echo terminal"]).ok();
+            assert!(output.contains("/dev/pts/") && output.contains("terminal"), "{output:?}");
             exec(&[&alloc, "nothing-like-it"]).fails(1, &["was not found in the task's file system"]);
             exec(&["-task", "nope", &alloc, "true"]).fails(1, &["task \"nope\" not found", "its tasks are: t"]);
             let path = format!("/v1/client/allocation/{alloc}/exec");
-            for (query, status, words) in [
+            for (query, status, expected) in [
                 ("", 400, "must provide a command"),
                 ("?command=ls", 400, "not a JSON list of strings"),
                 ("?command=%5B%22ls%22%5D", 400, "requires a websocket"),
             ] {
                 let refused = agent.api().send(Request::get(&format!("{path}{query}")));
-                assert!(refused.status() == status && refused.text().contains(words), "{query}: {}", refused.text());
+                assert!(refused.status() == status && refused.text().contains(expected), "{query}: {}", refused.text());
             }
-            let page = Request::get(&format!("{path}?command=%5B%22ls%22%5D")).header("Origin", "http://evil.example");
-            assert_eq!(agent.api().send(page).status(), 403);
+            let cross_origin = Request::get(&format!("{path}?command=%5B%22ls%22%5D")).header("Origin", "http://evil.example");
+            assert_eq!(agent.api().send(cross_origin).status(), 403);
         }
         // Root on another client has no access to the allocation.
         exec(world, other, &[&alloc, "true"]).fails(1, &["no allocation with id"]);
@@ -91,7 +91,7 @@ fn a_command_runs_in_a_task_through_any_server() {
 }
 
 #[test]
-fn a_job_offers_commands_by_name() {
+fn job_actions_run_by_name() {
     world(|world| {
         let (server, _clients) = cluster(world);
         let job = service("s", "echo mine >/local/f; echo on; exec sleep 10000").task(|t| {
@@ -110,37 +110,37 @@ fn a_job_offers_commands_by_name() {
 }
 
 #[test]
-fn a_command_ends_with_its_user_its_task_and_its_agent() {
+fn session_ends_with_its_caller_task_or_agent() {
     world(|world| {
         let (server, clients) = cluster(world);
         let alloc = server.api().run(&service("s", "echo on; exec sleep 10000")).remove(0);
-        let owner = parties(&clients, &alloc).0;
+        let owner = owner_and_other(&clients, &alloc).0;
         let alloc = id(&alloc);
         server.api().wait_output(&alloc, "t", "on");
-        let before = processes(&server, &alloc);
-        let started = |agent: &Agent| {
-            let running = Running::start(command(world, agent, &[&alloc, "sh", "-c", STAYS]));
+        let before = process_count(&server, &alloc);
+        let start_session = |agent: &Agent| {
+            let running = Running::start(command(world, agent, &[&alloc, "sh", "-c", IGNORES_SIGNALS]));
             running.wait_for("started");
             running
         };
         for agent in [server.as_ref(), owner] {
-            let running = started(agent);
-            assert!(processes(&server, &alloc) > before);
+            let running = start_session(agent);
+            assert!(process_count(&server, &alloc) > before);
             drop(running);
-            eventually("nothing of it is left", || (processes(&server, &alloc) == before).then_some(()));
+            eventually("the session's processes are gone", || (process_count(&server, &alloc) == before).then_some(()));
         }
         // When the agent dies, its exec sessions end but the task keeps running.
-        let running = started(&server);
+        let running = start_session(&server);
         let pid = owner.task_pid(&alloc, "t");
         owner.kill();
         assert!(!running.wait().success());
         owner.start();
-        eventually("nothing of it is left", || {
+        eventually("the session's processes are gone", || {
             let stats = server.api().try_get(&format!("/v1/client/allocation/{alloc}/stats"))?;
             (stats["ResourceUsage"]["PidCount"] == before).then_some(())
         });
         assert_eq!(owner.task_pid(&alloc, "t"), pid);
-        let running = started(&server);
+        let running = start_session(&server);
         server.api().put(&format!("/v1/allocation/{alloc}/stop"), &json!({}));
         assert_eq!(running.wait().code(), Some(137));
     });
@@ -148,25 +148,25 @@ fn a_command_ends_with_its_user_its_task_and_its_agent() {
 
 /// The buffers fill up in both directions, and input must not block on output.
 #[test]
-fn a_command_says_much_more_than_it_is_told() {
+fn large_input_and_output_do_not_deadlock() {
     world(|world| {
         let agent = world.start_agent("n1");
         let alloc = agent.api().run_one(&service("s", "echo on; exec sleep 10000"));
         agent.api().wait_output(&alloc, "t", "on");
         let line = "x".repeat(999) + "\n";
-        let said = exec_with(world, &agent, &[&alloc, "sed", "h;G;G;G;G"], &line.repeat(16_000));
-        assert_eq!(said.len(), 5 * 16_000_000);
+        let output = exec_with_input(world, &agent, &[&alloc, "sed", "h;G;G;G;G"], &line.repeat(16_000));
+        assert_eq!(output.len(), 5 * 16_000_000);
     });
 }
 
 #[test]
-fn a_slow_reader_gets_the_last_word() {
+fn slow_reader_receives_all_output() {
     world(|world| {
         let agent = world.start_agent("n1");
         let alloc = agent.api().run_one(&service("s", "echo on; exec sleep 10000"));
         agent.api().wait_output(&alloc, "t", "on");
-        let words = "head -c 2000000 /dev/zero | tr '\\0' x; echo; echo the last word";
-        let mut command = command(world, &agent, &[&alloc, "sh", "-c", words]);
+        let script = "head -c 2000000 /dev/zero | tr '\\0' x; echo; echo the last word";
+        let mut command = command(world, &agent, &[&alloc, "sh", "-c", script]);
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         // Longer than the interval of the CLI's keepalives, which tell the agent that the caller is still connected.
         thread::sleep(Duration::from_secs(22));
@@ -177,7 +177,7 @@ fn a_slow_reader_gets_the_last_word() {
 }
 
 #[test]
-fn other_clients_shake_hands_and_speak_in_frames() {
+fn third_party_clients_use_the_websocket_handshake_and_frames() {
     world(|world| {
         let agent = world.start_agent("n1");
         let raw = service("raw", "echo on; exec sleep 10000").driver("raw_exec");
@@ -205,7 +205,7 @@ fn other_clients_shake_hands_and_speak_in_frames() {
         assert!(frames.contains(&json!({ "stdout": { "data": "aGk=" } })), "{frames:?}");
         assert_eq!(frames.last(), Some(&json!({ "exited": true, "result": { "exit_code": 0 } })), "{frames:?}");
         // An invalid handshake frame or a missing or wrong token is rejected.
-        for (frame, why) in [
+        for (frame, reason) in [
             (json!({ "stdin": { "close": true } }), "first frame"),
             (json!({ "version": 1, "auth_token": "" }), "Permission denied"),
             (json!({ "version": 1, "auth_token": "another" }), "ACL token not found"),
@@ -217,9 +217,9 @@ fn other_clients_shake_hands_and_speak_in_frames() {
                     break close.unwrap().reason.to_string();
                 }
             };
-            assert!(refused.contains(why), "{why}: {refused}");
+            assert!(refused.contains(reason), "{reason}: {refused}");
         }
-        let told = floe(world, &agent, &["alloc", "exec", &alloc, "pwd"]).ok();
-        assert!(told.trim().ends_with(&format!("{alloc}/t")), "{told}");
+        let output = floe(world, &agent, &["alloc", "exec", &alloc, "pwd"]).ok();
+        assert!(output.trim().ends_with(&format!("{alloc}/t")), "{output}");
     });
 }

@@ -19,7 +19,7 @@ pub(crate) fn cluster(world: &World) -> (Arc<Agent>, [Arc<Agent>; 2]) {
 }
 
 /// Returns the client that runs `alloc`, then the other client.
-pub(crate) fn parties<'a>(clients: &'a [Arc<Agent>; 2], alloc: &Value) -> (&'a Agent, &'a Agent) {
+pub(crate) fn owner_and_other<'a>(clients: &'a [Arc<Agent>; 2], alloc: &Value) -> (&'a Agent, &'a Agent) {
     let [first, second] = clients;
     if alloc["NodeName"] == first.name() { (first, second) } else { (second, first) }
 }
@@ -38,7 +38,7 @@ fn files_are_read_through_any_server_and_never_beyond_the_allocation() {
                       ln -s ../secrets/key /local/secret; seq 1 100 >/local/numbers; echo ready; exec sleep 10000";
         let alloc = server.api().run(&service("files", script)).remove(0);
         let alloc_id = id(&alloc);
-        let (owner, other) = parties(&clients, &alloc);
+        let (owner, other) = owner_and_other(&clients, &alloc);
         server.api().wait_output(&alloc_id, "t", "ready");
         for agent in [server.as_ref(), owner] {
             let listed = floe(world, agent, &["alloc", "fs", &alloc_id, "t/local"]).ok();
@@ -48,7 +48,7 @@ fn files_are_read_through_any_server_and_never_beyond_the_allocation() {
             assert_eq!(floe(world, agent, &["alloc", "fs", "-c", "4", &alloc_id, "/t/local/numbers"]).ok(), "100\n");
             let stat = floe(world, agent, &["alloc", "fs", "-stat", "-H", &alloc_id, "t/local/numbers"]).ok();
             assert!(stat.contains("-rw-r--r--") && stat.contains("292"), "{stat}");
-            for (path, words) in [
+            for (path, expected) in [
                 ("t/secrets/key", "prohibited"),
                 ("t/local/secret", "prohibited"),
                 ("t/local/out", "escapes the allocation directory"),
@@ -56,7 +56,7 @@ fn files_are_read_through_any_server_and_never_beyond_the_allocation() {
                 ("../../etc/passwd", "must stay inside the allocation directory"),
                 ("t/local/nothing", "no such file"),
             ] {
-                floe(world, agent, &["alloc", "fs", &alloc_id, path]).fails(1, &[words]);
+                floe(world, agent, &["alloc", "fs", &alloc_id, path]).fails(1, &[expected]);
             }
             let read = agent.api().send(Request::get(&format!("/v1/client/fs/readat/{alloc_id}?path=t/local/numbers&offset=2&limit=3")));
             assert_eq!((read.status(), read.text().as_str()), (200, "2\n3"));
@@ -65,13 +65,13 @@ fn files_are_read_through_any_server_and_never_beyond_the_allocation() {
         let refused = other.api().send(Request::get(&format!("/v1/client/fs/ls/{alloc_id}?path=/")));
         assert_eq!(refused.status(), 403, "{}", refused.text());
         assert!(refused.text().contains("use a server agent"), "{}", refused.text());
-        let by_way_of = other.api().with_token_of(&server.api());
-        assert_eq!(by_way_of.wait_output(&alloc_id, "t", "ready"), "ready\n", "output is read from everywhere");
+        let via_client = other.api().with_token_of(&server.api());
+        assert_eq!(via_client.wait_output(&alloc_id, "t", "ready"), "ready\n", "logs can be read through any agent");
     });
 }
 
 #[test]
-fn a_file_that_is_followed_may_grow_be_cut_and_go() {
+fn followed_file_can_grow_be_truncated_and_be_deleted() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = service("files", "cd /local; echo one >f; echo ready; while [ ! -e go ]; do sleep 0.05; done; rm f; exec sleep 10000");
@@ -80,46 +80,47 @@ fn a_file_that_is_followed_may_grow_be_cut_and_go() {
         let local = agent.data().join(format!("alloc/{alloc}/t/local"));
         let command = world.command(&["-address", &format!("http://{}", agent.http()), "alloc", "fs", "-f", &alloc, "t/local/f"]);
         let follower = Running::start(command);
-        let prints = |words: &str| eventually(&format!("the follower prints {words:?}"), || (follower.stdout() == words).then_some(()));
-        prints("one\n");
+        let wait_printed =
+            |expected: &str| eventually(&format!("the follower prints {expected:?}"), || (follower.stdout() == expected).then_some(()));
+        wait_printed("one\n");
         std::fs::OpenOptions::new().append(true).open(local.join("f")).unwrap().write_all(b"two\n").unwrap();
-        prints("one\ntwo\n");
+        wait_printed("one\ntwo\n");
         std::fs::write(local.join("f"), "3\n").unwrap();
-        prints("one\ntwo\n3\n");
+        wait_printed("one\ntwo\n3\n");
         std::fs::write(local.join("go"), "").unwrap();
         assert!(follower.wait().success(), "the follower failed");
         assert_eq!(follower.stdout(), "one\ntwo\n3\n");
         // A stream frame carries the file name, offset and data.
         std::fs::write(local.join("f"), "x").unwrap();
-        let one = agent.api().send(Request::get(&format!("/v1/client/fs/stream/{alloc}?path=t/local/f&follow=false"))).json();
-        assert_eq!((text(&one["File"]), &one["Offset"], text(&one["Data"])), ("t/local/f", &1.into(), "eA=="));
+        let frame = agent.api().send(Request::get(&format!("/v1/client/fs/stream/{alloc}?path=t/local/f&follow=false"))).json();
+        assert_eq!((text(&frame["File"]), &frame["Offset"], text(&frame["Data"])), ("t/local/f", &1.into(), "eA=="));
     });
 }
 
 #[test]
-fn folders_of_what_has_ended_are_removed_when_asked() {
+fn gc_endpoint_removes_terminal_allocation_dirs() {
     world(|world| {
         let (server, clients) = cluster(world);
         let job = service("s", "echo on; exec sleep 10000");
         let alloc = server.api().run(&job).remove(0);
-        let (owner, other) = parties(&clients, &alloc);
+        let (owner, other) = owner_and_other(&clients, &alloc);
         let alloc = id(&alloc);
         let gc = |agent: &Agent| agent.api().send(Request::get(&format!("/v1/client/allocation/{alloc}/gc")));
         let refused = gc(&server);
         assert!(refused.status() == 400 && refused.text().contains("has not ended"), "{}", refused.text());
-        assert_eq!(gc(other).status(), 404, "it is not on that node");
-        let folder = owner.data().join(format!("alloc/{alloc}"));
+        assert_eq!(gc(other).status(), 404, "the allocation is not on that node");
+        let dir = owner.data().join(format!("alloc/{alloc}"));
         server.api().delete(&job.path(""));
         server.api().wait_status(&alloc, "complete");
-        assert!(folder.exists());
+        assert!(dir.exists());
         assert_eq!(gc(&server).status(), 200);
-        assert!(!folder.exists());
+        assert!(!dir.exists());
         floe(world, &server, &["alloc", "fs", &alloc]).fails(1, &["no such file"]);
         assert_eq!(gc(&server).status(), 200, "there is nothing left to do");
         // The allocation stays terminal and collected after an agent restart.
         owner.kill();
         owner.start();
         assert_eq!(server.api().alloc(&alloc)["ClientStatus"], "complete");
-        assert!(!folder.exists());
+        assert!(!dir.exists());
     });
 }

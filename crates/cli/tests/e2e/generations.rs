@@ -52,7 +52,7 @@ fn a_node_reports_a_switch_without_a_restart() {
         let status = || world.floe(&["node", "status", "n1"]).ok().split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(status().contains("NixOS = old Generation = - Reboot Required = false"), "{}", status());
         link(world.dir().join("new"), Path::new("/run/current-system"));
-        crate::world::eventually("the node reports it", || {
+        crate::world::eventually("the node reports the switch", || {
             status().contains("NixOS = new Generation = - Reboot Required = true").then_some(())
         });
         assert_eq!(agent.api().get("/v1/agent/members")["Members"][0]["Tags"][VERSION], "new");

@@ -3,7 +3,7 @@
 use crate::{
     agent::{Agent, AgentBuilder},
     api::{id, text},
-    cluster::{leader, members, quick, wait_voters},
+    cluster::{fast_autopilot, leader, members, wait_voters},
     command::Outcome,
     job::web,
     load::Load,
@@ -13,33 +13,33 @@ use serde_json::json;
 use std::{collections::BTreeSet, fs, sync::Arc};
 
 /// Longer election timeouts, so that five servers on a busy machine hold an election only when one is really down.
-fn patient(builder: AgentBuilder<'_>) -> AgentBuilder<'_> {
-    quick(builder).set(|c| c["server"]["raft_multiplier"] = json!(3))
+fn slow_elections(builder: AgentBuilder<'_>) -> AgentBuilder<'_> {
+    fast_autopilot(builder).set(|c| c["server"]["raft_multiplier"] = json!(3))
 }
 
 /// Runs a CLI command against `server`.
-fn operator(world: &World, server: &Agent, words: &[&str]) -> Outcome {
-    world.floe(&[words, &["-address", &format!("http://{}", server.http())]].concat())
+fn operator(world: &World, server: &Agent, args: &[&str]) -> Outcome {
+    world.floe(&[args, &["-address", &format!("http://{}", server.http())]].concat())
 }
 
 /// Adds a server as the guide describes: create a token on any member, then start the new server.
-fn join(world: &World, name: &str, by: &Agent) -> Arc<Agent> {
-    let token = world.file(&format!("{name}.token"), operator(world, by, &["server", "token", "-server"]).ok());
-    let builder = patient(world.agent(name).server_only()).set(|c| {
+fn join(world: &World, name: &str, member: &Agent) -> Arc<Agent> {
+    let token = world.file(&format!("{name}.token"), operator(world, member, &["server", "token", "-server"]).ok());
+    let builder = slow_elections(world.agent(name).server_only()).set(|c| {
         c["join_token_file"] = json!(token);
-        c["server"]["retry_join"] = json!([by.rpc()]);
+        c["server"]["retry_join"] = json!([member.rpc()]);
     });
     builder.start()
 }
 
 /// Asserts that `list-peers` prints this warning about the voter count on standard error.
-fn warned(world: &World, server: &Agent, words: &str) {
+fn assert_warning(world: &World, server: &Agent, expected: &str) {
     let out = operator(world, server, &["operator", "raft", "list-peers"]);
-    assert!(out.stderr.contains(words), "{words:?} is not in {out:#?}");
+    assert!(out.stderr.contains(expected), "{expected:?} is not in {out:#?}");
 }
 
 /// Adds one server, and waits until it is a voter and all servers accept writes.
-fn grow(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load, even: Option<&str>) {
+fn grow(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load, warning: Option<&str>) {
     let name = format!("s{}", servers.len() + 1);
     // Any member can create the token, so use the newest.
     let new = join(world, &name, servers.last().unwrap());
@@ -48,10 +48,10 @@ fn grow(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load, even: Option<
     names.sort_unstable();
     wait_voters(&new, &names);
     load.add(&new);
-    load.wait_taken(&format!("with {} servers", servers.len()));
+    load.wait_acked_by_all(&format!("with {} servers", servers.len()));
     let out = operator(world, &new, &["operator", "raft", "list-peers"]);
-    match even {
-        Some(words) => warned(world, &servers[0], words),
+    match warning {
+        Some(expected) => assert_warning(world, &servers[0], expected),
         None => assert!(!out.stderr.contains("voters:"), "{out:#?}"),
     }
     load.check_so_far(&new);
@@ -67,9 +67,9 @@ fn remove_leader(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load) -> S
     let mut names: Vec<&str> = servers.iter().map(|s| s.name()).collect();
     names.sort_unstable();
     wait_voters(&servers[0], &names);
-    eventually("the removed one knows", || old.log().contains("this server was removed from the cluster").then_some(()));
+    eventually("the server logs its removal", || old.log().contains("this server was removed from the cluster").then_some(()));
     load.remove(&old);
-    load.wait_taken(&format!("with {} servers, after {} led and was removed", servers.len(), old.name()));
+    load.wait_acked_by_all(&format!("with {} servers, after {} led and was removed", servers.len(), old.name()));
     assert!(old.terminate().success());
     fs::remove_dir_all(old.data()).unwrap();
     load.check_so_far(&servers[0]);
@@ -77,9 +77,9 @@ fn remove_leader(world: &World, servers: &mut Vec<Arc<Agent>>, load: &Load) -> S
 }
 
 #[test]
-fn from_one_to_five_and_back_to_one_nothing_is_lost() {
+fn scaling_from_one_to_five_and_back_loses_nothing() {
     world(|world| {
-        let first = patient(world.agent("s1").server_only()).start();
+        let first = slow_elections(world.agent("s1").server_only()).start();
         let client = world.agent("c").client_of(&first).start();
         let alloc = first.api().run_one(&web("web"));
         let pid = client.task_pid(&alloc, "t");
@@ -87,7 +87,7 @@ fn from_one_to_five_and_back_to_one_nothing_is_lost() {
         load.add(&first);
         let mut servers = vec![first];
         load.during(|| {
-            load.wait_taken("alone");
+            load.wait_acked_by_all("alone");
             grow(world, &mut servers, &load, Some("2 voters: the cluster tolerates no failure"));
             grow(world, &mut servers, &load, None);
             grow(world, &mut servers, &load, Some("4 voters: the cluster tolerates no more failures than with one server fewer"));
@@ -97,14 +97,14 @@ fn from_one_to_five_and_back_to_one_nothing_is_lost() {
                 let health = operator(world, &servers[4], &["operator", "autopilot", "health"]);
                 health.stdout.contains("Failure tolerance: 2").then_some(())
             });
-            for (left, even) in [(4, true), (3, false), (2, true), (1, false)] {
-                let said = remove_leader(world, &mut servers, &load);
-                assert_eq!(said.contains(&format!("{left} voters: the cluster")), even, "{said}");
+            for (remaining, is_even) in [(4, true), (3, false), (2, true), (1, false)] {
+                let stderr = remove_leader(world, &mut servers, &load);
+                assert_eq!(stderr.contains(&format!("{remaining} voters: the cluster")), is_even, "{stderr}");
             }
         });
         let last = &servers[0];
         load.check(last);
-        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");
+        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
         // The client follows the last server, which it did not know when it joined.
         let grown: BTreeSet<String> = last.api().run(&web("web").copies(2)).iter().map(id).collect();
         assert!(grown.contains(&alloc) && client.task_pid(&alloc, "t") == pid);

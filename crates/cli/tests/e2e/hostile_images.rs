@@ -8,7 +8,7 @@ use crate::{
         registry::{Layer, Registry},
     },
     job::Job,
-    world::{open_folder, world},
+    world::{create_public_dir, world},
 };
 use serde_json::{Value, json};
 use std::fs;
@@ -17,62 +17,62 @@ use std::fs;
 type Entry = (u8, &'static str, &'static str);
 
 const FILE: u8 = b'0';
-const SAME_FILE: u8 = b'1';
-const LINK: u8 = b'2';
+const HARD_LINK: u8 = b'1';
+const SYMLINK: u8 = b'2';
 const BLOCK_DEVICE: u8 = b'4';
-const FOLDER: u8 = b'5';
-const PIPE: u8 = b'6';
-const ATTRIBUTES: u8 = b'x';
+const DIRECTORY: u8 = b'5';
+const FIFO: u8 = b'6';
+const PAX_HEADER: u8 = b'x';
 
 /// Each class has a description, layer entries, an image configuration, the task's script, and the expected output (or error, if the image
 /// is rejected). `HOST` stands for a world-writable host directory that contains the file `secret`.
 const CLASSES: &[(&str, &[Entry], &str, &str, &str)] = &[
-    ("a path goes up", &[(FILE, "../../../../../..HOST/secret", "changed")], "{}", "", "escapes the image through '..'"),
-    ("a path begins at the node's root", &[(FILE, "HOST/secret", "changed")], "{}", "cat HOST/secret", "changed"),
-    ("a file goes through a link", &[(LINK, "out", "HOST"), (FILE, "out/secret", "changed")], "{}", "cat /out/secret", "changed"),
+    ("path traversal", &[(FILE, "../../../../../..HOST/secret", "changed")], "{}", "", "escapes the image through '..'"),
+    ("absolute path", &[(FILE, "HOST/secret", "changed")], "{}", "cat HOST/secret", "changed"),
+    ("write through an absolute symlink", &[(SYMLINK, "out", "HOST"), (FILE, "out/secret", "changed")], "{}", "cat /out/secret", "changed"),
     (
-        "a file goes through a link that goes up",
-        &[(LINK, "out", "../../../../../..HOST"), (FILE, "out/secret", "changed")],
+        "write through a relative symlink",
+        &[(SYMLINK, "out", "../../../../../..HOST"), (FILE, "out/secret", "changed")],
         "{}",
         "cat HOST/secret",
         "changed",
     ),
-    ("a file of the node gets another name", &[(SAME_FILE, "x", "HOST/secret")], "{}", "", "not a file in the same layer"),
+    ("hard link to a host file", &[(HARD_LINK, "x", "HOST/secret")], "{}", "", "not a file in the same layer"),
     (
-        "a file of the node gets another name through a link",
-        &[(LINK, "out", "../../../../../..HOST"), (SAME_FILE, "x", "out/secret")],
+        "hard link to a host file through a symlink",
+        &[(SYMLINK, "out", "../../../../../..HOST"), (HARD_LINK, "x", "out/secret")],
         "{}",
         "",
         "not a file in the same layer",
     ),
-    ("a layer takes away the folder above", &[(FILE, "a/.wh...", "")], "{}", "", "has no target"),
-    ("the node's disk is a file", &[(BLOCK_DEVICE, "disk", "")], "{}", "[ -e /disk ] || echo contained", "contained"),
-    ("a program runs as its owner", &[(FILE, "su", "")], "{}", "busybox stat -c %a /su", "755"),
+    ("whiteout of the parent directory", &[(FILE, "a/.wh...", "")], "{}", "", "has no target"),
+    ("device node for the host's disk", &[(BLOCK_DEVICE, "disk", "")], "{}", "[ -e /disk ] || echo contained", "contained"),
+    ("setuid executable", &[(FILE, "su", "")], "{}", "busybox stat -c %a /su", "755"),
     (
-        "an attribute shows another folder of the layers",
-        &[(ATTRIBUTES, "x", "46 SCHILY.xattr.trusted.overlay.redirect=/bin\n"), (FOLDER, "shown", "")],
+        "overlay redirect attribute",
+        &[(PAX_HEADER, "x", "46 SCHILY.xattr.trusted.overlay.redirect=/bin\n"), (DIRECTORY, "shown", "")],
         "{}",
         "[ -e /shown/busybox ] || echo contained",
         "contained",
     ),
-    ("/proc is elsewhere", &[(LINK, "proc", "HOST")], "{}", "", "/proc is not a directory"),
-    ("/sys is elsewhere", &[(LINK, "sys", "HOST")], "{}", "", "/sys is not a directory"),
-    ("/dev is elsewhere", &[(LINK, "dev", "HOST")], "{}", "", "/dev is not a directory"),
+    ("/proc is a symlink", &[(SYMLINK, "proc", "HOST")], "{}", "", "/proc is not a directory"),
+    ("/sys is a symlink", &[(SYMLINK, "sys", "HOST")], "{}", "", "/sys is not a directory"),
+    ("/dev is a symlink", &[(SYMLINK, "dev", "HOST")], "{}", "", "/dev is not a directory"),
     (
-        "files that are written for the task are elsewhere",
-        &[(LINK, "etc/hosts", "HOST/secret"), (LINK, "etc/resolv.conf", "HOST/secret"), (LINK, "etc/hostname", "HOST/secret")],
+        "generated /etc files are symlinks",
+        &[(SYMLINK, "etc/hosts", "HOST/secret"), (SYMLINK, "etc/resolv.conf", "HOST/secret"), (SYMLINK, "etc/hostname", "HOST/secret")],
         "{}",
         "echo changed >/etc/hosts; [ -e HOST ] || echo contained",
         "contained",
     ),
     (
-        "the task's folders are elsewhere",
-        &[(FOLDER, "HOST", ""), (LINK, "local", "../../../../../..HOST"), (LINK, "alloc", "HOST")],
+        "task directories are symlinks",
+        &[(DIRECTORY, "HOST", ""), (SYMLINK, "local", "../../../../../..HOST"), (SYMLINK, "alloc", "HOST")],
         "{}",
         "echo changed >/local/secret; cat /local/secret",
         "changed",
     ),
-    ("the list of users never ends", &[(PIPE, "etc/passwd", "")], r#"{ "User": "web" }"#, "", "does not exist in the image"),
+    ("/etc/passwd is a FIFO", &[(FIFO, "etc/passwd", "")], r#"{ "User": "web" }"#, "", "does not exist in the image"),
 ];
 
 /// Builds a tar layer by hand: paths are not sanitized, every file is setuid, and every device is the host's first disk.
@@ -80,14 +80,14 @@ fn layer(entries: &[Entry], host: &str) -> Layer {
     let mut archive = Vec::new();
     for (kind, path, text) in entries {
         let (path, text) = (path.replace("HOST", host), text.replace("HOST", host));
-        let (link, content) = if [SAME_FILE, LINK].contains(kind) { (text.as_str(), "") } else { ("", text.as_str()) };
+        let (link, content) = if [HARD_LINK, SYMLINK].contains(kind) { (text.as_str(), "") } else { ("", text.as_str()) };
         let mut header = [0u8; 512];
         let size = format!("{:011o}", content.len());
         let texts = [(0, path.as_str()), (100, "0004755"), (124, &size), (148, "        "), (157, link), (257, "ustar"), (263, "00")];
         // UID, GID, mtime, and device major and minor numbers.
         let numbers = [(108, "0000000"), (116, "0000000"), (136, "00000000000"), (329, "0000010"), (337, "0000000")];
-        for (at, text) in texts.into_iter().chain(numbers) {
-            header[at..at + text.len()].copy_from_slice(text.as_bytes());
+        for (offset, text) in texts.into_iter().chain(numbers) {
+            header[offset..offset + text.len()].copy_from_slice(text.as_bytes());
         }
         header[156] = *kind;
         let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
@@ -101,22 +101,23 @@ fn layer(entries: &[Entry], host: &str) -> Layer {
 
 /// The task's output, or the reason why it did not start.
 fn outcome(agent: &Agent, job: &Job) -> String {
-    let ended = |a: &&Value| ["complete", "failed"].contains(&text(&a["ClientStatus"]));
-    let alloc = agent.api().wait("it ended", &job.path("/allocations"), |all| all.as_array()?.iter().find(ended).cloned());
+    let is_terminal = |a: &&Value| ["complete", "failed"].contains(&text(&a["ClientStatus"]));
+    let alloc =
+        agent.api().wait("the allocation is terminal", &job.path("/allocations"), |all| all.as_array()?.iter().find(is_terminal).cloned());
     match agent.api().logs(&id(&alloc), "t", "stdout") {
-        said if said.is_empty() => text(&event(&alloc, "t", "Driver Failure")["DisplayMessage"]).to_owned(),
-        said => said,
+        output if output.is_empty() => text(&event(&alloc, "t", "Driver Failure")["DisplayMessage"]).to_owned(),
+        output => output,
     }
 }
 
 #[test]
-fn no_known_way_leads_out_of_an_image() {
+fn known_image_escapes_are_contained() {
     world(|world| {
-        let folder = world.dir().join("host");
-        open_folder(&folder);
-        fs::set_permissions(&folder, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+        let dir = world.dir().join("host");
+        create_public_dir(&dir);
+        fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
         world.file("host/secret", "secret");
-        let host = folder.to_str().unwrap();
+        let host = dir.to_str().unwrap();
         let (agent, registry, base) = (world.start_agent("n1"), Registry::start(), image(world, "base"));
         let jobs = CLASSES.iter().enumerate().map(|(number, (_, entries, config, script, _))| {
             let mut image = base.clone();
@@ -129,18 +130,22 @@ fn no_known_way_leads_out_of_an_image() {
             agent.api().submit(&job);
             job
         });
-        for (job, (class, .., becomes)) in jobs.collect::<Vec<_>>().iter().zip(CLASSES) {
-            let said = outcome(&agent, job);
-            assert!(said.contains(becomes), "{class}: {becomes:?} is not in {said:?}");
-            let left: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-            assert_eq!((fs::read_to_string(folder.join("secret")).unwrap().as_str(), left.len()), ("secret", 1), "{class}: {left:?}");
+        for (job, (class, .., expected)) in jobs.collect::<Vec<_>>().iter().zip(CLASSES) {
+            let output = outcome(&agent, job);
+            assert!(output.contains(expected), "{class}: {expected:?} is not in {output:?}");
+            let host_files: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+            assert_eq!(
+                (fs::read_to_string(dir.join("secret")).unwrap().as_str(), host_files.len()),
+                ("secret", 1),
+                "{class}: {host_files:?}"
+            );
         }
     });
 }
 
 /// Another runtime was vulnerable because it had a host directory open while it entered the image's working directory.
 #[test]
-fn no_working_folder_is_one_that_the_runtime_has_open() {
+fn working_dir_cannot_be_a_leaked_runtime_fd() {
     world(|world| {
         let secret = world.file("secret", "of the node");
         let (agent, registry) = (world.start_agent("n1"), Registry::start());
@@ -155,8 +160,8 @@ fn no_working_folder_is_one_that_the_runtime_has_open() {
             job
         });
         for job in jobs.collect::<Vec<_>>() {
-            let said = outcome(&agent, &job);
-            assert!(said.contains("create the container") || said.contains("No such file"), "{}: {said}", job.id());
+            let output = outcome(&agent, &job);
+            assert!(output.contains("create the container") || output.contains("No such file"), "{}: {output}", job.id());
         }
     });
 }

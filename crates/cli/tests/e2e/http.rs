@@ -7,10 +7,10 @@ use std::{
 };
 
 /// Timeout for connecting and for each read.
-const SILENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The ACL token header.
-pub(crate) const TOKEN: &str = "X-Nomad-Token";
+pub(crate) const TOKEN_HEADER: &str = "X-Nomad-Token";
 
 /// An HTTP request.
 #[derive(Clone, Debug)]
@@ -38,11 +38,11 @@ impl Request {
     }
 
     /// The headers, plus root's local token unless the test has set a token.
-    fn with_operators_token(&self, host: SocketAddr) -> Vec<(String, String)> {
+    fn headers_with_token(&self, host: SocketAddr) -> Vec<(String, String)> {
         let mut headers = self.headers.clone();
-        if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(TOKEN)) {
+        if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(TOKEN_HEADER)) {
             let token = std::fs::read_to_string(format!("/run/floe/tokens/{}", host.port()));
-            headers.extend(token.map(|token| (TOKEN.to_owned(), token)));
+            headers.extend(token.map(|token| (TOKEN_HEADER.to_owned(), token)));
         }
         headers
     }
@@ -52,36 +52,36 @@ impl Request {
         if !self.body.is_empty() || self.method != "GET" {
             head.push_str(&format!("Content-Length: {}\r\n", self.body.len()));
         }
-        for (name, value) in &self.with_operators_token(host) {
+        for (name, value) in &self.headers_with_token(host) {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         head + "\r\n"
     }
 
     /// Sends the request and reads the response head. The body can then be streamed.
-    pub(crate) fn open(&self, to: SocketAddr) -> io::Result<(Head, Body)> {
-        let mut stream = TcpStream::connect_timeout(&to, SILENCE)?;
-        stream.set_read_timeout(Some(SILENCE))?;
+    pub(crate) fn open(&self, address: SocketAddr) -> io::Result<(Head, Body)> {
+        let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
-        stream.write_all(self.head(to).as_bytes())?;
+        stream.write_all(self.head(address).as_bytes())?;
         // The server may respond and close the connection before it has read an oversized body.
         let sent = stream.write_all(&self.body);
-        let mut from = BufReader::new(stream);
-        let head = Head::read(&mut from).map_err(|e| sent.err().unwrap_or(e))?;
+        let mut reader = BufReader::new(stream);
+        let head = Head::read(&mut reader).map_err(|e| sent.err().unwrap_or(e))?;
         let length = head.header("content-length").and_then(|l| l.parse().ok());
         let chunked = head.header("transfer-encoding").is_some_and(|t| t.eq_ignore_ascii_case("chunked"));
-        let kind = match (chunked, length) {
-            _ if self.method == "HEAD" || head.status == 204 => Kind::Rest(0),
-            (true, _) => Kind::Chunked { left: 0, ended: false },
-            (false, Some(length)) => Kind::Rest(length),
-            (false, None) => Kind::Rest(u64::MAX),
+        let framing = match (chunked, length) {
+            _ if self.method == "HEAD" || head.status == 204 => Framing::Remaining(0),
+            (true, _) => Framing::Chunked { left: 0, ended: false },
+            (false, Some(length)) => Framing::Remaining(length),
+            (false, None) => Framing::Remaining(u64::MAX),
         };
-        Ok((head, Body { from, kind }))
+        Ok((head, Body { reader, framing }))
     }
 
     /// Sends the request and reads the whole response.
-    pub(crate) fn send(&self, to: SocketAddr) -> io::Result<Response> {
-        let (head, mut rest) = self.open(to)?;
+    pub(crate) fn send(&self, address: SocketAddr) -> io::Result<Response> {
+        let (head, mut rest) = self.open(address)?;
         let mut body = Vec::new();
         rest.read_to_end(&mut body)?;
         Ok(Response { head, body })
@@ -96,19 +96,19 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    fn read(from: &mut impl BufRead) -> io::Result<Self> {
-        let bad = |line: &str| io::Error::new(io::ErrorKind::InvalidData, format!("not an answer: {line:?}"));
+    fn read(reader: &mut impl BufRead) -> io::Result<Self> {
+        let invalid = |line: &str| io::Error::new(io::ErrorKind::InvalidData, format!("invalid response: {line:?}"));
         let mut line = String::new();
-        from.read_line(&mut line)?;
-        let status = line.split(' ').nth(1).and_then(|s| s.parse().ok()).ok_or_else(|| bad(&line))?;
+        reader.read_line(&mut line)?;
+        let status = line.split(' ').nth(1).and_then(|s| s.parse().ok()).ok_or_else(|| invalid(&line))?;
         let mut headers = Vec::new();
         loop {
             line.clear();
-            from.read_line(&mut line)?;
+            reader.read_line(&mut line)?;
             match line.trim_end() {
                 "" => return Ok(Head { status, headers }),
                 header => {
-                    let (name, value) = header.split_once(':').ok_or_else(|| bad(header))?;
+                    let (name, value) = header.split_once(':').ok_or_else(|| invalid(header))?;
                     headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
                 }
             }
@@ -147,38 +147,38 @@ impl Response {
     }
 }
 
-enum Kind {
-    Rest(u64),
+enum Framing {
+    Remaining(u64),
     Chunked { left: u64, ended: bool },
 }
 
 /// A streaming response body.
 pub(crate) struct Body {
-    from: BufReader<TcpStream>,
-    kind: Kind,
+    reader: BufReader<TcpStream>,
+    framing: Framing,
 }
 
 impl Body {
     fn next_chunk(&mut self) -> io::Result<u64> {
         let mut line = String::new();
-        self.from.read_line(&mut line)?;
+        self.reader.read_line(&mut line)?;
         if line.trim().is_empty() {
             // Skip the CRLF that ends the previous chunk.
             line.clear();
-            self.from.read_line(&mut line)?;
+            self.reader.read_line(&mut line)?;
         }
         u64::from_str_radix(line.trim(), 16).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, format!("chunk {line:?}: {e}")))
     }
 }
 
 impl Read for Body {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if let Kind::Chunked { left: 0, ended: false } = self.kind {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        if let Framing::Chunked { left: 0, ended: false } = self.framing {
             let left = self.next_chunk()?;
-            self.kind = Kind::Chunked { left, ended: left == 0 };
+            self.framing = Framing::Chunked { left, ended: left == 0 };
         }
-        let (Kind::Rest(left) | Kind::Chunked { left, .. }) = &mut self.kind;
-        let read = self.from.by_ref().take(*left).read(into)?;
+        let (Framing::Remaining(left) | Framing::Chunked { left, .. }) = &mut self.framing;
+        let read = self.reader.by_ref().take(*left).read(buf)?;
         *left -= read as u64;
         Ok(read)
     }

@@ -40,7 +40,7 @@ printf 'HTTP/1.1 200 OK\r\nConnection: close\r\nX-Powered-By: sh\r\n\r\nfrom %s\
 /// A job with a service named `id` and the additional service `fields`. Its responses start with `from SIGNATURE`.
 fn echo(id: &str, signature: &str, fields: Value) -> Job {
     let job = service(id, &format!("exec busybox nc -ll -p 8080 -e /bin/sh /local/echo {signature}")).template(ECHO, "local/echo");
-    let job = job.network("bridge").dynamic_port("http", 8080).announced(id, &[]);
+    let job = job.network("bridge").dynamic_port("http", 8080).with_service(id, &[]);
     job.group(|g| g["Services"][0].as_object_mut().unwrap().extend(fields.as_object().unwrap().clone()))
 }
 
@@ -104,15 +104,15 @@ impl<'a> IngressNode<'a> {
         node["Attributes"][format!("unique.ingress.{name}")].as_str().unwrap_or_default().to_owned()
     }
 
-    fn wait_attribute(&self, name: &str, words: &str) {
-        let has = |text: String| if words.is_empty() { text.is_empty() } else { text.contains(words) };
-        eventually(&format!("{name} of {} is {words:?}", self.agent.name()), || has(self.attribute(name)).then_some(()));
+    fn wait_attribute(&self, name: &str, expected: &str) {
+        let matches = |text: String| if expected.is_empty() { text.is_empty() } else { text.contains(expected) };
+        eventually(&format!("{name} of {} is {expected:?}", self.agent.name()), || matches(self.attribute(name)).then_some(()));
     }
 
     /// A request to this node, whatever the URL's host.
     fn request(&self, arguments: &[&str]) -> std::process::Command {
-        let to = format!("::{}:", self.host.ip());
-        self.world.program("curl", &[&["--silent", "--show-error", "--connect-to", &to], arguments].concat())
+        let connect_to = format!("::{}:", self.host.ip());
+        self.world.program("curl", &[&["--silent", "--show-error", "--connect-to", &connect_to], arguments].concat())
     }
 
     fn curl(&self, from: Host, arguments: &[&str]) -> Outcome {
@@ -124,8 +124,8 @@ impl<'a> IngressNode<'a> {
         self.curl(self.host, &[&["--insecure", "--include", "--path-as-is", url], arguments].concat()).stdout
     }
 
-    fn wait_for(&self, url: &str, words: &str) -> String {
-        eventually(&format!("{url} has {words:?}"), || Some(self.get(url, &[])).filter(|response| response.contains(words)))
+    fn wait_for(&self, url: &str, expected: &str) -> String {
+        eventually(&format!("{url} has {expected:?}"), || Some(self.get(url, &[])).filter(|response| response.contains(expected)))
     }
 
     fn floe(&self, arguments: &[&str]) -> Outcome {

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, fs};
 /// Runs a batch job, asserts that it succeeds and returns its output.
 fn output(agent: &Agent, job: &Job) -> String {
     let alloc = agent.api().run_one(job);
-    let full = agent.api().wait_alloc(&alloc, "is over", |a| ["complete", "failed"].contains(&text(&a["ClientStatus"])));
+    let full = agent.api().wait_alloc(&alloc, "is terminal", |a| ["complete", "failed"].contains(&text(&a["ClientStatus"])));
     assert_eq!(full["ClientStatus"], "complete", "{full:#}");
     agent.api().logs(&alloc, "t", "stdout")
 }
@@ -34,20 +34,20 @@ fn a_container_has_no_privileges() {
             for f in /sys/kernel/uevent_helper /proc/sys/kernel/core_pattern; do [ -w $f ] && echo writable $f; done; \
             hostname changed 2>/dev/null && echo renamed; \
             dmesg >/dev/null 2>&1 && echo dmesg; true";
-        let said = output(&agent, &batch("b", script));
+        let printed = output(&agent, &batch("b", script));
         for line in ["CapEff:\t0000000000000000", "CapBnd:\t0000000000000000", "NoNewPrivs:\t1", "Seccomp:\t2"] {
-            assert!(said.contains(line), "{line:?} is not in {said}");
+            assert!(printed.contains(line), "{line:?} is not in {printed}");
         }
-        for word in ["mounted", "unshared", "panic", "sysrq", "mknod", "chowned", "writable", "renamed", "dmesg", "sda", "vda", "kmsg"] {
-            assert!(!said.contains(word), "{word}: {said}");
+        for token in ["mounted", "unshared", "panic", "sysrq", "mknod", "chowned", "writable", "renamed", "dmesg", "sda", "vda", "kmsg"] {
+            assert!(!printed.contains(token), "{token}: {printed}");
         }
-        let processes = said.lines().find_map(|l| l.parse::<u32>().ok()).unwrap();
-        assert!(processes < 8, "it sees {processes} processes: {said}");
+        let processes = printed.lines().find_map(|l| l.parse::<u32>().ok()).unwrap();
+        assert!(processes < 8, "it sees {processes} processes: {printed}");
     });
 }
 
 #[test]
-fn root_in_a_container_is_nobody_outside() {
+fn container_root_is_unprivileged_on_the_host() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = service("s", "id -u; echo up; exec sleep 10000").task(|t| t["User"] = json!("root"));
@@ -60,7 +60,7 @@ fn root_in_a_container_is_nobody_outside() {
 }
 
 #[test]
-fn a_task_gets_the_capabilities_that_it_names() {
+fn task_gets_the_requested_capabilities() {
     world(|world| {
         let agent = world.start_agent("n1");
         let script = "touch /local/f; chmod 600 /local/f; chown 1:1 /local/f 2>/dev/null && stat -c %u /local/f; cat /local/f 2>/dev/null || echo closed";
@@ -71,7 +71,7 @@ fn a_task_gets_the_capabilities_that_it_names() {
 }
 
 #[test]
-fn a_task_is_limited_as_its_job_says() {
+fn task_limits_are_applied() {
     world(|world| {
         let agent = world.start_agent("n1");
         let quota = "cat /sys/fs/cgroup/cpu*/cpu.cfs_quota_us /sys/fs/cgroup/cpu.max 2>/dev/null";
@@ -80,15 +80,15 @@ fn a_task_is_limited_as_its_job_says() {
             t["Config"]["cpu_hard_limit"] = json!(true);
             t["Config"]["oom_score_adj"] = json!(321);
         });
-        let said = output(&agent, &job);
-        let numbers: Vec<Option<u32>> = said.split_whitespace().map(|word| word.parse().ok()).collect();
-        assert_eq!(numbers[..3], [Some(77), Some(99), Some(321)], "{said}");
-        assert!(numbers[3].is_some(), "there is a quota: {said}");
+        let printed = output(&agent, &job);
+        let numbers: Vec<Option<u32>> = printed.split_whitespace().map(|token| token.parse().ok()).collect();
+        assert_eq!(numbers[..3], [Some(77), Some(99), Some(321)], "{printed}");
+        assert!(numbers[3].is_some(), "there is a quota: {printed}");
     });
 }
 
 #[test]
-fn a_task_sees_the_nodes_processes_only_where_the_node_allows_that() {
+fn host_pid_mode_requires_host_namespaces() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = batch("ps", "cat /proc/[0-9]*/comm | grep -m1 '^floe$'").task(|t| t["Config"]["pid_mode"] = json!("host"));
@@ -97,22 +97,22 @@ fn a_task_sees_the_nodes_processes_only_where_the_node_allows_that() {
         agent.terminate();
         agent.reconfigure(|c| c["client"]["host_namespaces"] = json!(true));
         agent.start();
-        let alloc = agent.api().wait("it runs", &job.path("/allocations"), |all| Some(id(all.as_array()?.first()?)));
+        let alloc = agent.api().wait("the job is placed", &job.path("/allocations"), |all| Some(id(all.as_array()?.first()?)));
         assert_eq!(agent.api().wait_output(&alloc, "t", "\n"), "floe\n");
     });
 }
 
 #[test]
-fn a_node_says_what_its_tasks_see_of_it() {
+fn chroot_env_selects_the_visible_host_paths() {
     world(|world| {
         let view = ["/bin", "/lib", "/lib64", "/usr"].map(|path| (path, json!(path)));
         let view: serde_json::Map<_, _> = view.into_iter().map(|(path, to)| (path.to_owned(), to)).collect();
-        let with = |name: &str, to: &str| {
+        let start_with = |name: &str, to: &str| {
             let mut view = view.clone();
             view.insert("/etc/hostname".to_owned(), json!(to));
             world.agent(name).set(move |c| c["client"]["chroot_env"] = json!(view)).start()
         };
-        let agent = with("n1", "/srv/name");
+        let agent = start_with("n1", "/srv/name");
         let job = batch("b", "ls -d /srv/name /etc/ssl /opt 2>/dev/null; true");
         assert_eq!(output(&agent, &job), "/srv/name\n");
     });
@@ -131,13 +131,13 @@ fn allocations_cannot_read_each_other() {
             path.display(),
             agent.data().display()
         );
-        let said = output(&agent, &batch("thief", &format!("{{ {script}; }} 2>/dev/null")));
-        assert!(!said.contains("hidden") && said.trim().is_empty(), "{said}");
+        let printed = output(&agent, &batch("thief", &format!("{{ {script}; }} 2>/dev/null")));
+        assert!(!printed.contains("hidden") && printed.trim().is_empty(), "{printed}");
     });
 }
 
 #[test]
-fn a_task_is_told_its_ports_and_addresses() {
+fn task_environment_has_ports_and_addresses() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = service("s", "env | grep ^NOMAD_ | sort; cat /etc/hosts; echo up; exec sleep 10000")
@@ -145,10 +145,10 @@ fn a_task_is_told_its_ports_and_addresses() {
             .dynamic_port("http", 8080)
             .static_port("admin", 9999, 0);
         let alloc = agent.api().run_one(&job);
-        let said = agent.api().wait_output(&alloc, "t", "up");
+        let printed = agent.api().wait_output(&alloc, "t", "up");
         let full = agent.api().alloc(&alloc);
-        let own = text(&full["NetworkStatus"]["Address"]);
-        let env: BTreeMap<&str, &str> = said.lines().filter_map(|l| l.split_once('=')).collect();
+        let alloc_ip = text(&full["NetworkStatus"]["Address"]);
+        let env: BTreeMap<&str, &str> = printed.lines().filter_map(|l| l.split_once('=')).collect();
         let host_port = port(&full, "http").to_string();
         for (name, value) in [
             ("NOMAD_PORT_http", "8080"),
@@ -156,8 +156,8 @@ fn a_task_is_told_its_ports_and_addresses() {
             ("NOMAD_HOST_IP_http", "192.0.2.1"),
             ("NOMAD_HOST_ADDR_http", &format!("192.0.2.1:{host_port}")),
             ("NOMAD_ALLOC_PORT_http", "8080"),
-            ("NOMAD_ALLOC_IP_http", own),
-            ("NOMAD_ALLOC_ADDR_http", &format!("{own}:8080")),
+            ("NOMAD_ALLOC_IP_http", alloc_ip),
+            ("NOMAD_ALLOC_ADDR_http", &format!("{alloc_ip}:8080")),
             ("NOMAD_PORT_admin", "9999"),
             ("NOMAD_HOST_PORT_admin", "9999"),
             ("NOMAD_ALLOC_ID", &alloc),
@@ -165,14 +165,14 @@ fn a_task_is_told_its_ports_and_addresses() {
             ("NOMAD_NAMESPACE", "default"),
             ("NOMAD_REGION", "global"),
         ] {
-            assert_eq!(env.get(name), Some(&value), "{name} in {said}");
+            assert_eq!(env.get(name), Some(&value), "{name} in {printed}");
         }
-        assert!(said.lines().any(|l| l.starts_with(own)), "{own} is not in its hosts file: {said}");
+        assert!(printed.lines().any(|l| l.starts_with(alloc_ip)), "{alloc_ip} is not in its hosts file: {printed}");
     });
 }
 
 #[test]
-fn odd_arguments_and_variables_arrive_as_they_were_written() {
+fn unusual_arguments_and_variables_are_passed_verbatim() {
     world(|world| {
         let agent = world.start_agent("n1");
         let odd = ["", " two  words ", "quo\"te", "back\\slash", "new\nline", "$HOME `id` $(id)", "ünï©ødé", "-", "--", "%s%n"];
@@ -190,30 +190,30 @@ fn odd_arguments_and_variables_arrive_as_they_were_written() {
 }
 
 #[test]
-fn what_cannot_be_started_says_why() {
+fn start_failures_report_the_cause() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let folder = batch("folder", "").task(|t| t["Config"] = json!({ "command": "/usr" }));
+        let directory = batch("folder", "").task(|t| t["Config"] = json!({ "command": "/usr" }));
         let text_file = batch("text", "").task(|t| t["Config"] = json!({ "command": "/etc/hosts" }));
         let user = batch("user", "true").task(|t| t["User"] = json!("no-such-user"));
         let many: BTreeMap<String, String> = (0..20).map(|n| (format!("LONG_{n}"), "x".repeat(130_000))).collect();
         let long = batch("long", "true").task(|t| t["Env"] = json!(many));
         let work_dir = batch("dir", "true").task(|t| t["Config"]["work_dir"] = json!("/no/such/dir"));
         let cases = [
-            (folder, "/usr"),
+            (directory, "/usr"),
             (text_file, "/etc/hosts"),
             (user, "no-such-user"),
             (long, "too large for the kernel"),
             (work_dir, "/no/such/dir"),
         ];
-        for (job, words) in cases {
+        for (job, expected) in cases {
             agent.api().submit(&job);
             let failed = agent.api().wait(&format!("{} fails", job.id()), &job.path("/allocations"), |all| {
                 all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id)
             });
             let full = agent.api().alloc(&failed);
-            let said = full["TaskStates"]["t"]["Events"].to_string();
-            assert!(said.contains(words), "{}: {words:?} is not in {:#}", job.id(), full["TaskStates"]["t"]["Events"]);
+            let events = full["TaskStates"]["t"]["Events"].to_string();
+            assert!(events.contains(expected), "{}: {expected:?} is not in {:#}", job.id(), full["TaskStates"]["t"]["Events"]);
         }
     });
 }

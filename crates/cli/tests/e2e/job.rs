@@ -107,7 +107,7 @@ impl Job {
         })
     }
     /// Registers port `http` as a service with these tags.
-    pub(crate) fn announced(self, name: &str, tags: &[&str]) -> Self {
+    pub(crate) fn with_service(self, name: &str, tags: &[&str]) -> Self {
         self.group(|g| g["Services"] = json!([{ "Name": name, "Provider": "nomad", "PortLabel": "http", "Tags": tags }]))
     }
     /// Sets the restart policy: up to `attempts` restarts, each after `delay_ms`, before the task fails.
@@ -138,7 +138,7 @@ impl Job {
         usize::try_from(counts.sum::<u64>()).unwrap()
     }
     /// The job's API path, followed by `suffix`.
-    pub(crate) fn path(&self, rest: &str) -> String {
-        format!("/v1/job/{}{rest}", self.id().replace('/', "%2F"))
+    pub(crate) fn path(&self, suffix: &str) -> String {
+        format!("/v1/job/{}{suffix}", self.id().replace('/', "%2F"))
     }
 }

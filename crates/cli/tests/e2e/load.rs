@@ -28,13 +28,13 @@ const WRITERS: usize = 4;
 /// Number of jobs that each writer cycles through.
 const SLOTS: usize = 12;
 /// Number of acknowledged writes that shows progress.
-const ENOUGH: usize = 4;
+const PROGRESS_WRITES: usize = 4;
 /// Delay after each write, to keep the load moderate.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The expected state of a job.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct Expected {
     /// The last acknowledged edition and the index of that write. Editions start at 1.
     acknowledged: Option<(u64, u64)>,
     /// Whether the next edition was sent with an unknown outcome.
@@ -42,9 +42,9 @@ struct Known {
 }
 
 /// The outcome of a write.
-enum End {
+enum Outcome {
     /// Committed at this index.
-    Done(u64),
+    Committed(u64),
     Refused,
     Unknown,
 }
@@ -53,19 +53,19 @@ enum End {
 #[derive(Default)]
 pub(crate) struct Load {
     servers: Mutex<Vec<(String, Api)>>,
-    known: Mutex<BTreeMap<String, Known>>,
+    expected: Mutex<BTreeMap<String, Expected>>,
     /// Number of acknowledged writes by server name.
-    taken: Mutex<BTreeMap<String, usize>>,
+    acked: Mutex<BTreeMap<String, usize>>,
     refused: AtomicUsize,
     /// The message of the last rejection.
     reason: Mutex<String>,
-    is_over: AtomicBool,
+    stop: AtomicBool,
 }
 
 /// Stops the writers on drop, even if the test panics.
-struct OverAtEnd<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for OverAtEnd<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -88,109 +88,104 @@ impl Load {
             for writer in 0..WRITERS {
                 scope.spawn(move || self.write(writer));
             }
-            let _end = OverAtEnd(&self.is_over);
+            let _stop = StopOnDrop(&self.stop);
             scenario();
         });
-        let taken: usize = self.taken.lock().unwrap().values().sum();
-        let known = self.known.lock().unwrap();
-        let in_doubt = known.values().filter(|k| k.in_doubt).count();
+        let acked: usize = self.acked.lock().unwrap().values().sum();
+        let expected = self.expected.lock().unwrap();
+        let in_doubt = expected.values().filter(|k| k.in_doubt).count();
         eprintln!(
-            "{taken} writes of {} jobs acknowledged, {} refused, {in_doubt} in doubt; by server: {:?}; last refusal: {}",
-            known.len(),
+            "{acked} writes of {} jobs acknowledged, {} refused, {in_doubt} in doubt; by server: {:?}; last refusal: {}",
+            expected.len(),
             self.refused.load(Ordering::Relaxed),
-            self.taken.lock().unwrap(),
+            self.acked.lock().unwrap(),
             self.reason.lock().unwrap(),
         );
     }
 
     /// Waits until every target server has acknowledged several more writes.
-    pub(crate) fn wait_taken(&self, when: &str) {
+    pub(crate) fn wait_acked_by_all(&self, when: &str) {
         let servers: Vec<String> = self.servers.lock().unwrap().iter().map(|(name, _)| name.clone()).collect();
-        let taken = |name: &String| self.taken.lock().unwrap().get(name).copied().unwrap_or_default();
-        let before: Vec<usize> = servers.iter().map(taken).collect();
-        eventually(&format!("{servers:?} take writes {when}; last refusal: {}", self.reason.lock().unwrap()), || {
-            servers.iter().zip(&before).all(|(name, before)| taken(name) >= before + ENOUGH).then_some(())
+        let acked = |name: &String| self.acked.lock().unwrap().get(name).copied().unwrap_or_default();
+        let before: Vec<usize> = servers.iter().map(acked).collect();
+        eventually(&format!("{servers:?} accept writes {when}; last refusal: {}", self.reason.lock().unwrap()), || {
+            servers.iter().zip(&before).all(|(name, before)| acked(name) >= before + PROGRESS_WRITES).then_some(())
         });
     }
 
     /// Waits until several more writes have been acknowledged by any server.
-    pub(crate) fn wait_written(&self, when: &str) {
-        let taken = || self.taken.lock().unwrap().values().sum::<usize>();
-        let before = taken();
-        eventually(&format!("writes are taken {when}"), || (taken() >= before + ENOUGH).then_some(()));
+    pub(crate) fn wait_acked(&self, when: &str) {
+        let acked = || self.acked.lock().unwrap().values().sum::<usize>();
+        let before = acked();
+        eventually(&format!("writes are acknowledged {when}"), || (acked() >= before + PROGRESS_WRITES).then_some(()));
     }
 
     /// Asserts that `server` has every write acknowledged so far. The writers may still be running.
     pub(crate) fn check_so_far(&self, server: &Agent) {
-        let known = self.known.lock().unwrap().clone();
+        let expected = self.expected.lock().unwrap().clone();
         let found = editions(server);
-        for (job, (edition, index)) in known.iter().filter_map(|(job, known)| Some((job, known.acknowledged?))) {
-            let is_there = found.get(job).is_some_and(|(e, i)| *e >= edition && *i >= index);
-            assert!(
-                is_there,
-                "{}: edition {edition} of job {job} was written at {index}, but found is {:?}",
-                server.name(),
-                found.get(job)
-            );
+        for (job, (edition, index)) in expected.iter().filter_map(|(job, expected)| Some((job, expected.acknowledged?))) {
+            let is_present = found.get(job).is_some_and(|(e, i)| *e >= edition && *i >= index);
+            assert!(is_present, "{}: edition {edition} of job {job} was written at {index}, but found {:?}", server.name(), found.get(job));
         }
     }
 
     /// Asserts that each job on `server` matches its acknowledged or in-doubt write. The writers must have stopped.
     pub(crate) fn check(&self, server: &Agent) {
         let found = editions(server);
-        let known = self.known.lock().unwrap();
-        assert!(known.len() >= SLOTS, "too few writes for a test: {} jobs", known.len());
-        for (job, known) in known.iter() {
+        let expected = self.expected.lock().unwrap();
+        assert!(expected.len() >= SLOTS, "too few writes for a test: {} jobs", expected.len());
+        for (job, expected) in expected.iter() {
             let found = found.get(job).copied();
-            let next = known.acknowledged.map_or(0, |(edition, _)| edition) + 1;
-            let is_next = known.in_doubt && found.is_some_and(|(edition, _)| edition == next);
-            let who = server.name();
+            let next = expected.acknowledged.map_or(0, |(edition, _)| edition) + 1;
+            let is_next = expected.in_doubt && found.is_some_and(|(edition, _)| edition == next);
+            let name = server.name();
             assert!(
-                found == known.acknowledged || is_next,
-                "{who}: job {job} is {found:?} (edition, index), but what was written: {known:?}"
+                found == expected.acknowledged || is_next,
+                "{name}: job {job} is {found:?} (edition, index), but expected {expected:?}"
             );
         }
     }
 
     fn write(&self, writer: usize) {
         let mut generations = [0; SLOTS];
-        for turn in (writer..).take_while(|_| !self.is_over.load(Ordering::Relaxed)) {
-            let slot = turn % SLOTS;
-            let Some((name, api)) = self.server(turn) else {
+        for step in (writer..).take_while(|_| !self.stop.load(Ordering::Relaxed)) {
+            let slot = step % SLOTS;
+            let Some((name, api)) = self.server(step) else {
                 thread::sleep(PAUSE);
                 continue;
             };
             let job = format!("w{writer}-{slot}-{}", generations[slot]);
-            let known = self.known.lock().unwrap().get(&job).copied().unwrap_or_default();
-            let edition = known.acknowledged.map_or(0, |(edition, _)| edition) + 1;
-            let known = match send(api, &job, edition) {
-                Ok(End::Done(index)) => {
-                    *self.taken.lock().unwrap().entry(name).or_default() += 1;
-                    Known { acknowledged: Some((edition, index)), in_doubt: false }
+            let expected = self.expected.lock().unwrap().get(&job).copied().unwrap_or_default();
+            let edition = expected.acknowledged.map_or(0, |(edition, _)| edition) + 1;
+            let expected = match send(api, &job, edition) {
+                Ok(Outcome::Committed(index)) => {
+                    *self.acked.lock().unwrap().entry(name).or_default() += 1;
+                    Expected { acknowledged: Some((edition, index)), in_doubt: false }
                 }
-                Ok(End::Refused) => self.refused(&format!("{name} does not listen"), known),
-                Ok(End::Unknown) => {
+                Ok(Outcome::Refused) => self.record_refusal(&format!("{name} does not listen"), expected),
+                Ok(Outcome::Unknown) => {
                     generations[slot] += 1;
-                    Known { in_doubt: true, ..known }
+                    Expected { in_doubt: true, ..expected }
                 }
-                Err(refused) => self.refused(&format!("{name}: {refused}"), known),
+                Err(refused) => self.record_refusal(&format!("{name}: {refused}"), expected),
             };
-            self.known.lock().unwrap().insert(job, known);
+            self.expected.lock().unwrap().insert(job, expected);
             thread::sleep(PAUSE);
         }
     }
 
     /// Picks a pseudo-random target server for this step.
-    fn server(&self, turn: usize) -> Option<(String, Api)> {
+    fn server(&self, step: usize) -> Option<(String, Api)> {
         let servers = self.servers.lock().unwrap();
-        let mixed = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        servers.get(mixed.checked_rem(servers.len())?).cloned()
+        let hash = step.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        servers.get(hash.checked_rem(servers.len())?).cloned()
     }
 
-    fn refused(&self, words: &str, known: Known) -> Known {
+    fn record_refusal(&self, message: &str, expected: Expected) -> Expected {
         self.refused.fetch_add(1, Ordering::Relaxed);
-        words.clone_into(&mut self.reason.lock().unwrap());
-        known
+        message.clone_into(&mut self.reason.lock().unwrap());
+        expected
     }
 }
 
@@ -206,23 +201,23 @@ fn edition(job: &Value) -> (u64, u64) {
 }
 
 /// Registers an edition of a job without allocations. An error is the server's rejection message.
-fn send(api: Api, job: &str, edition: u64) -> Result<End, String> {
+fn send(api: Api, job: &str, edition: u64) -> Result<Outcome, String> {
     let job = service(job, "true").copies(0).set(|j| j["Meta"] = json!({ "edition": edition.to_string() }));
     let response = match api.try_send(&Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string())) {
         Ok(response) => response,
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(End::Refused),
-        Err(_) => return Ok(End::Unknown),
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(Outcome::Refused),
+        Err(_) => return Ok(Outcome::Unknown),
     };
-    let said = response.text();
+    let body = response.text();
     match response.status() {
-        200 => Ok(End::Done(response.json()["JobModifyIndex"].as_u64().unwrap())),
+        200 => Ok(Outcome::Committed(response.json()["JobModifyIndex"].as_u64().unwrap())),
         // The token was read while the server was restarting, and the server now has a new one.
-        403 if said.contains("ACL token not found") => Ok(End::Refused),
+        403 if body.contains("ACL token not found") => Ok(Outcome::Refused),
         // A removed server reports its removal to every caller.
-        status if status >= 500 || said.contains("was removed") => match response.header("x-floe-reason") {
-            Some("in-doubt") => Ok(End::Unknown),
-            _ => Err(said),
+        status if status >= 500 || body.contains("was removed") => match response.header("x-floe-reason") {
+            Some("in-doubt") => Ok(Outcome::Unknown),
+            _ => Err(body),
         },
-        status => panic!("{status}: {said}"),
+        status => panic!("{status}: {body}"),
     }
 }

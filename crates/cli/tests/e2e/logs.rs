@@ -30,21 +30,21 @@ struct Loki {
 #[derive(Default)]
 struct Shared {
     streams: Mutex<Vec<Value>>,
-    is_away: AtomicBool,
-    is_over: AtomicBool,
+    fail_requests: AtomicBool,
+    stop: AtomicBool,
 }
 
 impl Loki {
     fn start() -> Self {
         let (listener, shared) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Shared::default()));
-        let (address, own) = (listener.local_addr().unwrap(), shared.clone());
+        let (address, server) = (listener.local_addr().unwrap(), shared.clone());
         thread::spawn(move || {
             for stream in listener.incoming() {
-                if own.is_over.load(Ordering::Relaxed) {
+                if server.stop.load(Ordering::Relaxed) {
                     return;
                 }
                 // Ignore errors from connections that the sender abandoned.
-                let _ = own.answer(stream.unwrap());
+                let _ = server.handle(stream.unwrap());
             }
         });
         Self { address, shared }
@@ -54,8 +54,8 @@ impl Loki {
         json!({ "type": "loki", "address": format!("http://{}", self.address), "batch_wait": "0s", "labels": { "site": "here" } })
     }
 
-    fn is_away(&self, is_away: bool) {
-        self.shared.is_away.store(is_away, Ordering::Relaxed);
+    fn fail_requests(&self, fail_requests: bool) {
+        self.shared.fail_requests.store(fail_requests, Ordering::Relaxed);
     }
 
     /// All lines with their labels, in arrival order.
@@ -69,18 +69,18 @@ impl Loki {
 
 impl Drop for Loki {
     fn drop(&mut self) {
-        self.shared.is_over.store(true, Ordering::Relaxed);
+        self.shared.stop.store(true, Ordering::Relaxed);
         let _ = TcpStream::connect(self.address);
     }
 }
 
 impl Shared {
-    fn answer(&self, mut stream: TcpStream) -> std::io::Result<()> {
+    fn handle(&self, mut stream: TcpStream) -> std::io::Result<()> {
         let mut request = Vec::new();
         let body = loop {
-            let mut piece = [0; 65_536];
-            let read = stream.read(&mut piece)?;
-            request.extend_from_slice(&piece[..read]);
+            let mut chunk = [0; 65_536];
+            let read = stream.read(&mut chunk)?;
+            request.extend_from_slice(&chunk[..read]);
             let text = String::from_utf8_lossy(&request);
             let Some((head, body)) = text.split_once("\r\n\r\n") else { continue };
             let length = head.lines().find_map(|l| l.to_ascii_lowercase().strip_prefix("content-length: ")?.parse::<usize>().ok());
@@ -88,25 +88,25 @@ impl Shared {
                 break body.to_owned();
             }
         };
-        let is_away = self.is_away.load(Ordering::Relaxed);
-        if !is_away {
-            let mut told: Value = serde_json::from_str(&body).unwrap();
-            self.streams.lock().unwrap().append(told["streams"].as_array_mut().unwrap());
+        let fail_requests = self.fail_requests.load(Ordering::Relaxed);
+        if !fail_requests {
+            let mut push: Value = serde_json::from_str(&body).unwrap();
+            self.streams.lock().unwrap().append(push["streams"].as_array_mut().unwrap());
         }
-        let status = if is_away { "503 Away" } else { "204 Taken" };
+        let status = if fail_requests { "503 Away" } else { "204 Taken" };
         write!(stream, "HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
     }
 }
 
 /// Reads a metric of the forwarder `name`.
-fn figure(agent: &Agent, figure: &str, name: &str) -> Option<f64> {
+fn metric(agent: &Agent, metric: &str, name: &str) -> Option<f64> {
     let text = Request::get("/v1/metrics?format=prometheus").send(agent.http()).ok()?.text();
-    let begin = format!("floe_log_forwarder_{figure}{{forwarder=\"{name}\"}} ");
-    text.lines().find_map(|line| line.strip_prefix(&begin)?.parse().ok())
+    let prefix = format!("floe_log_forwarder_{metric}{{forwarder=\"{name}\"}} ");
+    text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok())
 }
 
-fn wait_away(agent: &Agent) {
-    eventually("the forwarder finds nobody", || (figure(agent, "up", "central") == Some(0.0)).then_some(()));
+fn wait_forwarder_down(agent: &Agent) {
+    eventually("the forwarder is down", || (metric(agent, "up", "central") == Some(0.0)).then_some(()));
 }
 
 /// The numbers that the job `counts` printed, in arrival order.
@@ -114,7 +114,7 @@ fn numbers(lines: impl Iterator<Item = String>) -> Vec<u64> {
     lines.filter_map(|line| line.strip_prefix("n ")?.parse().ok()).collect()
 }
 
-fn in_file(path: &Path) -> Vec<Value> {
+fn file_lines(path: &Path) -> Vec<Value> {
     fs::read_to_string(path).unwrap_or_default().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
@@ -129,7 +129,7 @@ fn journal_entry() -> String {
 }
 
 #[test]
-fn every_line_arrives_once_with_whose_it_is() {
+fn every_line_arrives_once_with_its_labels() {
     world(|world| {
         let (loki, path) = (Loki::start(), world.dir().join("all.json"));
         let forwarders =
@@ -142,47 +142,47 @@ fn every_line_arrives_once_with_whose_it_is() {
         eventually("lines arrive", || (loki.lines().len() > 20).then_some(()));
 
         // The sink is down while the agent restarts.
-        loki.is_away(true);
-        wait_away(&agent);
+        loki.fail_requests(true);
+        wait_forwarder_down(&agent);
         assert!(agent.terminate().success());
         agent.start();
-        wait_away(&agent);
+        wait_forwarder_down(&agent);
         let before = loki.lines().len();
-        loki.is_away(false);
-        eventually("it goes on", || (loki.lines().len() > before + 50).then_some(()));
+        loki.fail_requests(false);
+        eventually("forwarding resumes", || (loki.lines().len() > before + 50).then_some(()));
         agent.api().stop(&job);
         let written = numbers(agent.api().logs(&alloc, "t", "stdout").lines().map(str::to_owned));
-        eventually("all has arrived", || {
+        eventually("all lines have arrived", || {
             let arrived = numbers(loki.lines().into_iter().map(|(_, line)| line));
-            let in_file = numbers(in_file(&path).iter().map(|line| line["message"].as_str().unwrap().to_owned()));
-            (arrived.len() >= written.len() && in_file.len() >= written.len())
-                .then(|| assert_eq!((&arrived, &in_file), (&written, &written)))
+            let from_file = numbers(file_lines(&path).iter().map(|line| line["message"].as_str().unwrap().to_owned()));
+            (arrived.len() >= written.len() && from_file.len() >= written.len())
+                .then(|| assert_eq!((&arrived, &from_file), (&written, &written)))
         });
 
         let labels = json!({
             "node": "s", "namespace": "default", "job": "counts", "group": "g", "task": "t", "stream": "stderr", "site": "here",
         });
         assert!(loki.lines().contains(&(labels, "bad".to_owned())), "{:?}", loki.lines());
-        let bad = in_file(&path).into_iter().find(|line| line["message"] == "bad").unwrap();
+        let bad = file_lines(&path).into_iter().find(|line| line["message"] == "bad").unwrap();
         assert_eq!((&bad["alloc"], &bad["job"], &bad["stream"]), (&json!(alloc), &json!("counts"), &json!("stderr")));
-        assert_eq!(figure(&agent, "lost_bytes", "central"), Some(0.0));
+        assert_eq!(metric(&agent, "lost_bytes", "central"), Some(0.0));
     });
 }
 
 #[test]
-fn what_rotation_takes_from_an_absent_sink_is_counted_and_shown() {
+fn lines_lost_to_rotation_during_an_outage_are_reported() {
     world(|world| {
         let loki = Loki::start();
-        loki.is_away(true);
+        loki.fail_requests(true);
         let agent = world.agent("s").set(|c| c["client"]["log_forward"] = json!({ "central": loki.forwarder() })).start();
         // The task writes 6 MB, and log rotation keeps two files of 1 MB.
         let script = "for i in 1 2 3 4 5 6; do yes \"$(printf %099d $i)\" | head -n 10000; sleep 2; done; printf last";
         let alloc = agent.api().run_one(&batch("loud", script));
         agent.api().wait_status(&alloc, "complete");
-        let lost = eventually("losses are counted", || figure(&agent, "lost_bytes", "central").filter(|lost| *lost > 1e6));
-        let told = floe(world, &agent, &["node", "status", "-self", "-stats", "-short"]).ok();
-        assert!(told.contains("Log Forwarders") && told.contains("it returned 503") && told.contains("MiB"), "{told}");
-        loki.is_away(false);
+        let lost = eventually("losses are counted", || metric(&agent, "lost_bytes", "central").filter(|lost| *lost > 1e6));
+        let status = floe(world, &agent, &["node", "status", "-self", "-stats", "-short"]).ok();
+        assert!(status.contains("Log Forwarders") && status.contains("it returned 503") && status.contains("MiB"), "{status}");
+        loki.fail_requests(false);
         eventually("the last line arrives", || loki.lines().iter().any(|(_, line)| line == "last").then_some(()));
         let (notes, lines): (Vec<_>, Vec<_>) = loki.lines().into_iter().partition(|(_, line)| line.starts_with("[floe: "));
         assert!(!notes.is_empty() && notes.iter().all(|(_, line)| line.contains("bytes of output were lost here")), "{notes:?}");
@@ -194,32 +194,34 @@ fn what_rotation_takes_from_an_absent_sink_is_counted_and_shown() {
 }
 
 #[test]
-fn folders_stay_until_their_last_lines_are_sent_and_forwarders_come_and_go() {
+fn gc_waits_for_forwarding_and_forwarders_are_reloadable() {
     world(|world| {
         let (agent, loki) = (world.start_agent("s"), Loki::start());
         agent.reconfigure(|c| c["client"]["log_forward"] = json!({ "central": loki.forwarder() }));
         let reload = || world.floe(&["config", "reload", "-json", "-address", &format!("http://{}", agent.http())]).json();
         assert_eq!(reload(), json!({ "Changed": ["client.log_forward"], "NeedRestart": [] }));
-        eventually("it is there", || figure(&agent, "up", "central"));
+        eventually("the forwarder exists", || metric(&agent, "up", "central"));
         let alloc = agent.api().run_one(&batch("short", "printf 'the end'"));
-        eventually("its folder is removed", || agent.api().try_get(&format!("/v1/client/allocation/{alloc}/gc")));
+        eventually("the allocation directory is collected", || agent.api().try_get(&format!("/v1/client/allocation/{alloc}/gc")));
         assert_eq!(loki.lines().into_iter().map(|(_, line)| line).collect::<Vec<_>>(), ["the end"]);
         agent.reconfigure(|c| c["client"]["log_forward"] = json!({}));
         reload();
-        assert_eq!(figure(&agent, "up", "central"), None);
+        assert_eq!(metric(&agent, "up", "central"), None);
     });
 }
 
 #[test]
-fn a_task_that_puts_a_link_for_its_logs_shows_and_sends_nobody_elses() {
+fn symlinked_log_dir_exposes_no_other_logs() {
     world(|world| {
         let loki = Loki::start();
         let agent = world.agent("s").set(|c| c["client"]["log_forward"] = json!({ "central": loki.forwarder() })).start();
         let victim = agent.api().run_one(&service("victim", "echo secret; exec sleep 10000"));
         agent.api().wait_output(&victim, "t", "secret");
-        let others = agent.data().join(format!("alloc/{victim}/alloc/logs"));
-        let script =
-            format!("mv /alloc/logs /alloc/own && ln -s {} /alloc/logs; echo $? >/alloc/data/done; exec sleep 10000", others.display());
+        let victim_logs = agent.data().join(format!("alloc/{victim}/alloc/logs"));
+        let script = format!(
+            "mv /alloc/logs /alloc/own && ln -s {} /alloc/logs; echo $? >/alloc/data/done; exec sleep 10000",
+            victim_logs.display()
+        );
         // A task with logs disabled has no mount on the log directory, so it can replace the directory with a link. The other task's logs
         // are then read.
         let job = service("thief", "exec sleep 10000").group(|g| {
@@ -231,14 +233,14 @@ fn a_task_that_puts_a_link_for_its_logs_shows_and_sends_nobody_elses() {
             g["Tasks"].as_array_mut().unwrap().push(linker);
         });
         let thief = agent.api().run_one(&job);
-        let folder = agent.data().join(format!("alloc/{thief}/alloc"));
-        eventually("the link was tried", || fs::read_to_string(folder.join("data/done")).ok().filter(|done| !done.is_empty()));
-        assert!(folder.join("logs").is_symlink(), "a task that cannot do this proves nothing");
+        let dir = agent.data().join(format!("alloc/{thief}/alloc"));
+        eventually("the link was tried", || fs::read_to_string(dir.join("data/done")).ok().filter(|done| !done.is_empty()));
+        assert!(dir.join("logs").is_symlink(), "a task that cannot do this proves nothing");
         assert_eq!(agent.api().logs(&thief, "t", "stdout"), "");
         let last = agent.api().run_one(&batch("last", "echo last"));
         agent.api().wait_output(&last, "t", "last");
-        eventually("what came later has arrived", || loki.lines().iter().any(|(_, line)| line == "last").then_some(()));
-        let of_thief: Vec<_> = loki.lines().into_iter().filter(|(labels, _)| labels["job"] == "thief").collect();
-        assert!(of_thief.is_empty(), "{of_thief:?}");
+        eventually("a later line has arrived", || loki.lines().iter().any(|(_, line)| line == "last").then_some(()));
+        let thief_lines: Vec<_> = loki.lines().into_iter().filter(|(labels, _)| labels["job"] == "thief").collect();
+        assert!(thief_lines.is_empty(), "{thief_lines:?}");
     });
 }

@@ -55,12 +55,12 @@ fn pool(server: &Agent) -> Value {
     server.api().try_get("/v1/scaling/pools").map(|pools| pools[0].clone()).unwrap_or_default()
 }
 
-fn find_event(server: &Agent, words: &str) -> Option<Value> {
-    pool(server)["Events"].as_array()?.iter().find(|event| text(&event["Message"]).contains(words)).cloned()
+fn find_event(server: &Agent, needle: &str) -> Option<Value> {
+    pool(server)["Events"].as_array()?.iter().find(|event| text(&event["Message"]).contains(needle)).cloned()
 }
 
-fn wait_event(server: &Agent, words: &str) -> Value {
-    eventually(&format!("an event with {words:?}"), || find_event(server, words))
+fn wait_event(server: &Agent, needle: &str) -> Value {
+    eventually(&format!("an event with {needle:?}"), || find_event(server, needle))
 }
 
 fn machines(server: &Agent) -> usize {
@@ -97,7 +97,7 @@ fn blocked_work_gets_machines_and_idle_ones_without_data_are_deleted() {
         let inventory = r#"{ cluster.name = "c"; hosts.s = { address = "10.77.0.1"; role = "server"; }; }"#;
         let inventory = world.file("hosts.nix", inventory);
         let diff = world.command(&["cluster", "diff", inventory.to_str().unwrap()]);
-        let diff = World::inside_of("/run/netns/h1".as_ref(), || crate::command::run(diff));
+        let diff = World::in_netns("/run/netns/h1".as_ref(), || crate::command::run(diff));
         assert!(diff.code == Some(0) && !diff.stdout.contains("workers"), "the inventory must leave these machines alone: {diff:#?}");
 
         let node = pool(&server)["Machines"][text(&request["name"])]["NodeID"].clone();
@@ -117,7 +117,7 @@ fn blocked_work_gets_machines_and_idle_ones_without_data_are_deleted() {
 }
 
 #[test]
-fn faults_of_the_api_become_events_and_leak_no_server() {
+fn api_faults_become_events_and_leak_no_server() {
     world(|world| {
         let cloud = Cloud::start();
         cloud.project().faults = vec![Fault::FailedAction, Fault::LostResponse];
@@ -132,10 +132,10 @@ fn faults_of_the_api_become_events_and_leak_no_server() {
         wait_event(&server, "found server 2, whose create request had no response");
         wait_event(&server, "did not use its join token within 3s");
         eventually("both servers are deleted", || (cloud.project().deleted == [1, 2]).then_some(()));
-        assert_eq!(cloud.project().most_servers, 1);
-        let shown = floe(world, &server, &["scaling", "pool", "workers"]).ok();
+        assert_eq!(cloud.project().peak_servers, 1);
+        let output = floe(world, &server, &["scaling", "pool", "workers"]).ok();
         let data: Value = serde_json::from_str(text(&cloud.project().requests[&2]["user_data"])).unwrap();
-        assert!(shown.contains("creating: min is 1") && !(shown + &server.log()).contains(text(&data["join_token"])));
+        assert!(output.contains("creating: min is 1") && !(output + &server.log()).contains(text(&data["join_token"])));
         floe(world, &server, &["scaling", "pool", "others"]).fails(1, &["no decision about node pool \"others\""]);
     });
 }
@@ -193,7 +193,7 @@ fn a_script_creates_and_deletes_machines() {
 
 mod slow {
     use super::*;
-    use crate::cluster::{leader, three_with};
+    use crate::cluster::{leader, three_servers_with};
     use std::{thread, time::Duration, time::Instant};
 
     #[test]
@@ -204,7 +204,7 @@ mod slow {
             let checks = json!({ "many": { "strategy": { "fixed-value": { "value": 9 } } } });
             config["scaling"]["workers"]["policy"]["check"] = checks;
             private_file(world, "hcloud.token", "not-yet");
-            let servers = three_with(world, |c| c["autoscaler"] = config.clone());
+            let servers = three_servers_with(world, |c| c["autoscaler"] = config.clone());
             cloud.project().stalls = true;
             private_file(world, "hcloud.token", cloud::TOKEN);
             eventually("a request is in flight", || (cloud.project().servers.len() == 1).then_some(()));
@@ -267,7 +267,7 @@ mod slow {
             wait_event(&server, "created server 1");
             let project = cloud.project();
             let [.., before, last] = project.arrivals.as_slice() else { panic!("too few requests") };
-            assert!(*last - *before >= Duration::from_secs(4) && project.most_servers == 1);
+            assert!(*last - *before >= Duration::from_secs(4) && project.peak_servers == 1);
         });
     }
 

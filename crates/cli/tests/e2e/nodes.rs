@@ -3,7 +3,7 @@
 use crate::{
     agent::Agent,
     api::{id, text},
-    cluster::{leader, members, three, three_with},
+    cluster::{leader, members, three_servers, three_servers_with},
     files::floe,
     http::Request,
     job::{service, web},
@@ -22,11 +22,11 @@ use std::{
 
 /// Starts two clients and a server that detects missed heartbeats within a few seconds.
 fn cluster(world: &World) -> (Arc<Agent>, [Arc<Agent>; 2]) {
-    let quick = |c: &mut Value| {
+    let short_ttl = |c: &mut Value| {
         c["server"]["min_heartbeat_ttl"] = json!("1s");
         c["server"]["heartbeat_grace"] = json!("1s");
     };
-    let server = world.agent("s").server_only().set(quick).start();
+    let server = world.agent("s").server_only().set(short_ttl).start();
     let clients = ["c1", "c2"].map(|name| world.agent(name).client_of(&server).start());
     (server, clients)
 }
@@ -42,11 +42,11 @@ fn wait_node(server: &Agent, name: &str, status: &str) -> Value {
 }
 
 #[test]
-fn work_of_a_dead_node_moves_and_its_stale_tasks_end_when_it_is_back() {
+fn dead_node_allocs_are_replaced_and_stale_tasks_stop_on_return() {
     world(|world| {
         let (server, clients) = cluster(world);
         // A node that was marked down returns to find tasks that are no longer wanted. That must not be logged as an error.
-        let job = web("web").copies(3).announced("web", &["a"]);
+        let job = web("web").copies(3).with_service("web", &["a"]);
         let before = server.api().run(&job);
         let victim = node_of(&clients, &before[0]).clone();
         let survivor = clients.iter().find(|c| c.name() != victim.name()).unwrap();
@@ -63,7 +63,7 @@ fn work_of_a_dead_node_moves_and_its_stale_tasks_end_when_it_is_back() {
             assert_eq!((&full["ClientStatus"], &full["DesiredStatus"]), (&json!("lost"), &json!("stop")), "{full:#}");
             assert!(text(&full["DesiredDescription"]).contains("node is down"), "{}", full["DesiredDescription"]);
         }
-        let instances = server.api().wait("the catalogue knows where", "/v1/service/web", |instances| {
+        let instances = server.api().wait("the catalog lists the new instances", "/v1/service/web", |instances| {
             let all = instances.as_array()?;
             let nodes: Vec<&Value> = all.iter().map(|i| &i["NodeID"]).collect();
             (all.len() == 3 && nodes.iter().all(|n| **n == moved[0]["NodeID"])).then(|| all.clone())
@@ -73,23 +73,23 @@ fn work_of_a_dead_node_moves_and_its_stale_tasks_end_when_it_is_back() {
             assert_eq!(wait_page(HOST, port).trim(), text(&instance["AllocID"]));
         }
         let alive = |pid: &i32| Path::new(&format!("/proc/{pid}")).exists();
-        assert!(stale_pids.iter().all(alive), "tasks of a dead agent run on");
+        assert!(stale_pids.iter().all(alive), "tasks of a dead agent keep running");
         victim.start();
         wait_node(&server, victim.name(), "ready");
-        eventually("the stale tasks end", || (!stale_pids.iter().any(alive)).then_some(()));
+        eventually("the stale tasks exit", || (!stale_pids.iter().any(alive)).then_some(()));
         for alloc in stale {
             assert_eq!(server.api().alloc(&id(alloc))["ClientStatus"], "lost");
         }
         let running = server.api().allocs(&job).iter().filter(|a| a["ClientStatus"] == "running").count();
-        assert_eq!(running, 3, "nothing is placed anew because a node is back");
+        assert_eq!(running, 3, "a returning node causes no new placements");
     });
 }
 
 #[test]
-fn a_node_that_dies_together_with_the_leader_is_missed_as_soon() {
+fn node_that_dies_with_the_leader_is_detected_promptly() {
     world(|world| {
         // Use the default timings, because the guarantee applies to them.
-        let servers = three(world);
+        let servers = three_servers(world);
         let clients = ["c1", "c2"].map(|name| world.agent(name).client_of(&servers[0]).start());
         let job = web("web").copies(2);
         let before = servers[0].api().run(&job);
@@ -98,23 +98,23 @@ fn a_node_that_dies_together_with_the_leader_is_missed_as_soon() {
         let (lost, kept) = (id(&before[0]), id(&before[1]));
         let pid = survivor.task_pid(&kept, "t");
         // Query the leader last: on a busy machine leadership may have changed by now.
-        let leads = leader(&servers, &servers[0]);
+        let old_leader = leader(&servers, &servers[0]);
         let died = Instant::now();
-        for agent in [leads, victim] {
+        for agent in [old_leader, victim] {
             agent.signal(Signal::SIGKILL);
         }
-        for agent in [leads, victim] {
+        for agent in [old_leader, victim] {
             agent.wait();
         }
         let server = servers.iter().find(|s| s.is_running()).unwrap();
         wait_node(server, victim.name(), "down");
-        let missed = died.elapsed();
+        let detected = died.elapsed();
         server.api().wait("its work runs on the other node", &job.path("/allocations"), |all| {
             let is_new = |a: &&Value| a["NodeName"] == survivor.name() && a["ClientStatus"] == "running" && id(a) != kept;
             all.as_array()?.iter().find(is_new).map(drop)
         });
         let moved = died.elapsed();
-        eprintln!("missed after {missed:?}, and its work ran elsewhere after {moved:?}");
+        eprintln!("marked down after {detected:?}, and its work ran elsewhere after {moved:?}");
         // Leave time for an election and a task start on a busy machine.
         let bound = 3 * Duration::from_nanos(FAILOVER_TTL.0.try_into().unwrap());
         assert!(moved < bound, "its work ran elsewhere only after {moved:?}");
@@ -123,7 +123,7 @@ fn a_node_that_dies_together_with_the_leader_is_missed_as_soon() {
         wait_node(server, survivor.name(), "ready");
         assert_eq!(server.api().alloc(&kept)["ClientStatus"], "running");
         assert_eq!(survivor.task_pid(&kept, "t"), pid);
-        leads.start();
+        old_leader.start();
         victim.start();
         wait_node(server, victim.name(), "ready");
     });
@@ -153,27 +153,27 @@ fn a_system_job_follows_the_nodes() {
 }
 
 #[test]
-fn what_is_said_of_a_node_counts_for_jobs_and_outlives_its_agent() {
+fn dynamic_node_meta_affects_placement_and_survives_restart() {
     world(|world| {
         let server = world.agent("s").server_only().start();
         let client = world.agent("c1").client_of(&server).set(|c| c["client"]["meta"] = json!({ "rack": "r1" })).start();
         let meta = |arguments: &[&str]| floe(world, &server, &[&["node", "meta"], arguments].concat());
-        let there = json!([{ "LTarget": "${meta.rack}", "RTarget": "r2", "Operand": "=" }]);
-        let job = service("there", "echo $NOMAD_META_x; exec sleep 10000").set(|j| j["Constraints"] = there);
+        let constraints = json!([{ "LTarget": "${meta.rack}", "RTarget": "r2", "Operand": "=" }]);
+        let job = service("there", "echo $NOMAD_META_x; exec sleep 10000").set(|j| j["Constraints"] = constraints);
         server.api().submit(&job);
-        let said = meta(&["apply", "-node-id", "c1", "rack=r2", "extra=1"]).ok();
-        assert!(said.contains("rack") && said.contains("r2") && said.contains("floe node meta"), "{said}");
-        server.api().wait("it is placed", &job.path("/allocations"), |all| (all[0]["ClientStatus"] == "running").then_some(()));
+        let output = meta(&["apply", "-node-id", "c1", "rack=r2", "extra=1"]).ok();
+        assert!(output.contains("rack") && output.contains("r2") && output.contains("floe node meta"), "{output}");
+        server.api().wait("the job is placed", &job.path("/allocations"), |all| (all[0]["ClientStatus"] == "running").then_some(()));
         client.terminate();
         client.start();
         client.wait_ready();
-        let known = meta(&["read", "-node-id", "c1", "-json"]).json();
+        let metadata = meta(&["read", "-node-id", "c1", "-json"]).json();
         assert_eq!(
-            known,
+            metadata,
             json!({ "Meta": { "extra": "1", "rack": "r2" }, "Dynamic": { "extra": "1", "rack": "r2" }, "Static": { "rack": "r1" } })
         );
-        let said = meta(&["apply", "-node-id", "c1", "-unset", "rack,extra"]).ok();
-        assert!(said.contains("This node has no metadata") && said.contains("overriding the configuration: rack"), "{said}");
+        let output = meta(&["apply", "-node-id", "c1", "-unset", "rack,extra"]).ok();
+        assert!(output.contains("This node has no metadata") && output.contains("overriding the configuration: rack"), "{output}");
         meta(&["apply", "-node-id", "c1", "rack"]).fails(1, &["is not KEY=VALUE"]);
         meta(&["apply", "-node-id", "c1", "a b=c"]).fails(1, &["is not a valid node metadata key"]);
         assert_eq!(floe(world, &client, &["node", "meta", "read", "-json"]).json()["Static"], json!({ "rack": "r1" }));
@@ -181,12 +181,12 @@ fn what_is_said_of_a_node_counts_for_jobs_and_outlives_its_agent() {
 }
 
 #[test]
-fn an_agent_without_a_server_passes_requests_on() {
+fn client_only_agent_forwards_requests() {
     world(|world| {
         let (server, clients) = cluster(world);
-        let by_way_of = [0, 1].map(|n| clients[n].api().with_token_of(&server.api()));
+        let via_client = [0, 1].map(|n| clients[n].api().with_token_of(&server.api()));
         let job = web("web").copies(2);
-        let allocs = by_way_of[1].run(&job);
+        let allocs = via_client[1].run(&job);
         assert_eq!(server.api().allocs(&job).len(), 2);
         for alloc in &allocs {
             let id = id(alloc);
@@ -194,15 +194,15 @@ fn an_agent_without_a_server_passes_requests_on() {
             assert_eq!(page(HOST, port(&full, "http")).as_deref().map(str::trim), Some(id.as_str()));
         }
         // Logs can be read through any agent, wherever the task runs.
-        let talker = service("talk", "echo hello; exec sleep 10000").kind("system").group(|g| g["Name"] = json!("g"));
-        server.api().submit(&talker);
-        let all = server.api().wait("both talk", &talker.path("/allocations"), |all| {
+        let echo_job = service("talk", "echo hello; exec sleep 10000").kind("system").group(|g| g["Name"] = json!("g"));
+        server.api().submit(&echo_job);
+        let all = server.api().wait("both allocations run", &echo_job.path("/allocations"), |all| {
             let running: Vec<String> = all.as_array()?.iter().filter(|a| a["ClientStatus"] == "running").map(id).collect();
             (running.len() == 2).then_some(running)
         });
-        for asked in [server.api(), by_way_of[0], by_way_of[1]] {
+        for api in [server.api(), via_client[0], via_client[1]] {
             for alloc in &all {
-                assert_eq!(asked.wait_output(alloc, "t", "hello"), "hello\n");
+                assert_eq!(api.wait_output(alloc, "t", "hello"), "hello\n");
             }
         }
         // Root on a client machine has access to that node only.
@@ -219,7 +219,7 @@ fn an_agent_without_a_server_passes_requests_on() {
 }
 
 #[test]
-fn clients_outlive_their_server() {
+fn clients_survive_server_restarts() {
     world(|world| {
         let (server, clients) = cluster(world);
         let job = service("s", "exec sleep 10000").copies(2);
@@ -247,26 +247,26 @@ fn clients_outlive_their_server() {
 }
 
 #[test]
-fn a_client_goes_on_when_its_server_is_removed_and_stays_up() {
+fn client_fails_over_from_a_removed_server_that_keeps_running() {
     world(|world| {
-        let servers = three_with(world, |_| {});
+        let servers = three_servers_with(world, |_| {});
         let client = world.agent("c").client_of(&servers[1]).start();
         let alloc = servers[0].api().run_one(&service("old", "exec sleep 10000"));
         let pid = client.task_pid(&alloc, "t");
         let peers = members(&servers[0]).unwrap();
         let id = text(&peers.iter().find(|m| m["Node"] == "s2").unwrap()["ID"]).to_owned();
         world.floe(&["operator", "raft", "remove-peer", "-peer-id", &id, "-address", &format!("http://{}", servers[0].http())]).ok();
-        eventually("the removed one knows", || servers[1].log().contains("this server was removed from the cluster").then_some(()));
+        eventually("the server logs its removal", || servers[1].log().contains("this server was removed from the cluster").then_some(()));
         // The client gets new allocations from another server.
         servers[0].api().run(&service("new", "exec sleep 10000"));
         assert_eq!(servers[0].api().get(&format!("/v1/allocation/{alloc}"))["ClientStatus"], "running");
-        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");
+        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
         servers[1].terminate();
     });
 }
 
 #[test]
-fn an_idle_node_registers_no_more() {
+fn idle_node_does_not_register_again() {
     world(|world| {
         let agent = world.start_agent("n1");
         let registrations = || agent.log().matches("the node is registered").count();

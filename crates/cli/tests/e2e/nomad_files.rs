@@ -74,17 +74,17 @@ fn examples_and_inspected_jobs_are_valid_and_fmt_restores_the_layout() {
         let inspected =
             world.file("a.json", json!({ "Job": { "ID": "j", "Type": "batch", "Update": zeros, "TaskGroups": [group] } }).to_string());
         let path = |extension: &str| inspected.with_extension(extension).to_str().unwrap().to_owned();
-        let run = |words: &[&str], extension: &str| floe(world, &agent, &[words, &[path(extension).as_str()]].concat());
+        let run = |args: &[&str], extension: &str| floe(world, &agent, &[args, &[path(extension).as_str()]].concat());
         run(&["job", "validate"], "json").ok();
         for extension in ["hcl", "nix"] {
             run(&["job", "init"], extension).ok();
             run(&["job", "init"], extension).fails(1, &["exists"]);
             run(&["job", "validate"], extension).ok();
         }
-        let tidy = fs::read_to_string(path("hcl")).unwrap();
-        fs::write(path("hcl"), tidy.replace("  ", " ")).unwrap();
+        let formatted = fs::read_to_string(path("hcl")).unwrap();
+        fs::write(path("hcl"), formatted.replace("  ", " ")).unwrap();
         assert_eq!(run(&["fmt", "-check"], "hcl").code, Some(1));
         run(&["fmt"], "hcl").ok();
-        assert_eq!(fs::read_to_string(path("hcl")).unwrap(), tidy);
+        assert_eq!(fs::read_to_string(path("hcl")).unwrap(), formatted);
     });
 }

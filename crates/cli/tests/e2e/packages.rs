@@ -3,12 +3,12 @@
 use crate::{
     agent::Agent,
     api::{event, id, text},
-    command::marked,
+    command::isolate_env,
     http::Request,
     job::{Job, service},
     restart::port,
     traffic::wait_page,
-    world::{HOST, World, eventually, open_folder, world},
+    world::{HOST, World, create_public_dir, eventually, world},
 };
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::{Value, json};
@@ -54,19 +54,19 @@ pub(crate) struct Nix<'w> {
 
 /// Runs a test in a world with Nix and the cache. Nix is fetched first, because worlds cannot reach Debian's mirrors.
 pub(crate) fn with_nix(test: impl FnOnce(&Nix<'_>) + Send) {
-    let got = Command::new("../../nix/get-nix").output().expect("run nix/get-nix");
-    assert!(got.status.success(), "{}", String::from_utf8_lossy(&got.stderr));
-    let folder = Path::new(String::from_utf8(got.stdout).unwrap().trim()).parent().unwrap().to_owned();
-    world(|world| test(&Nix::new(world, &folder)));
+    let output = Command::new("../../nix/get-nix").output().expect("run nix/get-nix");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let dir = Path::new(String::from_utf8(output.stdout).unwrap().trim()).parent().unwrap().to_owned();
+    world(|world| test(&Nix::new(world, &dir)));
 }
 
 impl<'w> Nix<'w> {
-    fn new(world: &'w World, folder: &Path) -> Self {
+    fn new(world: &'w World, dir: &Path) -> Self {
         // Bind-mount Nix, because only root can access its original location.
         let (programs, store) = (world.dir().join("programs"), world.dir().join("nix"));
-        open_folder(&programs);
-        open_folder(&store);
-        for (source, target) in [(folder, programs.as_path()), (store.as_path(), Path::new(NIX))] {
+        create_public_dir(&programs);
+        create_public_dir(&store);
+        for (source, target) in [(dir, programs.as_path()), (store.as_path(), Path::new(NIX))] {
             mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
         }
         let mut nix = Self { world, programs, greet: String::new(), key: String::new() };
@@ -77,14 +77,14 @@ impl<'w> Nix<'w> {
         let cache = format!("file://{}/cache?compression=none&secret-key={}", world.dir().display(), secret.display());
         nix.run("nix", &["copy", "--to", &cache, &nix.greet]);
         // The test's nodes start with an empty store.
-        for folder in ["store", "state"] {
-            fs::remove_dir_all(Path::new(NIX).join(folder)).unwrap();
+        for dir in ["store", "state"] {
+            fs::remove_dir_all(Path::new(NIX).join(dir)).unwrap();
         }
         nix
     }
 
-    fn env(&self, more: &str) -> Vec<(&'static str, String)> {
-        let settings = format!("build-hook =\nsubstituters = file://{}/cache\n{more}\n", self.world.dir().display());
+    fn env(&self, extra_config: &str) -> Vec<(&'static str, String)> {
+        let settings = format!("build-hook =\nsubstituters = file://{}/cache\n{extra_config}\n", self.world.dir().display());
         let path = format!("{}/bin:{}", self.programs.display(), std::env::var("PATH").unwrap());
         let at = |name: &str| format!("{NIX}/{name}");
         vec![
@@ -99,14 +99,14 @@ impl<'w> Nix<'w> {
     }
 
     /// Environment for a node that trusts the cache's signing key.
-    pub(crate) fn trusting(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn trusting_env(&self) -> Vec<(&'static str, String)> {
         self.env(&format!("trusted-public-keys = {}", self.key))
     }
 
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new("env");
-        marked(&mut command, self.world.tag(), &self.world.tmp());
-        command.envs(self.trusting()).arg(program).args(arguments);
+        isolate_env(&mut command, self.world.tag(), &self.world.tmp());
+        command.envs(self.trusting_env()).arg(program).args(arguments);
         command
     }
 
@@ -117,7 +117,7 @@ impl<'w> Nix<'w> {
     }
 
     /// Runs the Nix garbage collector and returns whether the package was removed, which means that it had no GC root.
-    pub(crate) fn is_given_back(&self) -> bool {
+    pub(crate) fn is_collected(&self) -> bool {
         self.run("nix-store", &["--gc"]);
         !Path::new(&self.greet).exists()
     }
@@ -138,7 +138,7 @@ fn job(id: &str, packages: &[&str], command: &str, args: &[&str]) -> Job {
 fn failure(agent: &Agent, job: &Job) -> String {
     agent.api().submit(job);
     let failed = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").cloned();
-    let alloc = agent.api().wait("it failed", &job.path("/allocations"), failed);
+    let alloc = agent.api().wait("the allocation fails", &job.path("/allocations"), failed);
     text(&event(&alloc, "t", "Driver Failure")["DisplayMessage"]).to_owned()
 }
 
@@ -161,10 +161,10 @@ impl Drop for Daemon {
 }
 
 #[test]
-fn a_package_comes_from_a_cache_and_stays_as_long_as_its_task() {
+fn package_is_fetched_from_a_cache_and_kept_while_its_task_runs() {
     with_nix(|nix| {
         let world = nix.world;
-        let agent = world.agent("n1").env(&nix.trusting()).start();
+        let agent = world.agent("n1").env(&nix.trusting_env()).start();
         let script = "ls /srv/store; cat /etc/ssl/certs/ca-certificates.crt; touch /srv/store/x /bin/x; \
                       ls -d /usr/lib /etc/shadow /srv/state; echo ready; exec sleep 10000";
         let job = job("greet", &[&nix.greet], "greet", &["sh", "-c", script]);
@@ -173,17 +173,17 @@ fn a_package_comes_from_a_cache_and_stays_as_long_as_its_task() {
         let lines: Vec<&str> = output.lines().collect();
         assert!(lines.len() == 5 && lines[0] == "hello from nix" && lines[3..] == ["authorities", "ready"], "{output}");
         assert!(lines[1..3].iter().any(|l| nix.greet.ends_with(l)) && lines[1..3].iter().any(|l| l.ends_with("-words")), "{output}");
-        let told = agent.api().alloc(&alloc)["TaskStates"]["t"]["Events"].to_string();
-        assert!(told.contains("Fetching packages"), "{told}");
+        let events = agent.api().alloc(&alloc)["TaskStates"]["t"]["Events"].to_string();
+        assert!(events.contains("Fetching packages"), "{events}");
 
         // The GC root also holds while no agent is running.
         agent.kill();
-        assert!(!nix.is_given_back());
+        assert!(!nix.is_collected());
         agent.start();
         agent.api().wait_status(&alloc, "running");
-        assert!(!nix.is_given_back());
+        assert!(!nix.is_collected());
         agent.api().stop(&job);
-        eventually("its packages are given back", || nix.is_given_back().then_some(()));
+        eventually("the packages are collected", || nix.is_collected().then_some(()));
 
         // A store path in the command is fetched without being listed in `packages`.
         let named = self::job("named", &[], &format!("{}/bin/sh", nix.greet), &["-c", "echo $0; exec sleep 10000"]);
@@ -192,29 +192,29 @@ fn a_package_comes_from_a_cache_and_stays_as_long_as_its_task() {
         // An update to a package that no cache has leaves the running allocation in place.
         let missing = self::job("named", &[&nix.greet.replace("greet", "other")], "greet", &[]);
         agent.api().submit(&missing);
-        agent.api().wait("it is told", &missing.path("/allocations"), |all| {
+        agent.api().wait("the missing package is reported", &missing.path("/allocations"), |all| {
             all.to_string().contains("is neither on this node nor in any of its binary caches").then_some(())
         });
         assert!(agent.api().alloc(&alloc)["ClientStatus"] == "running" && agent.try_task_pid(&alloc, "t").is_some());
         let address = format!("http://{}", agent.http());
         let example = format!("{}/../../examples/packages.nix", env!("CARGO_MANIFEST_DIR"));
         world.floe(&["job", "run", "-detach", "-address", &address, "-var", &format!("package={}", nix.greet), &example]).ok();
-        let web = agent.api().wait("it is placed", "/v1/job/packages/allocations", |all| all.get(0).map(id));
+        let web = agent.api().wait("the job is placed", "/v1/job/packages/allocations", |all| all.get(0).map(id));
         assert!(wait_page(HOST, port(&agent.api().alloc(&web), "http")).contains("No image."));
     });
 }
 
 #[test]
-fn what_cannot_be_fetched_is_told() {
+fn fetch_failures_are_reported() {
     with_nix(|nix| {
         let world = nix.world;
         let agent = world.agent("n1").env(&nix.env("")).start();
-        let of = |id: &str, package: &str| failure(&agent, &job(id, &[package], "greet", &[]));
-        let unsigned = of("unsigned", &nix.greet);
+        let failure_of = |id: &str, package: &str| failure(&agent, &job(id, &[package], "greet", &[]));
+        let unsigned = failure_of("unsigned", &nix.greet);
         assert!(unsigned.contains(&format!("{} is not signed by a key that this node trusts", nix.greet)), "{unsigned}");
-        let missing = of("missing", &nix.greet.replace("greet", "other"));
+        let missing = failure_of("missing", &nix.greet.replace("greet", "other"));
         assert!(missing.contains("-other-1.0 is neither on this node nor in any of its binary caches"), "{missing}");
-        let inside = of("inside", &format!("{}/bin", nix.greet));
+        let inside = failure_of("inside", &format!("{}/bin", nix.greet));
         assert!(inside.contains("is not a store path on this node: use a top-level path such as /srv/store/"), "{inside}");
         let nothing = failure(&agent, &job("nothing", &[], "greet", &[]));
         assert!(nothing.contains("no package is specified"), "{nothing}");
@@ -229,17 +229,17 @@ fn what_cannot_be_fetched_is_told() {
 }
 
 #[test]
-fn a_flake_is_read_without_rights_and_once_for_each_allocation() {
+fn flake_is_evaluated_unprivileged_and_once_per_allocation() {
     with_nix(|nix| {
         let world = nix.world;
         let _daemon = Daemon::start(nix);
         let system = format!("{}-linux", std::env::consts::ARCH);
-        let flake = |words: &str| {
-            let package = format!("({}) \"{system}\"", PACKAGES.replace("hello from nix", words));
+        let flake = |greeting: &str| {
+            let package = format!("({}) \"{system}\"", PACKAGES.replace("hello from nix", greeting));
             world.file("flake/flake.nix", format!("{{ outputs = _: {{ packages.{system}.greet = {package}; }}; }}"))
         };
         let source = format!("path:{}#greet", flake("hello from a flake").parent().unwrap().display());
-        let remote = [nix.trusting(), vec![("NIX_REMOTE", "daemon".to_owned())]].concat();
+        let remote = [nix.trusting_env(), vec![("NIX_REMOTE", "daemon".to_owned())]].concat();
         let agent = world.agent("n1").env(&remote).start();
         let job = job("flake", &[&source], "greet", &["sleep", "10000"]).restarts(3, 0);
         let alloc = agent.api().run_one(&job);
@@ -250,11 +250,11 @@ fn a_flake_is_read_without_rights_and_once_for_each_allocation() {
         agent.api().wait_output(&alloc, "t", "hello from a flake\nhello from a flake\n");
         agent.api().stop(&job);
 
-        let closed = world.dir().join("closed");
-        fs::DirBuilder::new().mode(0o700).create(&closed).unwrap();
-        fs::copy(world.dir().join("flake/flake.nix"), closed.join("flake.nix")).unwrap();
-        let closed = failure(&agent, &self::job("closed", &[&format!("path:{}#greet", closed.display())], "greet", &[]));
-        assert!(closed.contains("Permission denied"), "{closed}");
+        let private = world.dir().join("closed");
+        fs::DirBuilder::new().mode(0o700).create(&private).unwrap();
+        fs::copy(world.dir().join("flake/flake.nix"), private.join("flake.nix")).unwrap();
+        let private = failure(&agent, &self::job("closed", &[&format!("path:{}#greet", private.display())], "greet", &[]));
+        assert!(private.contains("Permission denied"), "{private}");
         assert_eq!(fs::read_dir(world.tmp()).unwrap().flatten().filter(|e| e.file_name().to_string_lossy().contains("nix")).count(), 0);
     });
 }
@@ -265,20 +265,20 @@ fn allocations_of_a_job_share_one_download_of_its_flake() {
         let (world, server) = (nix.world, crate::images::registry::Registry::start());
         let _daemon = Daemon::start(nix);
         let system = format!("{}-linux", std::env::consts::ARCH);
-        let publish = |words: &str| {
-            let package = format!("({}) \"{system}\"", PACKAGES.replace("hello from nix", words));
+        let publish = |greeting: &str| {
+            let package = format!("({}) \"{system}\"", PACKAGES.replace("hello from nix", greeting));
             world.file("flake/flake.nix", format!("{{ outputs = _: {{ packages.{system}.greet = {package}; }}; }}"));
             server.put("/flake.tar.gz", Command::new("tar").args(["czf", "-", "flake"]).current_dir(world.dir()).output().unwrap().stdout);
         };
         publish("first");
-        let agent = world.agent("n1").env(&[nix.trusting(), vec![("NIX_REMOTE", "daemon".to_owned())]].concat()).start();
+        let agent = world.agent("n1").env(&[nix.trusting_env(), vec![("NIX_REMOTE", "daemon".to_owned())]].concat()).start();
         let job = job("flake", &[&format!("http://{}/flake.tar.gz#greet", server.address)], "greet", &["sleep", "10000"]);
         let first = agent.api().run_one(&job);
-        server.forget();
+        server.clear_log();
         agent.api().put(&format!("/v1/allocation/{first}/stop"), &json!({}));
         let replaced = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && id(a) != first).map(id);
-        agent.api().wait_output(&agent.api().wait("it was replaced", &job.path("/allocations"), replaced), "t", "first");
-        assert_eq!(server.asked("/flake").len(), 0);
+        agent.api().wait_output(&agent.api().wait("the allocation is replaced", &job.path("/allocations"), replaced), "t", "first");
+        assert_eq!(server.requests("/flake").len(), 0);
         // A newly submitted job gets the flake as it is now.
         publish("second");
         agent.api().stop(&job);
@@ -293,23 +293,23 @@ fn an_exec_task_keeps_the_system_generation_it_started_with() {
         nix.run("nix-store", &["--realise", &nix.greet]);
         // The world has its own /run.
         std::os::unix::fs::symlink(&nix.greet, "/run/current-system").unwrap();
-        let agent = nix.world.agent("n1").env(&nix.trusting()).start();
+        let agent = nix.world.agent("n1").env(&nix.trusting_env()).start();
         let job = service("plain", "exec sleep 10000");
         agent.api().run_one(&job);
         fs::remove_file("/run/current-system").unwrap();
-        assert!(!nix.is_given_back());
+        assert!(!nix.is_collected());
         agent.api().stop(&job);
-        eventually("the generation is collected", || nix.is_given_back().then_some(()));
+        eventually("the generation is collected", || nix.is_collected().then_some(()));
     });
 }
 
 #[test]
-fn a_package_comes_from_another_node() {
+fn package_is_fetched_from_another_node() {
     with_nix(|nix| {
         let world = nix.world;
         // Simulate another machine: a different store mounted at the same path.
         let store = world.dir().join("other");
-        open_folder(&store);
+        create_public_dir(&store);
         let script = format!(
             "#!/bin/sh\nexec unshare -m sh -c 'mount --bind {} {NIX} && exec {} \"$@\"' floe \"$@\"\n",
             store.display(),
@@ -317,12 +317,12 @@ fn a_package_comes_from_another_node() {
         );
         let program = world.file("other-floe", script);
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        let first = world.agent("n1").env(&nix.trusting()).start();
-        let alone = nix.env(&format!("substituters =\ntrusted-public-keys = {}", nix.key));
-        let second = world.agent("n2").client_of(&first).env(&alone).through(program).start();
+        let first = world.agent("n1").env(&nix.trusting_env()).start();
+        let no_cache_env = nix.env(&format!("substituters =\ntrusted-public-keys = {}", nix.key));
+        let second = world.agent("n2").client_of(&first).env(&no_cache_env).wrapper(program).start();
         let on_second = |id: &str, package: &str| {
-            let here = json!([{ "LTarget": "${node.unique.name}", "RTarget": "n2", "Operand": "=" }]);
-            job(id, &[package], "greet", &["sleep", "10000"]).set(|j| j["Constraints"] = here.clone())
+            let constraints = json!([{ "LTarget": "${node.unique.name}", "RTarget": "n2", "Operand": "=" }]);
+            job(id, &[package], "greet", &["sleep", "10000"]).set(|j| j["Constraints"] = constraints.clone())
         };
         nix.run("nix-store", &["--realise", &nix.greet]);
         let alloc = first.api().run_one(&on_second("signed", &nix.greet));

@@ -20,15 +20,15 @@ use serde_json::{Value, json};
 use std::{collections::BTreeSet, fs, os::unix::process::ExitStatusExt, path::Path, process::ExitStatus, sync::Arc};
 
 /// Minimum number of crash points, so that coverage cannot shrink unnoticed.
-const AT_LEAST: usize = 56;
+const MIN_POINTS: usize = 56;
 
 /// Returns the names of all crash points.
 fn points() -> BTreeSet<String> {
-    fn look(folder: &Path, found: &mut BTreeSet<String>) {
-        for entry in fs::read_dir(folder).unwrap() {
+    fn scan(dir: &Path, found: &mut BTreeSet<String>) {
+        for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                look(&path, found);
+                scan(&path, found);
             } else {
                 let text = fs::read_to_string(&path).unwrap();
                 found.extend(text.split("crash::point(\"").skip(1).filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())));
@@ -36,8 +36,8 @@ fn points() -> BTreeSet<String> {
         }
     }
     let mut found = BTreeSet::new();
-    look(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../client/src"), &mut found);
-    assert!(found.len() >= AT_LEAST, "{found:?}");
+    scan(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../client/src"), &mut found);
+    assert!(found.len() >= MIN_POINTS, "{found:?}");
     found
 }
 
@@ -67,10 +67,10 @@ impl<'w> Sources<'w> {
     /// signal, and a third task runs after both stop. Each records that it ran.
     fn job(&self, number: usize) -> Job {
         let script = |task: &str, more: &str| json!(["-c", format!("umask 0; echo {task} >>/alloc/data/lives; {more}")]);
-        let waits = "trap '' TERM; cat /local/page /local/greeting /data/words || exit 1; while :; do sleep 0.1; done";
+        let wait_script = "trap '' TERM; cat /local/page /local/greeting /data/words || exit 1; while :; do sleep 0.1; done";
         let job = service(&format!("j{number}"), "").network("bridge").dynamic_port("http", 80);
         let job = job.template("{{ env \"NOMAD_ALLOC_ID\" }}", "local/page").driver("docker").task(|t| {
-            t["Config"] = json!({ "image": self.new_image(number), "command": "/bin/sh", "args": script("image", waits) });
+            t["Config"] = json!({ "image": self.new_image(number), "command": "/bin/sh", "args": script("image", wait_script) });
             t["KillTimeout"] = json!(100_000_000);
             t["Artifacts"] = json!([{ "GetterSource": format!("http://{}/greeting", self.registry.address) }]);
             t["VolumeMounts"] = json!([{ "Volume": "v", "Destination": "/data" }]);
@@ -91,52 +91,52 @@ impl<'w> Sources<'w> {
 }
 
 /// An agent that crashes at each of the given points in turn.
-struct Mortal<'w> {
+struct CrashingAgent<'w> {
     world: &'w World,
     agent: Arc<Agent>,
     /// Remaining crash points, consumed from the end.
     points: Vec<String>,
 }
 
-impl<'w> Mortal<'w> {
-    fn new(world: &'w World, agent: AgentBuilder<'w>, wanted: impl Fn(&str) -> bool) -> Self {
-        Self { world, agent: agent.build(), points: points().into_iter().filter(|point| wanted(point)).collect() }
+impl<'w> CrashingAgent<'w> {
+    fn new(world: &'w World, agent: AgentBuilder<'w>, is_selected: impl Fn(&str) -> bool) -> Self {
+        Self { world, agent: agent.build(), points: points().into_iter().filter(|point| is_selected(point)).collect() }
     }
 
     fn launch(&self) {
-        self.agent.dies_at(self.points.last().map(String::as_str));
+        self.agent.crash_at(self.points.last().map(String::as_str));
         self.agent.launch();
     }
 
     /// Runs a scenario to completion, during which the agent crashes at least once. Then stops the agent and checks for leaks.
-    fn live(&mut self, play: impl FnOnce(&mut Self)) {
+    fn run_scenario(&mut self, scenario: impl FnOnce(&mut Self)) {
         let (before, points) = (self.world.footprint(), self.points.len());
-        eprintln!("another life");
+        eprintln!("next scenario run");
         self.launch();
-        play(self);
+        scenario(self);
         // The scenario's last step may still be in progress.
-        self.until("it dies once", |mortal| (mortal.points.len() < points).then_some(()));
-        self.until("it is ready", |mortal| mortal.agent.api().try_get("/v1/agent/health").filter(|h| h["client"]["ok"] == true));
-        let end = self.agent.terminate();
-        if !end.success() {
-            self.die(end);
-            self.agent.dies_at(None);
+        self.until("the agent crashes at least once", |crasher| (crasher.points.len() < points).then_some(()));
+        self.until("the agent is ready", |crasher| crasher.agent.api().try_get("/v1/agent/health").filter(|h| h["client"]["ok"] == true));
+        let status = self.agent.terminate();
+        if !status.success() {
+            self.record_crash(status);
+            self.agent.crash_at(None);
             self.agent.start();
             assert!(self.agent.terminate().success());
         }
-        self.world.check_nothing_left_since(&before);
+        self.world.assert_no_leaks_since(&before);
     }
 
-    fn die(&mut self, end: ExitStatus) {
-        assert_eq!(end.signal(), Some(Signal::SIGKILL as i32), "the agent ended by itself: {end}");
+    fn record_crash(&mut self, status: ExitStatus) {
+        assert_eq!(status.signal(), Some(Signal::SIGKILL as i32), "the agent exited unexpectedly: {status}");
         eprintln!("  the agent died at {:?}", self.points.pop().unwrap());
     }
 
     /// Retries `attempt` until it succeeds, restarting the agent whenever it has crashed.
     fn until<T>(&mut self, what: &str, mut attempt: impl FnMut(&Self) -> Option<T>) -> T {
         eventually(&format!("{what}; the next point is {:?}", self.points.last()), || {
-            if let Some(end) = self.agent.ended() {
-                self.die(end);
+            if let Some(status) = self.agent.exit_status() {
+                self.record_crash(status);
                 self.launch();
             }
             attempt(self)
@@ -148,85 +148,85 @@ impl<'w> Mortal<'w> {
     }
 
     fn send(&mut self, what: &str, request: impl Fn() -> Request) {
-        self.until(what, |mortal| mortal.agent.api().try_send(&request()).ok().filter(|answer| answer.status() == 200).map(drop));
+        self.until(what, |crasher| crasher.agent.api().try_send(&request()).ok().filter(|response| response.status() == 200).map(drop));
     }
 }
 
 /// Runs a job's full lifecycle, from submission to garbage collection.
-fn run(mortal: &mut Mortal<'_>, job: &Job) {
-    mortal.send("the job is taken", || Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()));
-    let alloc = mortal.until("it runs", |mortal| {
-        let allocs = mortal.get(&job.path("/allocations"))?;
+fn run_job(crasher: &mut CrashingAgent<'_>, job: &Job) {
+    crasher.send("the job is accepted", || Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string()));
+    let alloc = crasher.until("the task runs", |crasher| {
+        let allocs = crasher.get(&job.path("/allocations"))?;
         let [alloc] = allocs.as_array()?.as_slice() else { return None };
         (alloc["TaskStates"]["t"]["State"] == "running").then(|| id(alloc))
     });
-    mortal.send("its stop is taken", || Request::new("DELETE", &job.path("")));
+    crasher.send("the stop request is accepted", || Request::new("DELETE", &job.path("")));
     let path = format!("/v1/allocation/{alloc}");
-    let ended = mortal.until("it has ended", |mortal| mortal.get(&path).filter(|a| a["ClientStatus"] != "running"));
+    let ended = crasher.until("the allocation is terminal", |crasher| crasher.get(&path).filter(|a| a["ClientStatus"] != "running"));
     assert_eq!(text(&ended["ClientStatus"]), "complete", "{ended:#}");
-    let folder = mortal.agent.data().join("alloc").join(&alloc);
-    mortal.until("nothing runs any more", |mortal| shims(&mortal.agent).is_empty().then_some(()));
-    assert_eq!(fs::read_to_string(folder.join("alloc/data/lives")).unwrap(), "packages\nimage\nafter\n", "{ended:#}");
-    mortal.send("the servers forget it", || Request::new("PUT", "/v1/system/gc"));
-    mortal.until("its folders are gone", |_| (!folder.exists()).then_some(()));
-    mortal.until("nobody knows it", |mortal| mortal.get("/v1/allocations").filter(|all| *all == json!([])));
+    let dir = crasher.agent.data().join("alloc").join(&alloc);
+    crasher.until("all shims have exited", |crasher| shims(&crasher.agent).is_empty().then_some(()));
+    assert_eq!(fs::read_to_string(dir.join("alloc/data/lives")).unwrap(), "packages\nimage\nafter\n", "{ended:#}");
+    crasher.send("garbage collection is triggered", || Request::new("PUT", "/v1/system/gc"));
+    crasher.until("the allocation directory is removed", |_| (!dir.exists()).then_some(()));
+    crasher.until("the allocation is purged", |crasher| crasher.get("/v1/allocations").filter(|all| *all == json!([])));
 }
 
 /// Creates and deletes a host volume.
-fn keep_a_volume(mortal: &mut Mortal<'_>) {
-    let volume = mortal.until("the volume is made", |mortal| {
+fn create_and_delete_volume(crasher: &mut CrashingAgent<'_>) {
+    let volume = crasher.until("the volume is created", |crasher| {
         // An interrupted create may or may not have taken effect, so retry it with the same ID.
-        let begun = mortal.get("/v1/volumes?type=host")?.get(0).map(id).unwrap_or_default();
-        let wish = json!({ "Volume": { "ID": begun, "Name": "made", "PluginID": "mkdir" } });
-        let request = Request::new("PUT", "/v1/volume/host/create").body(wish.to_string());
-        let answer = mortal.agent.api().try_send(&request).ok()?;
-        (answer.status() == 200).then(|| id(&answer.json()["Volume"]))
+        let pending_id = crasher.get("/v1/volumes?type=host")?.get(0).map(id).unwrap_or_default();
+        let body = json!({ "Volume": { "ID": pending_id, "Name": "made", "PluginID": "mkdir" } });
+        let request = Request::new("PUT", "/v1/volume/host/create").body(body.to_string());
+        let response = crasher.agent.api().try_send(&request).ok()?;
+        (response.status() == 200).then(|| id(&response.json()["Volume"]))
     });
-    let path = mortal.agent.data().join("host_volumes").join(&volume);
+    let path = crasher.agent.data().join("host_volumes").join(&volume);
     assert!(path.is_dir());
-    mortal.until("the volume is removed", |mortal| {
+    crasher.until("the volume is removed", |crasher| {
         let request = Request::new("DELETE", &format!("/v1/volume/host/{volume}"));
-        let answer = mortal.agent.api().try_send(&request).ok()?;
-        [200, 404].contains(&answer.status()).then_some(())
+        let response = crasher.agent.api().try_send(&request).ok()?;
+        [200, 404].contains(&response.status()).then_some(())
     });
     assert!(!path.exists());
 }
 
-fn die_at(wanted: impl Fn(&str) -> bool + Send) {
+fn crash_at(is_selected: impl Fn(&str) -> bool + Send) {
     with_nix(|nix| {
         let (world, sources) = (nix.world, Sources::new(nix));
-        let words = world.file("volume/words", "words");
-        let agent = world.agent("n1").env(&nix.trusting()).set(|c| {
+        let volume_file = world.file("volume/words", "words");
+        let agent = world.agent("n1").env(&nix.trusting_env()).set(|c| {
             // Use a minimal subnet, so that a leaked address is noticed quickly.
             c["client"]["bridge_network_subnet"] = json!("172.26.64.0/29");
-            c["client"]["host_volume"] = json!({ "data": { "path": words.parent() } });
+            c["client"]["host_volume"] = json!({ "data": { "path": volume_file.parent() } });
         });
-        let mut mortal = Mortal::new(world, agent, wanted);
-        while !mortal.points.is_empty() {
-            let job = sources.job(mortal.points.len());
-            mortal.live(|mortal| run(mortal, &job));
+        let mut crasher = CrashingAgent::new(world, agent, is_selected);
+        while !crasher.points.is_empty() {
+            let job = sources.job(crasher.points.len());
+            crasher.run_scenario(|crasher| run_job(crasher, &job));
         }
         // Nix also keeps paths that running processes reference, and other tests use the same paths.
-        eventually("its packages are given back", || nix.is_given_back().then_some(()));
+        eventually("the packages are collected", || nix.is_collected().then_some(()));
     });
 }
 
 #[test]
-fn an_agent_that_dies_at_any_point_of_a_start_leaves_one_task() {
-    die_at(|point| point.starts_with("start: "));
+fn crash_at_any_start_point_leaves_one_task() {
+    crash_at(|point| point.starts_with("start: "));
 }
 
 #[test]
-fn an_agent_that_dies_at_any_point_of_a_stop_leaves_nothing() {
-    die_at(|point| point.starts_with("stop: ") || point.starts_with("removal: "));
+fn crash_at_any_stop_point_leaks_nothing() {
+    crash_at(|point| point.starts_with("stop: ") || point.starts_with("removal: "));
 }
 
 #[test]
-fn an_agent_that_dies_while_it_makes_or_removes_a_volume_leaves_none() {
+fn crash_during_volume_create_or_delete_leaks_nothing() {
     world(|world| {
-        let mut mortal = Mortal::new(world, world.agent("n1"), |point| point.starts_with("volume: "));
-        while !mortal.points.is_empty() {
-            mortal.live(keep_a_volume);
+        let mut crasher = CrashingAgent::new(world, world.agent("n1"), |point| point.starts_with("volume: "));
+        while !crasher.points.is_empty() {
+            crasher.run_scenario(create_and_delete_volume);
         }
     });
 }

@@ -17,7 +17,7 @@ use std::{
 };
 
 /// Timeout for an echo response.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A Perl echo server for both TCP and UDP.
 const ECHO: &str = r#"
 use IO::Socket::INET; use IO::Select; $| = 1;
@@ -39,21 +39,21 @@ fn echo(id: &str) -> Job {
 }
 
 fn tcp_echo(to: SocketAddr) -> Option<String> {
-    let mut stream = TcpStream::connect_timeout(&to, ANSWER).ok()?;
-    stream.set_read_timeout(Some(ANSWER)).ok()?;
+    let mut stream = TcpStream::connect_timeout(&to, RESPONSE_TIMEOUT).ok()?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).ok()?;
     stream.write_all(b"tcp").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    Some(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    Some(response)
 }
 
 fn udp_echo(to: SocketAddr) -> Option<String> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.set_read_timeout(Some(ANSWER)).ok()?;
+    socket.set_read_timeout(Some(RESPONSE_TIMEOUT)).ok()?;
     socket.send_to(b"udp", to).ok()?;
-    let mut answer = [0; 64];
-    let (length, _) = socket.recv_from(&mut answer).ok()?;
-    Some(String::from_utf8_lossy(&answer[..length]).into_owned())
+    let mut response = [0; 64];
+    let (length, _) = socket.recv_from(&mut response).ok()?;
+    Some(String::from_utf8_lossy(&response[..length]).into_owned())
 }
 
 /// Whether the echo server responds over both TCP and UDP.
@@ -68,11 +68,11 @@ fn address(alloc: &Value) -> Ipv4Addr {
 
 /// Runs a closure in an allocation's network namespace.
 fn in_alloc<T: Send>(agent: &Agent, alloc: &str, run: impl FnOnce() -> T + Send) -> T {
-    World::inside_of(&PathBuf::from(format!("/run/{}/netns/{alloc}", agent.name())), run)
+    World::in_netns(&PathBuf::from(format!("/run/{}/netns/{alloc}", agent.name())), run)
 }
 
 #[test]
-fn a_published_port_is_reached_from_everywhere() {
+fn published_port_is_reachable_from_everywhere() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = echo("echo").network("bridge").dynamic_port("echo", 7000);
@@ -80,32 +80,32 @@ fn a_published_port_is_reached_from_everywhere() {
         agent.api().wait_output(&alloc, "t", "up");
         let neighbour = agent.api().run_one(&service("n", "exec sleep 10000").network("bridge"));
         let full = agent.api().alloc(&alloc);
-        let (host_port, inside) = (port(&full, "echo"), address(&full));
+        let (host_port, alloc_ip) = (port(&full, "echo"), address(&full));
         assert!((20_000..=32_000).contains(&host_port));
         assert!(world.outside(|| echoes(HOST, host_port)), "from the outside");
         assert!(echoes(HOST, host_port), "from the host, by its address");
         assert!(echoes(Ipv4Addr::LOCALHOST, host_port), "from the host, by 127.0.0.1");
-        assert!(echoes(inside, 7000), "from the host, by the allocation's address");
+        assert!(echoes(alloc_ip, 7000), "from the host, by the allocation's address");
         assert!(in_alloc(&agent, &neighbour, || echoes(HOST, host_port)), "from another allocation, by the host's address");
-        assert!(in_alloc(&agent, &neighbour, || echoes(inside, 7000)), "from another allocation, directly");
+        assert!(in_alloc(&agent, &neighbour, || echoes(alloc_ip, 7000)), "from another allocation, directly");
         assert!(in_alloc(&agent, &alloc, || echoes(HOST, host_port)), "from itself, by the host's address");
         assert!(in_alloc(&agent, &alloc, || echoes(Ipv4Addr::LOCALHOST, 7000)), "from itself, by 127.0.0.1");
         assert!(in_alloc(&agent, &neighbour, || tcp_echo((OUTSIDE, 1).into())).is_none());
         agent.api().stop(&job);
-        assert!(!world.outside(|| echoes(HOST, host_port)), "a stopped one still answers");
+        assert!(!world.outside(|| echoes(HOST, host_port)), "the stopped allocation still responds");
     });
 }
 
 #[test]
-fn allocations_reach_the_outside_under_the_hosts_address() {
+fn outbound_traffic_uses_the_host_address() {
     world(|world| {
         let agent = world.start_agent("n1");
         let server = world.outside(|| TcpListener::bind((OUTSIDE, 9000)).unwrap());
         let alloc = agent.api().run_one(&batch("b", "echo hello | busybox nc -w 5 192.0.2.9 9000").network("bridge"));
         let (mut stream, from) = server.accept().unwrap();
-        let mut said = String::new();
-        stream.read_to_string(&mut said).unwrap();
-        assert_eq!((said.as_str(), from.ip()), ("hello\n", HOST.into()));
+        let mut received = String::new();
+        stream.read_to_string(&mut received).unwrap();
+        assert_eq!((received.as_str(), from.ip()), ("hello\n", HOST.into()));
         drop(stream);
         agent.api().wait_status(&alloc, "complete");
     });
@@ -134,7 +134,7 @@ fn host_mode_is_the_hosts_network_and_none_is_no_network() {
 }
 
 #[test]
-fn a_port_that_another_job_holds_is_named_as_the_reason() {
+fn port_held_by_another_job_is_the_placement_failure_reason() {
     world(|world| {
         let agent = world.start_agent("n1");
         let fixed = |id: &str| web(id).group(|g| g["Networks"][0]["DynamicPorts"] = Value::Null).static_port("http", 8080, 8080);
@@ -148,7 +148,7 @@ fn a_port_that_another_job_holds_is_named_as_the_reason() {
         assert!(world.floe(&["job", "status", "second"]).ok().contains("8080"));
         // Once the port is free, the blocked job is placed automatically.
         agent.api().stop(&fixed("first"));
-        agent.api().wait("the second has the port", &second.path("/allocations"), |all| {
+        agent.api().wait("the second job gets the port", &second.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id)
         });
         assert!(wait_page(HOST, 8080).len() > 30);
@@ -156,18 +156,18 @@ fn a_port_that_another_job_holds_is_named_as_the_reason() {
 }
 
 #[test]
-fn a_port_that_a_process_of_the_host_holds_is_named_in_the_failure() {
+fn port_held_by_a_host_process_is_named_in_the_failure() {
     world(|world| {
         let agent = world.start_agent("n1");
         let holder = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8081)).unwrap();
         let job = web("web").group(|g| g["Networks"][0]["DynamicPorts"] = Value::Null).static_port("http", 8081, 8080);
         agent.api().submit(&job);
-        let failed = agent
-            .api()
-            .wait("it failed", &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id));
+        let failed = agent.api().wait("the allocation fails", &job.path("/allocations"), |all| {
+            all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id)
+        });
         let full = agent.api().alloc(&failed);
-        let why = event(&full, "t", "Setup Failure");
-        assert!(text(&why["DisplayMessage"]).contains("8081"), "{why:#}");
+        let failure = event(&full, "t", "Setup Failure");
+        assert!(text(&failure["DisplayMessage"]).contains("8081"), "{failure:#}");
         assert!(world.floe(&["alloc", "status", &failed]).ok().contains("8081"));
         drop(holder);
     });
@@ -194,7 +194,7 @@ fn many_dynamic_ports_are_all_different() {
 }
 
 #[test]
-fn a_port_goes_from_one_version_to_the_next() {
+fn static_port_moves_to_the_next_job_version() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = web("web").group(|g| g["Networks"][0]["DynamicPorts"] = Value::Null).static_port("http", 8080, 8080);
@@ -202,7 +202,7 @@ fn a_port_goes_from_one_version_to_the_next() {
         assert_eq!(wait_page(HOST, 8080).trim(), first);
         let second = agent.api().run_one(&job.task(|t| t["Env"] = serde_json::json!({ "edition": "2" })));
         assert_ne!(first, second);
-        eventually("the second serves", || page(HOST, 8080).filter(|p| p.trim() == second));
+        eventually("the second version responds", || page(HOST, 8080).filter(|p| p.trim() == second));
         assert_eq!(agent.api().alloc(&first)["ClientStatus"], "complete");
     });
 }

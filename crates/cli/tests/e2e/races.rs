@@ -12,7 +12,7 @@ use serde_json::json;
 use std::{collections::BTreeSet, thread};
 
 #[test]
-fn a_job_that_is_stopped_at_once_leaves_nothing() {
+fn job_stopped_right_after_submission_leaks_nothing() {
     world(|world| {
         let agent = world.start_agent("n1");
         let jobs: Vec<_> = (0..10).map(|n| web(&format!("w{n}"))).collect();
@@ -27,13 +27,13 @@ fn a_job_that_is_stopped_at_once_leaves_nothing() {
 }
 
 #[test]
-fn only_the_newest_of_many_versions_is_left() {
+fn only_the_newest_of_many_versions_keeps_running() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = web("web").set(|j| drop(j.as_object_mut().unwrap().remove("Update")));
-        let edition = |n: usize| job.clone().task(|t| t["Env"] = json!({ "edition": n.to_string() }));
+        let version = |n: usize| job.clone().task(|t| t["Env"] = json!({ "edition": n.to_string() }));
         for n in 0..12 {
-            agent.api().submit(&edition(n));
+            agent.api().submit(&version(n));
         }
         let last = agent.api().wait("the last version runs alone", &job.path("/allocations"), |all| {
             let left: Vec<_> = all.as_array()?.iter().filter(|a| !["complete", "failed"].contains(&text(&a["ClientStatus"]))).collect();
@@ -46,26 +46,26 @@ fn only_the_newest_of_many_versions_is_left() {
 }
 
 #[test]
-fn a_stop_ends_the_wait_for_a_restart() {
+fn stop_interrupts_the_restart_delay() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = service("s", "exit 1").restarts(3, 60_000);
         agent.api().submit(&job);
-        let alloc = agent.api().wait("it waits", &job.path("/allocations"), |all| {
+        let alloc = agent.api().wait("the task waits to restart", &job.path("/allocations"), |all| {
             all.as_array()?.iter().find(|a| events(a, "t").contains(&"Restarting".to_owned())).map(id)
         });
-        let began = std::time::Instant::now();
+        let start = std::time::Instant::now();
         agent.api().stop(&job);
-        assert!(began.elapsed().as_secs() < 10);
+        assert!(start.elapsed().as_secs() < 10);
         assert_eq!(agent.api().alloc(&alloc)["ClientStatus"], "complete");
     });
 }
 
 #[test]
-fn thirty_allocations_at_once_are_all_reached() {
+fn thirty_concurrent_allocations_are_all_reachable() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let job = web("web").copies(30).announced("web", &[]).set(|j| drop(j.as_object_mut().unwrap().remove("Update")));
+        let job = web("web").copies(30).with_service("web", &[]).set(|j| drop(j.as_object_mut().unwrap().remove("Update")));
         let allocs = agent.api().run(&job);
         let mut addresses = BTreeSet::new();
         for alloc in &allocs {
@@ -76,9 +76,9 @@ fn thirty_allocations_at_once_are_all_reached() {
         assert_eq!(addresses.len(), 30);
         let names: BTreeSet<String> = allocs.iter().map(|a| a["Name"].to_string()).collect();
         assert_eq!(names.len(), 30);
-        agent.api().wait("all are announced", "/v1/service/web", |all| (all.as_array()?.len() == 30).then_some(()));
+        agent.api().wait("all instances are registered", "/v1/service/web", |all| (all.as_array()?.len() == 30).then_some(()));
         agent.api().stop(&job);
-        agent.api().wait("none is announced", "/v1/service/web", |all| all.as_array()?.is_empty().then_some(()));
+        agent.api().wait("all instances are deregistered", "/v1/service/web", |all| all.as_array()?.is_empty().then_some(()));
     });
 }
 
@@ -87,7 +87,7 @@ fn many_clients_submit_at_once() {
     world(|world| {
         let agent = world.start_agent("n1");
         let api = agent.api();
-        let index = thread::scope(|scope| {
+        let version = thread::scope(|scope| {
             let clients: Vec<_> = (0..8)
                 .map(|client| {
                     scope.spawn(move || {
@@ -101,13 +101,13 @@ fn many_clients_submit_at_once() {
             clients.into_iter().for_each(|c| c.join().unwrap());
             api.get("/v1/job/shared")["Version"].as_u64().unwrap()
         });
-        assert_eq!(index, 159, "each of 160 changes is a version");
+        assert_eq!(version, 159, "each of 160 changes is a version");
         assert_eq!(api.get("/v1/jobs").as_array().unwrap().len(), 161);
     });
 }
 
 #[test]
-fn a_follower_loses_nothing_when_files_are_rotated() {
+fn log_follower_loses_nothing_during_rotation() {
     world(|world| {
         let agent = world.start_agent("n1");
         // About four log files of output, at a rate that a reader can keep up with.
@@ -115,9 +115,9 @@ fn a_follower_loses_nothing_when_files_are_rotated() {
             "i=0; while [ $i -lt 400 ]; do i=$((i+1)); head -c 10000 /dev/zero | tr '\\0' x; echo \" $i\"; sleep 0.005; done; echo end";
         let job = batch("b", script).task(|t| t["LogConfig"] = json!({ "MaxFiles": 3, "MaxFileSizeMB": 1 }));
         let alloc = agent.api().run_one(&job);
-        let following = Running::start(world.command(&["alloc", "logs", "-f", &alloc]));
-        assert!(following.wait().success());
-        let text = following.stdout();
+        let follower = Running::start(world.command(&["alloc", "logs", "-f", &alloc]));
+        assert!(follower.wait().success());
+        let text = follower.stdout();
         assert!(text.ends_with("end\n"));
         let numbers: Vec<usize> = text.lines().filter_map(|l| l.rsplit_once(' ')?.1.parse().ok()).collect();
         assert_eq!(numbers, (1..=400).collect::<Vec<_>>());
@@ -125,7 +125,7 @@ fn a_follower_loses_nothing_when_files_are_rotated() {
 }
 
 #[test]
-fn two_hundred_waiting_readers_do_not_hinder_others() {
+fn two_hundred_blocking_queries_do_not_starve_other_requests() {
     world(|world| {
         let agent = world.start_agent("n1");
         let (api, to) = (agent.api(), agent.http());
@@ -134,11 +134,11 @@ fn two_hundred_waiting_readers_do_not_hinder_others() {
             let readers: Vec<_> = (0..200)
                 .map(|_| scope.spawn(move || crate::http::Request::get(&format!("/v1/jobs?index={index}&wait=60s")).send(to).unwrap()))
                 .collect();
-            eventually("the others are served", || api.try_get("/v1/nodes"));
+            eventually("other requests are served", || api.try_get("/v1/nodes"));
             api.submit(&service("s", "true").copies(0));
             for reader in readers {
-                let answer = reader.join().unwrap();
-                assert!(answer.index() > index && answer.json().as_array().unwrap().len() == 1);
+                let response = reader.join().unwrap();
+                assert!(response.index() > index && response.json().as_array().unwrap().len() == 1);
             }
         });
     });

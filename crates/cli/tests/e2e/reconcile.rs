@@ -1,7 +1,7 @@
 //! `floe job reconcile`: syncing a running cluster with a directory of job files.
 
 use crate::{
-    cluster::three,
+    cluster::three_servers,
     command::Running,
     job::{Job, service},
     world::{World, world},
@@ -15,21 +15,21 @@ fn declare(world: &World, name: &str, job: &Job) {
     world.file(&format!("jobs/{name}"), json!({ "Job": job.json() }).to_string());
 }
 
-fn reconcile(world: &World, more: &[&str]) -> crate::command::Outcome {
-    let folder = world.dir().join("jobs");
+fn reconcile(world: &World, extra_args: &[&str]) -> crate::command::Outcome {
+    let dir = world.dir().join("jobs");
     let fixed = ["job", "reconcile", "-owner", "me", "-wait", "20s"];
-    world.floe(&[fixed.as_slice(), more, &[folder.to_str().unwrap()]].concat())
+    world.floe(&[fixed.as_slice(), extra_args, &[dir.to_str().unwrap()]].concat())
 }
 
 /// Splits the output into the first two words of each job line, and the final summary line.
-fn said(text: &str) -> (Vec<String>, String) {
+fn parse_output(text: &str) -> (Vec<String>, String) {
     let mut lines: Vec<String> = text.lines().map(|l| l.split_whitespace().take(2).collect::<Vec<_>>().join(" ")).collect();
     lines.pop();
     (lines, text.lines().last().unwrap_or_default().to_owned())
 }
 
 #[test]
-fn the_cluster_follows_the_folder() {
+fn cluster_follows_the_job_directory() {
     world(|world| {
         let agent = world.start_agent("n1");
         let (a, b) = (service("a", "exec sleep 10000"), service("b", "exec sleep 10000"));
@@ -46,13 +46,13 @@ fn the_cluster_follows_the_folder() {
         assert_eq!(agent.api().get("/v1/jobs"), json!([]));
 
         assert_eq!(
-            said(&reconcile(world, &["-prune"]).ok()),
+            parse_output(&reconcile(world, &["-prune"]).ok()),
             (vec!["created a".into(), "created b".into(), "created c".into()], "3 created".into())
         );
         let job = agent.api().get("/v1/job/a");
         assert_eq!(job["Meta"][OWNER], "me");
         assert!(agent.api().get("/v1/job/a/submission")["Source"].as_str().unwrap().contains("sleep 10000"));
-        assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "3 unchanged");
+        assert_eq!(parse_output(&reconcile(world, &["-prune"]).ok()).1, "3 unchanged");
         assert_eq!(agent.api().get("/v1/job/a")["JobModifyIndex"], job["JobModifyIndex"], "nothing was registered again");
         assert_eq!(reconcile(world, &["-prune", "-dry-run"]).code, Some(0));
 
@@ -61,26 +61,26 @@ fn the_cluster_follows_the_folder() {
         fs::remove_file(world.dir().join("jobs/b.json")).unwrap();
         let text = reconcile(world, &[]).ok();
         assert_eq!(
-            said(&text),
+            parse_output(&text),
             (vec!["changed a".into(), "unchanged c".into(), "kept b:".into()], "1 changed, 1 unchanged, 1 kept".into())
         );
         assert_ne!(agent.api().get("/v1/job/b")["Stop"], true);
         let dry = reconcile(world, &["-prune", "-dry-run"]);
-        assert_eq!((dry.code, said(&dry.stdout).1.as_str()), (Some(1), "dry run: 2 unchanged, 1 pruned"));
+        assert_eq!((dry.code, parse_output(&dry.stdout).1.as_str()), (Some(1), "dry run: 2 unchanged, 1 pruned"));
         assert_ne!(agent.api().get("/v1/job/b")["Stop"], true);
-        assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "2 unchanged, 1 pruned");
+        assert_eq!(parse_output(&reconcile(world, &["-prune"]).ok()).1, "2 unchanged, 1 pruned");
         assert_eq!(agent.api().get("/v1/job/b")["Stop"], true);
-        agent.api().wait("b is over", "/v1/job/b/allocations", |all| {
+        agent.api().wait("job b is complete", "/v1/job/b/allocations", |all| {
             all.as_array()?.iter().all(|a| a["ClientStatus"] == "complete").then_some(())
         });
-        assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "2 unchanged");
+        assert_eq!(parse_output(&reconcile(world, &["-prune"]).ok()).1, "2 unchanged");
 
         // A job that is declared again is restarted, and so is one that was stopped manually.
         declare(world, "b.json", &b);
         world.floe(&["job", "stop", "-detach", "a"]).ok();
-        assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "2 changed, 1 unchanged");
+        assert_eq!(parse_output(&reconcile(world, &["-prune"]).ok()).1, "2 changed, 1 unchanged");
         for id in ["a", "b"] {
-            agent.api().wait("it runs again", &format!("/v1/job/{id}/allocations"), |all| {
+            agent.api().wait("the job runs again", &format!("/v1/job/{id}/allocations"), |all| {
                 all.as_array()?.iter().any(|a| a["ClientStatus"] == "running" && a["DesiredStatus"] == "run").then_some(())
             });
         }
@@ -88,7 +88,7 @@ fn the_cluster_follows_the_folder() {
 }
 
 #[test]
-fn what_others_have_is_left_alone_and_one_failure_stops_nobody_else() {
+fn foreign_jobs_are_untouched_and_failures_are_isolated() {
     world(|world| {
         let agent = world.start_agent("n1");
         let idle = |id: &str| service(id, "exec sleep 10000").copies(0);
@@ -110,7 +110,7 @@ fn what_others_have_is_left_alone_and_one_failure_stops_nobody_else() {
         let outcome = reconcile(world, &["-prune"]);
         assert_eq!(outcome.code, Some(1), "{outcome:#?}");
         let text = outcome.stdout;
-        for words in [
+        for expected in [
             "failed     3-broken.hcl: ",
             "failed     5-marked.json: it sets meta \"floe.declared-by\"",
             "refused    by-hand (1-by-hand.json): it was not declared but run by hand",
@@ -122,38 +122,38 @@ fn what_others_have_is_left_alone_and_one_failure_stops_nobody_else() {
             "kept       mine: it is no longer declared, unless by a file that could not be read",
             "1 created, 1 kept, 4 refused, 3 failed",
         ] {
-            assert!(text.contains(words), "{words:?} is not in\n{text}");
+            assert!(text.contains(expected), "{expected:?} is not in\n{text}");
         }
-        assert_eq!(["by-hand", "yours", "also-yours", "mine"].map(index).to_vec(), before, "nobody else's was touched");
+        assert_eq!(["by-hand", "yours", "also-yours", "mine"].map(index).to_vec(), before, "the existing jobs are unchanged");
         assert_eq!(reconcile(world, &["-dry-run"]).code, Some(255));
 
         // An empty directory prunes this owner's jobs and no others.
         fs::remove_dir_all(world.dir().join("jobs")).unwrap();
         reconcile(world, &["-prune"]).fails(1, &["read the directory"]);
         fs::create_dir(world.dir().join("jobs")).unwrap();
-        assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "2 pruned");
+        assert_eq!(parse_output(&reconcile(world, &["-prune"]).ok()).1, "2 pruned");
         assert_eq!(index("also-yours"), before[2]);
 
         // Only the directory's jobs change their owner.
         declare(world, "yours.json", &idle("yours"));
-        assert_eq!(said(&reconcile(world, &["-prune", "-take-over", "you"]).ok()).1, "1 changed");
-        assert_eq!(said(&reconcile(world, &["-prune"]).ok()).1, "1 unchanged");
+        assert_eq!(parse_output(&reconcile(world, &["-prune", "-take-over", "you"]).ok()).1, "1 changed");
+        assert_eq!(parse_output(&reconcile(world, &["-prune"]).ok()).1, "1 unchanged");
         assert_eq!(index("also-yours"), before[2]);
     });
 }
 
 #[test]
-fn it_waits_for_the_cluster_and_says_when_none_comes() {
+fn waits_for_the_cluster_and_reports_a_timeout() {
     world(|world| {
         declare(world, "a.json", &service("a", "exec sleep 10000").copies(0));
-        let folder = world.dir().join("jobs").to_str().unwrap().to_owned();
-        world.floe(&["job", "reconcile", "-owner", "me", &folder]).fails(1, &["cannot reach the agent", "waited for 0s"]);
-        world.floe(&["job", "reconcile", "-owner", "me", "-dry-run", &folder]).fails(255, &["cannot reach the agent"]);
-        world.floe(&["job", "reconcile", "-owner", "a b", &folder]).fails(1, &["owner \"a b\""]);
-        world.floe(&["job", "reconcile", &folder]).fails(1, &["--owner"]);
-        world.floe(&["job", "reconcile", "-owner", "me", "-wait", "5", &folder]).fails(1, &["unit"]);
+        let dir = world.dir().join("jobs").to_str().unwrap().to_owned();
+        world.floe(&["job", "reconcile", "-owner", "me", &dir]).fails(1, &["cannot reach the agent", "waited for 0s"]);
+        world.floe(&["job", "reconcile", "-owner", "me", "-dry-run", &dir]).fails(255, &["cannot reach the agent"]);
+        world.floe(&["job", "reconcile", "-owner", "a b", &dir]).fails(1, &["owner \"a b\""]);
+        world.floe(&["job", "reconcile", &dir]).fails(1, &["--owner"]);
+        world.floe(&["job", "reconcile", "-owner", "me", "-wait", "5", &dir]).fails(1, &["unit"]);
         // A command that starts before the agent waits for it.
-        let early = world.command(&["job", "reconcile", "-owner", "me", "-wait", "1m", &folder]);
+        let early = world.command(&["job", "reconcile", "-owner", "me", "-wait", "1m", &dir]);
         let early = Running::start(early);
         let agent = world.start_agent("n1");
         assert!(early.wait().success(), "{}", early.stdout());
@@ -163,13 +163,13 @@ fn it_waits_for_the_cluster_and_says_when_none_comes() {
 }
 
 #[test]
-fn several_machines_that_declare_the_same_do_it_once() {
+fn concurrent_reconciles_create_each_job_once() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let client = world.agent("c1").client_of(&servers[0]).start();
         let ids: Vec<String> = (0..6).map(|i| format!("j{i}")).collect();
         ids.iter().for_each(|id| declare(world, &format!("{id}.json"), &service(id, "exec sleep 10000").copies(0)));
-        let folder = world.dir().join("jobs").to_str().unwrap().to_owned();
+        let dir = world.dir().join("jobs").to_str().unwrap().to_owned();
         // Requests through a client agent need a token.
         let token = world.floe(&["acl", "token", "create", "-type", "management", "-json"]).json()["SecretID"].as_str().unwrap().to_owned();
         let agents: Vec<String> = servers.iter().chain([&client]).map(|agent| format!("http://{}", agent.http())).collect();
@@ -177,20 +177,20 @@ fn several_machines_that_declare_the_same_do_it_once() {
         // Every agent can plan, including the client-only one, and all return the same diff.
         let plans = agents
             .iter()
-            .map(|at| world.floe(&["job", "plan", "-json-output", "-token", &token, "-address", at, &format!("{folder}/j0.json")]));
+            .map(|address| world.floe(&["job", "plan", "-json-output", "-token", &token, "-address", address, &format!("{dir}/j0.json")]));
         let plans: Vec<String> = plans.map(|outcome| outcome.stdout).collect();
         let diffs: Vec<Value> = plans.iter().map(|p| serde_json::from_str::<Value>(p).unwrap()["Diff"].clone()).collect();
         assert!(diffs.iter().all(|d| *d == diffs[0] && d["Type"] == "Added"), "{diffs:#?}");
 
         // Run concurrently: each job is created by exactly one command, and none of them fails.
-        let command = |at: &String| {
-            world.command(&["job", "reconcile", "-owner", "me", "-prune", "-wait", "20s", "-token", &token, "-address", at, &folder])
+        let command = |address: &String| {
+            world.command(&["job", "reconcile", "-owner", "me", "-prune", "-wait", "20s", "-token", &token, "-address", address, &dir])
         };
-        let running: Vec<Running> = agents.iter().map(|at| Running::start(command(at))).collect();
-        for one in &running {
-            assert!(one.wait().success(), "{}", one.stdout());
+        let running: Vec<Running> = agents.iter().map(|address| Running::start(command(address))).collect();
+        for process in &running {
+            assert!(process.wait().success(), "{}", process.stdout());
         }
-        let created: usize = running.iter().map(|one| one.stdout().lines().filter(|l| l.starts_with("created ")).count()).sum();
+        let created: usize = running.iter().map(|process| process.stdout().lines().filter(|l| l.starts_with("created ")).count()).sum();
         assert_eq!(created, ids.len(), "{:#?}", running.iter().map(Running::stdout).collect::<Vec<_>>());
         let jobs = servers[1].api().get("/v1/jobs");
         assert!(jobs.as_array().unwrap().iter().all(|j| j["Version"] == 0) && jobs.as_array().unwrap().len() == ids.len(), "{jobs:#}");

@@ -4,7 +4,7 @@ use crate::{
     agent::Agent,
     command::Outcome,
     job::service,
-    keyring::{kek, settled},
+    keyring::{kek, wait_keys_settled},
     world::{World, eventually, world},
 };
 use nix::sys::signal::Signal;
@@ -21,11 +21,11 @@ fn own_node(agent: &Agent) -> Value {
 }
 
 #[test]
-fn what_can_change_does_and_what_cannot_is_named() {
+fn reload_applies_live_settings_and_lists_those_that_need_a_restart() {
     world(|world| {
         let (first, second) = (kek(world, "a.kek"), kek(world, "b.kek"));
         let agent = world.agent("s").set(|c| c["keyring"] = json!({ "file": { "path": first } })).start();
-        settled(&agent);
+        wait_keys_settled(&agent);
         let (pid, backups, volume) = (agent.pid(), world.dir().join("backups"), world.dir().join("volume"));
         fs::create_dir(&volume).unwrap();
         agent.reconfigure(|c| {
@@ -37,28 +37,28 @@ fn what_can_change_does_and_what_cannot_is_named() {
             c["server"]["num_schedulers"] = json!(3);
             c["client"]["reserved"] = json!({ "memory": 10 });
         });
-        let said = reload(world, &agent).json();
-        assert_eq!(said["Changed"], json!(["client.host_volume", "client.meta", "keyring", "log_level", "snapshot"]));
-        assert_eq!(said["NeedRestart"], json!(["client.reserved.memory", "server.num_schedulers"]));
+        let result = reload(world, &agent).json();
+        assert_eq!(result["Changed"], json!(["client.host_volume", "client.meta", "keyring", "log_level", "snapshot"]));
+        assert_eq!(result["NeedRestart"], json!(["client.reserved.memory", "server.num_schedulers"]));
         assert_eq!(agent.api().get("/v1/agent/self")["config"]["LogLevel"], "debug");
-        eventually("the servers know the node as it is now", || {
+        eventually("the server has the updated node", || {
             let node = own_node(&agent);
             (node["Meta"]["rack"] == "r7" && node["HostVolumes"]["data"]["Path"] == json!(volume)).then_some(())
         });
-        eventually("both keys wrap the root key", || (settled(&agent)["WrappedBy"].as_array()?.len() == 2).then_some(()));
-        eventually("a backup is kept", || fs::read_dir(&backups).ok()?.next().map(drop));
+        eventually("both keys wrap the root key", || (wait_keys_settled(&agent)["WrappedBy"].as_array()?.len() == 2).then_some(()));
+        eventually("a backup is written", || fs::read_dir(&backups).ok()?.next().map(drop));
         let job = service("sees", "echo rack=$RACK; sleep 1000").task(|t| t["Env"] = json!({ "RACK": "${meta.rack}" }));
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "rack=r7");
         // Settings that need a restart are reported on every reload.
         let again = reload(world, &agent).json();
-        assert_eq!((&again["Changed"], &again["NeedRestart"]), (&json!([]), &said["NeedRestart"]));
+        assert_eq!((&again["Changed"], &again["NeedRestart"]), (&json!([]), &result["NeedRestart"]));
         assert_eq!(agent.pid(), pid);
     });
 }
 
 #[test]
-fn what_is_invalid_changes_nothing() {
+fn invalid_configuration_changes_nothing() {
     world(|world| {
         let agent = world.agent("s").server_only().start();
         let good = fs::read(agent.config()).unwrap();
@@ -74,7 +74,7 @@ fn what_is_invalid_changes_nothing() {
         reload(world, &agent).fails(1, &["log level \"loud\" is not one of"]);
         fs::write(agent.config(), "{").unwrap();
         agent.signal(Signal::SIGHUP);
-        eventually("it says so", || agent.log().contains("the agent keeps its previous configuration").then_some(()));
+        eventually("the agent logs the rejection", || agent.log().contains("the agent keeps its previous configuration").then_some(()));
         assert_eq!(agent.api().get("/v1/agent/self")["config"]["LogLevel"], "info");
         fs::write(agent.config(), good).unwrap();
         assert_eq!(reload(world, &agent).json(), json!({ "Changed": [], "NeedRestart": [] }));

@@ -19,7 +19,7 @@ pub(crate) struct Served {
     port: u16,
 }
 
-pub(crate) fn serve(agent: &Agent, job: &Job) -> Served {
+pub(crate) fn start_serving(agent: &Agent, job: &Job) -> Served {
     let alloc = agent.api().run_one(job);
     let full = agent.api().wait_alloc(&alloc, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
     let served = Served {
@@ -39,7 +39,7 @@ pub(crate) fn port(alloc: &Value, label: &str) -> u16 {
     u16::try_from(found["Value"].as_u64().unwrap()).unwrap()
 }
 
-fn runs(pid: i32) -> bool {
+fn is_running(pid: i32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
@@ -47,7 +47,7 @@ fn runs(pid: i32) -> bool {
 pub(crate) fn assert_untouched(agent: &Agent, served: &Served) {
     let alloc = agent.api().wait_status(&served.alloc, "running");
     assert_eq!(agent.task_pid(&served.alloc, "t"), served.pid);
-    assert!(runs(served.pid));
+    assert!(is_running(served.pid));
     assert_eq!(text(&alloc["NetworkStatus"]["Address"]), served.address);
     assert_eq!((&alloc["TaskStates"]["t"]["Restarts"], &alloc["DesiredStatus"]), (&0.into(), &"run".into()));
     assert_eq!(events(&alloc, "t").iter().filter(|e| *e == "Started").count(), 1);
@@ -55,19 +55,19 @@ pub(crate) fn assert_untouched(agent: &Agent, served: &Served) {
     assert_eq!(wait_page(HOST, served.port).trim(), served.alloc);
 }
 
-fn keeps_serving(stop: impl Fn(&Agent) + Send + Sync) {
+fn assert_keeps_serving(stop: impl Fn(&Agent) + Send + Sync) {
     world(|world| {
         let agent = world.start_agent("n1");
-        let job = web("web").announced("web", &["a"]);
-        let served = serve(&agent, &job);
+        let job = web("web").with_service("web", &["a"]);
+        let served = start_serving(&agent, &job);
         let hammer = Hammer::start(SocketAddr::new(HOST.into(), served.port));
         for _ in 0..3 {
             stop(&agent);
             agent.start();
             assert_untouched(&agent, &served);
         }
-        let answered = hammer.stop();
-        assert!(answered > 50, "only {answered} requests were sent");
+        let responses = hammer.stop();
+        assert!(responses > 50, "only {responses} requests were sent");
         let instances = agent.api().get("/v1/service/web");
         assert_eq!(instances.as_array().map(Vec::len), Some(1), "{instances}");
         assert_eq!(agent.api().allocs(&job).len(), 1);
@@ -75,13 +75,13 @@ fn keeps_serving(stop: impl Fn(&Agent) + Send + Sync) {
 }
 
 #[test]
-fn a_killed_agent_finds_its_tasks_again_and_the_page_never_fails() {
-    keeps_serving(Agent::kill);
+fn killed_agent_reattaches_without_failed_requests() {
+    assert_keeps_serving(Agent::kill);
 }
 
 #[test]
-fn a_stopped_agent_finds_its_tasks_again_and_the_page_never_fails() {
-    keeps_serving(|agent| assert!(agent.terminate().success()));
+fn stopped_agent_reattaches_without_failed_requests() {
+    assert_keeps_serving(|agent| assert!(agent.terminate().success()));
 }
 
 fn run_then_kill_agent(world: &World, job: &Job) -> (std::sync::Arc<Agent>, String) {
@@ -93,42 +93,42 @@ fn run_then_kill_agent(world: &World, job: &Job) -> (std::sync::Arc<Agent>, Stri
 }
 
 /// Builds a script that waits for `/local/go` to exist, then runs `rest`.
-fn waits_then(rest: &str) -> String {
+fn gated_script(rest: &str) -> String {
     format!("echo up; while [ ! -e /local/go ]; do sleep 0.05; done; {rest}")
 }
 
-fn let_go(agent: &Agent, alloc: &str) {
+fn open_gate(agent: &Agent, alloc: &str) {
     std::fs::write(agent.data().join(format!("alloc/{alloc}/t/local/go")), "").unwrap();
 }
 
-fn over(api: Api, alloc: &str, status: &str) -> Value {
+fn wait_terminal(api: Api, alloc: &str, status: &str) -> Value {
     api.wait_status(alloc, status)
 }
 
 #[test]
-fn an_end_while_the_agent_was_dead_is_noticed_with_its_exit_code() {
+fn exit_during_agent_downtime_is_reported_with_its_code() {
     world(|world| {
-        let (agent, alloc) = run_then_kill_agent(world, &batch("b", &waits_then("exit 7")));
+        let (agent, alloc) = run_then_kill_agent(world, &batch("b", &gated_script("exit 7")));
         let pid = agent.task_pid(&alloc, "t");
-        let_go(&agent, &alloc);
-        eventually("the task ends", || (!runs(pid)).then_some(()));
+        open_gate(&agent, &alloc);
+        eventually("the task exits", || (!is_running(pid)).then_some(()));
         agent.start();
-        let alloc = over(agent.api(), &alloc, "failed");
-        let ended = event(&alloc, "t", "Terminated");
-        assert_eq!((&ended["ExitCode"], &ended["Details"]["exit_code"]), (&7.into(), &"7".into()), "{ended:#}");
+        let alloc = wait_terminal(agent.api(), &alloc, "failed");
+        let terminated = event(&alloc, "t", "Terminated");
+        assert_eq!((&terminated["ExitCode"], &terminated["Details"]["exit_code"]), (&7.into(), &"7".into()), "{terminated:#}");
         assert_eq!((&alloc["TaskStates"]["t"]["State"], &alloc["TaskStates"]["t"]["Failed"]), (&"dead".into(), &true.into()));
     });
 }
 
 #[test]
-fn a_good_end_while_the_agent_was_dead_completes_the_batch() {
+fn success_during_agent_downtime_completes_the_batch_job() {
     world(|world| {
-        let (agent, alloc) = run_then_kill_agent(world, &batch("b", &waits_then("echo done; exit 0")));
+        let (agent, alloc) = run_then_kill_agent(world, &batch("b", &gated_script("echo done; exit 0")));
         let pid = agent.task_pid(&alloc, "t");
-        let_go(&agent, &alloc);
-        eventually("the task ends", || (!runs(pid)).then_some(()));
+        open_gate(&agent, &alloc);
+        eventually("the task exits", || (!is_running(pid)).then_some(()));
         agent.start();
-        let full = over(agent.api(), &alloc, "complete");
+        let full = wait_terminal(agent.api(), &alloc, "complete");
         assert_eq!(event(&full, "t", "Terminated")["ExitCode"], 0);
         assert_eq!(agent.api().logs(&alloc, "t", "stdout"), "up\ndone\n");
         let job = agent.api().wait("the job is dead", "/v1/job/b", |j| (j["Status"] == "dead").then(|| j.clone()));
@@ -137,28 +137,28 @@ fn a_good_end_while_the_agent_was_dead_completes_the_batch() {
 }
 
 #[test]
-fn running_out_of_memory_while_the_agent_was_dead_is_noticed() {
+fn oom_kill_during_agent_downtime_is_reported() {
     world(|world| {
-        let (agent, alloc) = run_then_kill_agent(world, &batch("b", &waits_then("exec tail /dev/zero")));
+        let (agent, alloc) = run_then_kill_agent(world, &batch("b", &gated_script("exec tail /dev/zero")));
         let pid = agent.task_pid(&alloc, "t");
-        let_go(&agent, &alloc);
-        eventually("the task ends", || (!runs(pid)).then_some(()));
+        open_gate(&agent, &alloc);
+        eventually("the task exits", || (!is_running(pid)).then_some(()));
         agent.start();
-        let alloc = over(agent.api(), &alloc, "failed");
-        let ended = event(&alloc, "t", "Terminated");
-        assert_eq!(ended["Details"]["oom_killed"], "true", "{ended:#}");
-        assert!(text(&ended["DisplayMessage"]).contains("OOM Killed"), "{ended:#}");
+        let alloc = wait_terminal(agent.api(), &alloc, "failed");
+        let terminated = event(&alloc, "t", "Terminated");
+        assert_eq!(terminated["Details"]["oom_killed"], "true", "{terminated:#}");
+        assert!(text(&terminated["DisplayMessage"]).contains("OOM Killed"), "{terminated:#}");
     });
 }
 
 #[test]
-fn a_service_that_ended_while_the_agent_was_dead_is_started_again() {
+fn service_that_exited_during_agent_downtime_is_restarted() {
     world(|world| {
         let script = "echo up; [ -e /local/second ] || { touch /local/second; while [ ! -e /local/go ]; do sleep 0.05; done; exit 1; }; exec sleep 1000";
         let (agent, alloc) = run_then_kill_agent(world, &service("s", script).restarts(2, 1));
         let pid = agent.task_pid(&alloc, "t");
-        let_go(&agent, &alloc);
-        eventually("the task ends", || (!runs(pid)).then_some(()));
+        open_gate(&agent, &alloc);
+        eventually("the task exits", || (!is_running(pid)).then_some(()));
         agent.start();
         let full = agent
             .api()
@@ -169,7 +169,7 @@ fn a_service_that_ended_while_the_agent_was_dead_is_started_again() {
 }
 
 #[test]
-fn a_job_that_was_stopped_while_its_node_was_dead_ends_when_it_is_back() {
+fn job_stopped_during_node_downtime_stops_when_the_node_returns() {
     world(|world| {
         let server = world.agent("s").server_only().start();
         let client = world.agent("c").client_of(&server).start();
@@ -178,15 +178,15 @@ fn a_job_that_was_stopped_while_its_node_was_dead_ends_when_it_is_back() {
         let pid = client.task_pid(&alloc, "t");
         client.kill();
         server.api().delete(&job.path(""));
-        assert!(runs(pid));
+        assert!(is_running(pid));
         client.start();
         server.api().wait_status(&alloc, "complete");
-        assert!(!runs(pid));
+        assert!(!is_running(pid));
     });
 }
 
 #[test]
-fn secrets_that_went_with_the_machine_come_back_also_when_the_first_try_is_cut_off() {
+fn secrets_lost_in_a_reboot_are_restored_even_after_an_interrupted_start() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = service("keys", "echo \"<$(cat /secrets/key)>\"; exec sleep 10000").template("key", "secrets/key").restarts(3, 1);
@@ -196,27 +196,27 @@ fn secrets_that_went_with_the_machine_come_back_also_when_the_first_try_is_cut_o
         assert!(agent.terminate().success());
         nix::sys::signal::kill(task, nix::sys::signal::Signal::SIGKILL).unwrap();
         floe_runtime::unmount_secrets(&agent.data().join("alloc").join(&alloc).join("t/secrets")).unwrap();
-        agent.dies_at(Some("start: the task is drafted"));
+        agent.crash_at(Some("start: the task is drafted"));
         agent.launch();
         agent.wait();
-        agent.dies_at(None);
+        agent.crash_at(None);
         agent.start();
         assert_eq!(agent.api().wait_output(&alloc, "t", ">\n<"), "<key>\n<key>\n");
     });
 }
 
 #[test]
-fn a_restart_ends_a_wait_and_one_of_all_tasks_runs_prestart_tasks_again() {
+fn alloc_restart_skips_the_delay_and_all_tasks_reruns_prestart_tasks() {
     world(|world| {
         let agent = world.start_agent("n1");
         let mut first = service("", "printf x >>/alloc/data/runs").json()["TaskGroups"][0]["Tasks"][0].clone();
         (first["Name"], first["Lifecycle"]) = (json!("first"), json!({ "Hook": "prestart" }));
         let job = service("again", "mkdir /local/once && exit 1; cat /alloc/data/runs; echo .; exec sleep 10000").restarts(1, 600_000);
         let alloc = agent.api().run_one(&job.group(|g| g["Tasks"].as_array_mut().unwrap().push(first)));
-        agent.api().wait_alloc(&alloc, "it waits", |a| a["TaskStates"]["t"]["Restarts"] == 1);
+        agent.api().wait_alloc(&alloc, "waits to restart", |a| a["TaskStates"]["t"]["Restarts"] == 1);
         world.floe(&["alloc", "restart", &alloc]).ok();
         agent.api().wait_output(&alloc, "t", "x.");
-        agent.api().wait_alloc(&alloc, "it runs", |a| a["TaskStates"]["t"]["State"] == "running");
+        agent.api().wait_alloc(&alloc, "is running", |a| a["TaskStates"]["t"]["State"] == "running");
         world.floe(&["alloc", "restart", "-all-tasks", &alloc]).ok();
         assert_eq!(agent.api().wait_output(&alloc, "t", "xx."), "x.\nxx.\n");
     });

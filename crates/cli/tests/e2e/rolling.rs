@@ -4,7 +4,7 @@
 //! build with `./dev upgrade COMMIT`.
 
 use crate::{
-    cluster::{leader, members, three_of, wait_voters},
+    cluster::{leader, members, three_servers_from, wait_voters},
     job::web,
     keyring::kek,
     load::Load,
@@ -17,13 +17,13 @@ fn servers_are_restarted_in_turn_under_load() {
     world(|world| {
         // Lengthen the election timeout, so that even on a busy machine elections happen only when a server is down.
         let key = kek(world, "a.kek");
-        let servers = three_of(world, |builder| {
-            builder.of_older_build().set(|c| {
+        let servers = three_servers_from(world, |builder| {
+            builder.older_build().set(|c| {
                 c["server"]["raft_multiplier"] = json!(3);
                 c["keyring"] = json!({ "file": { "path": key } });
             })
         });
-        let client = world.agent("c").client_of(&servers[0]).of_older_build().start();
+        let client = world.agent("c").client_of(&servers[0]).older_build().start();
         let alloc = servers[0].api().run_one(&web("web"));
         let pid = client.task_pid(&alloc, "t");
         // Clients may be upgraded before the servers, too.
@@ -34,28 +34,28 @@ fn servers_are_restarted_in_turn_under_load() {
         let load = Load::default();
         servers.iter().for_each(|server| load.add(server));
         load.during(|| {
-            load.wait_taken("before");
-            for is_clean in [true, false] {
+            load.wait_acked_by_all("before");
+            for is_graceful in [true, false] {
                 // Graceful restarts take the leader last, as in an upgrade. Crashes take it first.
-                let leads = leader(&servers, &servers[0]).name().to_owned();
+                let leader_name = leader(&servers, &servers[0]).name().to_owned();
                 let mut order = servers.clone();
-                order.sort_by_key(|server| (server.name() == leads) == is_clean);
+                order.sort_by_key(|server| (server.name() == leader_name) == is_graceful);
                 for server in order {
                     load.remove(&server);
-                    if is_clean {
+                    if is_graceful {
                         assert!(server.terminate().success());
                     } else {
                         server.kill();
                     }
-                    load.wait_taken(&format!("without {}", server.name()));
+                    load.wait_acked_by_all(&format!("without {}", server.name()));
                     server.upgrade();
                     server.start();
                     load.add(&server);
-                    load.wait_taken(&format!("with {} again", server.name()));
+                    load.wait_acked_by_all(&format!("with {} again", server.name()));
                     load.check_so_far(&server);
-                    eventually("all are healthy, as is waited for before the next one", || {
-                        let healthy = server.api().try_get("/v1/operator/autopilot/health")?;
-                        (healthy["Healthy"] == true && healthy["FailureTolerance"] == 1).then_some(())
+                    eventually("all servers are healthy before the next restart", || {
+                        let health = server.api().try_get("/v1/operator/autopilot/health")?;
+                        (health["Healthy"] == true && health["FailureTolerance"] == 1).then_some(())
                     });
                 }
             }
@@ -65,7 +65,7 @@ fn servers_are_restarted_in_turn_under_load() {
             load.check(server);
         }
         assert_eq!(members(&servers[0]).unwrap().len(), 3);
-        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task never noticed");
+        assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
         client.kill();
         client.upgrade();
         client.start();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 fn app(script: &str, canary: u32) -> Job {
     let update = json!({"Canary": canary, "AutoRevert": true, "MinHealthyTime": "500ms", "ProgressDeadline": 0});
-    let job = service("app", script).network("host").dynamic_port("http", 0).announced("app", &["live"]).restarts(0, 100);
+    let job = service("app", script).network("host").dynamic_port("http", 0).with_service("app", &["live"]).restarts(0, 100);
     job.group(|g| (g["Update"], g["Services"][0]["CanaryTags"]) = (update, json!(["next-${NOMAD_ALLOC_INDEX}"])))
 }
 
@@ -62,10 +62,10 @@ fn a_service_waits_for_its_migration() {
         let agent = world.agent("n1").start();
         let (api, job) = (agent.api(), app("exec sleep 600", 0).group(|g| g["DependsOn"] = json!([{"Job": "migration"}])));
         api.submit(&job);
-        api.wait("it is queued", "/v1/job/app/summary", |s| (s["Summary"]["g"]["Queued"] == 1).then_some(()));
+        api.wait("the job is queued", "/v1/job/app/summary", |s| (s["Summary"]["g"]["Queued"] == 1).then_some(()));
         assert!(floe(world, &agent, &["job", "status", "app"]).ok().contains("waiting (the job is not registered)"));
         api.submit(&batch("migration", "true"));
-        api.wait("it is deployed", "/v1/job/app/deployment", |d| (d["Status"] == "successful").then_some(()));
+        api.wait("the deployment succeeds", "/v1/job/app/deployment", |d| (d["Status"] == "successful").then_some(()));
         assert_eq!(api.get("/v1/job/app/depends-on")[0]["Met"], true);
     });
 }

@@ -3,7 +3,7 @@
 use crate::{
     agent::Agent,
     api::text,
-    cluster::{three, three_with},
+    cluster::{three_servers, three_servers_with},
     http::Request,
     job::{service, web},
     world::{World, eventually, world},
@@ -26,22 +26,22 @@ fn rotate(world: &World, server: &Agent, flags: &[&str]) -> crate::command::Outc
 }
 
 /// Returns the CA fingerprints and the rotation step that `server` reports.
-fn authorities(server: &Agent) -> Option<(Vec<String>, String)> {
-    let answer = server.api().try_get("/v1/operator/ca")?;
-    let fingerprints = answer["Authorities"].as_array()?.iter().map(|a| text(&a["Fingerprint"]).to_owned());
-    Some((fingerprints.collect(), text(&answer["Step"]).to_owned()))
+fn ca_status(server: &Agent) -> Option<(Vec<String>, String)> {
+    let response = server.api().try_get("/v1/operator/ca")?;
+    let fingerprints = response["Authorities"].as_array()?.iter().map(|a| text(&a["Fingerprint"]).to_owned());
+    Some((fingerprints.collect(), text(&response["Step"]).to_owned()))
 }
 
 /// Waits until the rotation has finished and the only CA differs from `old`.
 fn wait_replaced(server: &Agent, old: &str) {
-    eventually("the authority is replaced", || {
-        let (fingerprints, step) = authorities(server)?;
+    eventually("the CA is replaced", || {
+        let (fingerprints, step) = ca_status(server)?;
         (step.is_empty() && fingerprints.len() == 1 && fingerprints[0] != old).then_some(())
     });
 }
 
-fn present(server: &Agent) -> String {
-    authorities(server).unwrap().0.remove(0)
+fn current_ca(server: &Agent) -> String {
+    ca_status(server).unwrap().0.remove(0)
 }
 
 /// Registers zero-count jobs on each server in turn until `stop` is set. Returns the number of attempts and the errors.
@@ -62,13 +62,13 @@ fn write_until(stop: &AtomicBool, servers: &[SocketAddr]) -> (usize, Vec<String>
 }
 
 #[test]
-fn the_authority_is_replaced_while_everything_runs_on() {
+fn ca_rotates_without_disrupting_writes_or_tasks() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let clients: Vec<Arc<Agent>> = ["c1", "c2"].iter().map(|name| world.agent(name).client_of(&servers[0]).start()).collect();
-        let away = world.agent("c3").client_of(&servers[0]).start();
-        assert!(away.terminate().success());
-        eventually("it counts as down", || {
+        let offline = world.agent("c3").client_of(&servers[0]).start();
+        assert!(offline.terminate().success());
+        eventually("the node is marked down", || {
             let nodes = servers[0].api().get("/v1/nodes");
             nodes.as_array()?.iter().any(|n| n["Name"] == "c3" && n["Status"] == "down").then_some(())
         });
@@ -76,7 +76,7 @@ fn the_authority_is_replaced_while_everything_runs_on() {
         let host = clients.iter().find(|c| c.try_task_pid(&alloc, "t").is_some()).unwrap();
         let pid = host.task_pid(&alloc, "t");
         let unused = text(&servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "client" }))["Token"]).to_owned();
-        let old = present(&servers[0]);
+        let old = current_ca(&servers[0]);
         let stop = AtomicBool::new(false);
         let addresses: Vec<SocketAddr> = servers.iter().map(|s| s.http()).collect();
         let (written, failed) = thread::scope(|scope| {
@@ -86,13 +86,13 @@ fn the_authority_is_replaced_while_everything_runs_on() {
             wait_replaced(&servers[0], &old);
             // Every agent is told to trust only the new CA.
             for agent in servers.iter().chain(&clients) {
-                eventually(&format!("{} trusts the new one alone", agent.name()), || agent.log().contains("trusted=1").then_some(()));
+                eventually(&format!("{} trusts only the new CA", agent.name()), || agent.log().contains("trusted=1").then_some(()));
             }
             stop.store(true, Ordering::Relaxed);
             load.join().unwrap()
         });
         assert!(failed.is_empty() && written > 10, "of {written} writes failed: {failed:#?}");
-        assert_eq!(host.task_pid(&alloc, "t"), pid, "tasks run on");
+        assert_eq!(host.task_pid(&alloc, "t"), pid, "the task was not restarted");
         for agent in servers.iter().chain(&clients) {
             assert!(agent.terminate().success());
             agent.start();
@@ -100,86 +100,90 @@ fn the_authority_is_replaced_while_everything_runs_on() {
             eventually(&format!("{} works", agent.name()), || agent.api().try_get("/v1/allocations").map(drop));
         }
         assert_eq!(host.task_pid(&alloc, "t"), pid);
-        let again = servers[2].api().put("/v1/operator/join-token", &json!({ "Role": "client" }));
+        let new_token = servers[2].api().put("/v1/operator/join-token", &json!({ "Role": "client" }));
         assert!(
             world
                 .agent("c4")
                 .set(|c| {
                     c["server"]["enabled"] = json!(false);
                     c["client"]["servers"] = json!([servers[0].rpc()]);
-                    c["join_token_file"] = json!(world.file("c4.token", text(&again["Token"])));
+                    c["join_token_file"] = json!(world.file("c4.token", text(&new_token["Token"])));
                 })
                 .start()
                 .log()
                 .contains("joining the cluster")
         );
         // A client that missed the rotation trusts no server and logs why. A join token from before the rotation fails too.
-        away.launch();
-        eventually("the one that was away says why", || away.log().contains("no CA that this agent trusts signed").then_some(()));
-        away.terminate();
-        fs::remove_dir_all(away.data()).unwrap();
+        offline.launch();
+        eventually("the offline client logs the trust failure", || {
+            offline.log().contains("no CA that this agent trusts signed").then_some(())
+        });
+        offline.terminate();
+        fs::remove_dir_all(offline.data()).unwrap();
         world.file("c3.token", unused);
-        away.launch();
-        eventually("the old token is refused", || away.log().contains("a CA rotation invalidates join tokens").then_some(()));
-        assert!(away.terminate().success());
+        offline.launch();
+        eventually("the old token is refused", || offline.log().contains("a CA rotation invalidates join tokens").then_some(()));
+        assert!(offline.terminate().success());
         let fresh = servers[0].api().put("/v1/operator/join-token", &json!({ "Role": "client" }));
         world.file("c3.token", text(&fresh["Token"]));
-        away.start();
+        offline.start();
     });
 }
 
 #[test]
-fn a_replacement_goes_on_by_itself_whoever_is_killed() {
+fn rotation_completes_despite_server_crashes() {
     world(|world| {
-        let servers = three(world);
-        let old = present(&servers[0]);
+        let servers = three_servers(world);
+        let old = current_ca(&servers[0]);
         rotate(world, &servers[1], &[]).ok();
         // Kill the server that has the only copy of the new key first, then the others.
         for server in [&servers[1], &servers[0], &servers[2]] {
             server.kill();
             server.launch();
-            eventually("they agree again", || server.api().try_get("/v1/jobs").map(drop));
+            eventually("the cluster has a leader again", || server.api().try_get("/v1/jobs").map(drop));
         }
         wait_replaced(&servers[0], &old);
-        let between = present(&servers[0]);
+        let intermediate = current_ca(&servers[0]);
         rotate(world, &servers[2], &[]).ok();
-        wait_replaced(&servers[1], &between);
+        wait_replaced(&servers[1], &intermediate);
     });
 }
 
 #[test]
-fn who_is_waited_for_is_named_and_can_be_left_behind() {
+fn pending_agents_are_listed_and_can_be_skipped_with_force() {
     world(|world| {
         // A long-silent client is marked down and then no longer waited for, so use long heartbeat timeouts.
-        let patient = |c: &mut Value| ["min_heartbeat_ttl", "heartbeat_grace"].iter().for_each(|what| c["server"][*what] = json!("1h"));
-        let servers = three_with(world, patient);
+        let long_ttl = |c: &mut Value| ["min_heartbeat_ttl", "heartbeat_grace"].iter().for_each(|key| c["server"][*key] = json!("1h"));
+        let servers = three_servers_with(world, long_ttl);
         let client = world.agent("c1").client_of(&servers[0]).start();
-        let (api, old) = (format!("http://{}", servers[0].http()), present(&servers[0]));
+        let (api, old) = (format!("http://{}", servers[0].http()), current_ca(&servers[0]));
         rotate(world, &servers[0], &["-force"]).fails(1, &["no CA rotation is in progress"]);
         client.signal(Signal::SIGSTOP);
         rotate(world, &servers[0], &[]).ok();
-        let named = || world.floe(&["operator", "ca", "status", "-address", &api]).ok();
-        eventually("only the client is waited for", || {
-            let out = named();
+        let status_output = || world.floe(&["operator", "ca", "status", "-address", &api]).ok();
+        eventually("only the client is pending", || {
+            let out = status_output();
             (out.contains("step 1 of 2") && out.contains("c1") && !out.contains("s2")).then_some(())
         });
         rotate(world, &servers[0], &["-cancel"]).ok();
-        assert_eq!(authorities(&servers[0]).unwrap(), (vec![old.clone()], String::new()));
+        assert_eq!(ca_status(&servers[0]).unwrap(), (vec![old.clone()], String::new()));
         rotate(world, &servers[0], &[]).ok();
-        eventually("only the client is waited for again", || (named().contains("c1") && !named().contains("s3")).then_some(()));
+        eventually("only the client is pending again", || {
+            (status_output().contains("c1") && !status_output().contains("s3")).then_some(())
+        });
         rotate(world, &servers[0], &["-force"]).ok();
-        eventually("step 2", || named().contains("step 2 of 2").then_some(()));
+        eventually("step 2", || status_output().contains("step 2 of 2").then_some(()));
         rotate(world, &servers[0], &["-cancel"]).fails(1, &["is already signing"]);
         eventually("the servers have their certificates", || {
-            let answer = servers[0].api().try_get("/v1/operator/ca")?;
-            answer["Pending"].as_array()?.iter().all(|p| p["Role"] != "server").then_some(())
+            let response = servers[0].api().try_get("/v1/operator/ca")?;
+            response["Pending"].as_array()?.iter().all(|p| p["Role"] != "server").then_some(())
         });
         rotate(world, &servers[0], &["-force"]).ok();
         wait_replaced(&servers[0], &old);
         // An existing connection keeps working, so restart the client to force a new one.
         client.kill();
         client.launch();
-        eventually("the client that was left behind says why", || {
+        eventually("the skipped client logs the trust failure", || {
             client.log().contains("no CA that this agent trusts signed").then_some(())
         });
         client.terminate();

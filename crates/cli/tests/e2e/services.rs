@@ -24,15 +24,15 @@ fn check(name: &str, mut fields: Value) -> Value {
 }
 
 /// A web server whose service has the job's name, and passes while [`page_path`] exists.
-pub(crate) fn checked(name: &str) -> Job {
-    web(name).announced(name, &["blue"]).group(|g| {
+pub(crate) fn checked_web(name: &str) -> Job {
+    web(name).with_service(name, &["blue"]).group(|g| {
         g["Services"][0]["Checks"] = json!([check("page", json!({ "Type": "http", "Path": "/index.html" }))]);
         g["Services"][0]["Meta"] = json!({ "job": "${NOMAD_JOB_NAME}" });
         g["Services"][0]["Weights"] = json!({ "Passing": 7 });
     })
 }
 
-pub(crate) fn page(agent: &Agent, alloc: &str) -> PathBuf {
+pub(crate) fn page_path(agent: &Agent, alloc: &str) -> PathBuf {
     agent.data().join(format!("alloc/{alloc}/t/local/www/index.html"))
 }
 
@@ -57,6 +57,6 @@ fn two_nodes(world: &World, set: impl Fn(usize, &mut Value)) -> [(Host, Arc<Agen
     [(hosts[0], first), (hosts[1], second)]
 }
 
-fn on(node: &str, job: Job) -> Job {
+fn on_node(node: &str, job: Job) -> Job {
     job.set(|j| j["Constraints"] = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": node }]))
 }

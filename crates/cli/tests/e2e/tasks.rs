@@ -4,25 +4,25 @@ use crate::{
     api::{event, events, id, text},
     images,
     job::{Job, batch, seconds, service, web},
-    restart::{assert_untouched, serve},
-    world::{PATIENCE, eventually, world},
+    restart::{assert_untouched, start_serving},
+    world::{WAIT_TIMEOUT, eventually, world},
 };
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-fn ended(alloc: &Value) -> Value {
+fn terminated_event(alloc: &Value) -> Value {
     event(alloc, "t", "Terminated")
 }
 
 #[test]
-fn restarts_are_counted_and_then_given_up() {
+fn task_fails_after_its_restart_attempts_are_used_up() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = service("s", "echo life; exit 3").restarts(2, 10);
         agent.api().submit(&job);
-        let alloc = agent
-            .api()
-            .wait("it failed", &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").cloned());
+        let alloc = agent.api().wait("the allocation fails", &job.path("/allocations"), |all| {
+            all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").cloned()
+        });
         let full = agent.api().alloc(&id(&alloc));
         let kinds = events(&full, "t");
         let count = |kind: &str| kinds.iter().filter(|k| *k == kind).count();
@@ -53,10 +53,10 @@ fn a_failed_allocation_is_replaced_after_its_delay() {
         assert_eq!((&second["PreviousAllocation"], &first["NextAllocation"]), (&first["ID"], &second["ID"]));
         let tracked = &second["RescheduleTracker"]["Events"][0];
         assert_eq!(tracked["PrevAllocID"], first["ID"]);
-        let waited = second["CreateTime"].as_i64().unwrap() - ended(&first)["Time"].as_i64().unwrap();
+        let waited = second["CreateTime"].as_i64().unwrap() - terminated_event(&first)["Time"].as_i64().unwrap();
         assert!((5_000..9_000).contains(&(waited / 1_000_000)), "it was replaced after {waited} ns");
         // The single reschedule attempt is used up.
-        agent.api().wait("all evaluations are over", &job.path("/evaluations"), |evals| {
+        agent.api().wait("all evaluations are complete", &job.path("/evaluations"), |evals| {
             evals.as_array()?.iter().all(|e| e["Status"] == "complete").then_some(())
         });
         assert_eq!(agent.api().allocs(&job).len(), 2);
@@ -64,8 +64,8 @@ fn a_failed_allocation_is_replaced_after_its_delay() {
 }
 
 #[test]
-fn every_end_is_told_as_it_was() {
-    let ends = [
+fn exit_codes_and_signals_are_reported() {
+    let cases = [
         ("zero", "exit 0", 0, 0),
         ("one", "exit 1", 1, 0),
         ("high", "exit 255", 255, 0),
@@ -77,7 +77,7 @@ fn every_end_is_told_as_it_was() {
         let agent = world.start_agent("n1");
         let mut job = batch("b", "true");
         let group = job.json()["TaskGroups"][0].clone();
-        let groups = ends.map(|(name, script, ..)| {
+        let groups = cases.map(|(name, script, ..)| {
             let mut group = group.clone();
             group["Name"] = json!(name);
             group["Tasks"][0]["Config"]["args"] = json!(["-c", script]);
@@ -85,14 +85,14 @@ fn every_end_is_told_as_it_was() {
         });
         job = job.set(|j| j["TaskGroups"] = json!(groups));
         agent.api().submit(&job);
-        for (name, _, code, signal) in ends {
+        for (name, _, code, signal) in cases {
             let status = if code == 0 { "complete" } else { "failed" };
             let alloc = agent.api().wait(&format!("{name} is {status}"), &job.path("/allocations"), |all| {
                 all.as_array()?.iter().find(|a| a["TaskGroup"] == name && a["ClientStatus"] == status).map(id)
             });
-            let ended = ended(&agent.api().alloc(&alloc));
-            assert_eq!((&ended["ExitCode"], &ended["Signal"]), (&json!(code), &json!(signal)), "{name}: {ended:#}");
-            assert_eq!(ended["Details"]["oom_killed"], "false", "{name}");
+            let terminated = terminated_event(&agent.api().alloc(&alloc));
+            assert_eq!((&terminated["ExitCode"], &terminated["Signal"]), (&json!(code), &json!(signal)), "{name}: {terminated:#}");
+            assert_eq!(terminated["Details"]["oom_killed"], "false", "{name}");
         }
         let summary = &agent.api().get(&job.path("/summary"))["Summary"];
         assert_eq!((&summary["zero"]["Complete"], &summary["killed"]["Failed"]), (&json!(1), &json!(1)), "{summary:#}");
@@ -101,22 +101,22 @@ fn every_end_is_told_as_it_was() {
 }
 
 #[test]
-fn too_much_memory_is_named_as_the_cause() {
+fn oom_kill_is_reported_as_the_cause() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = batch("b", "exec tail /dev/zero");
         agent.api().submit(&job);
-        let alloc = agent
-            .api()
-            .wait("it failed", &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id));
-        let ended = ended(&agent.api().alloc(&alloc));
-        assert_eq!((&ended["Details"]["oom_killed"], &ended["Signal"]), (&json!("true"), &json!(9)), "{ended:#}");
+        let alloc = agent.api().wait("the allocation fails", &job.path("/allocations"), |all| {
+            all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id)
+        });
+        let terminated = terminated_event(&agent.api().alloc(&alloc));
+        assert_eq!((&terminated["Details"]["oom_killed"], &terminated["Signal"]), (&json!("true"), &json!(9)), "{terminated:#}");
         assert!(world.floe(&["alloc", "status", &alloc]).ok().contains("OOM Killed"));
     });
 }
 
 #[test]
-fn a_stop_may_skip_the_shutdown_delay_also_when_it_has_begun() {
+fn stop_can_skip_the_shutdown_delay_even_after_it_has_started() {
     world(|world| {
         let agent = world.start_agent("n1");
         let slow = |id: &str| service(id, "exec sleep 10000").task(|t| t["ShutdownDelay"] = json!(seconds(3_600)));
@@ -134,21 +134,21 @@ fn a_stop_may_skip_the_shutdown_delay_also_when_it_has_begun() {
 }
 
 #[test]
-fn a_task_that_does_not_listen_is_killed_after_its_time() {
+fn task_that_ignores_signals_is_killed_after_the_kill_timeout() {
     world(|world| {
         // The node caps the kill timeout at one second, whatever the job sets.
         let agent = world.agent("n1").set(|c| c["client"]["max_kill_timeout"] = json!("1s")).start();
-        let neighbour = serve(&agent, &web("neighbour"));
+        let neighbour = start_serving(&agent, &web("neighbour"));
         let job =
             service("s", "trap '' INT TERM HUP; echo up; while :; do sleep 0.05; done").task(|t| t["KillTimeout"] = json!(seconds(60)));
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "up");
-        let began = Instant::now();
+        let start = Instant::now();
         agent.api().stop(&job);
-        assert!((Duration::from_secs(1)..PATIENCE / 4).contains(&began.elapsed()), "it took {:?}", began.elapsed());
+        assert!((Duration::from_secs(1)..WAIT_TIMEOUT / 4).contains(&start.elapsed()), "it took {:?}", start.elapsed());
         let full = agent.api().alloc(&alloc);
         assert_eq!(event(&full, "t", "Killing")["KillTimeout"], seconds(1));
-        assert_eq!(ended(&full)["Signal"], 9);
+        assert_eq!(terminated_event(&full)["Signal"], 9);
         assert!(events(&full, "t").contains(&"Killed".to_owned()));
         assert_eq!(full["ClientStatus"], "complete");
         assert_untouched(&agent, &neighbour);
@@ -158,27 +158,27 @@ fn a_task_that_does_not_listen_is_killed_after_its_time() {
 #[test]
 fn a_fork_bomb_is_bounded_and_ends_with_its_job() {
     world(|world| {
-        let folder = world.dir().join("layout");
-        images::image(world, "bomb").write_layout(&folder, "v1");
+        let layout = world.dir().join("layout");
+        images::image(world, "bomb").write_layout(&layout, "v1");
         let agent = world.agent("n1").set(|c| c["client"]["images"] = json!({ "sources": [world.dir()] })).start();
-        let neighbour = serve(&agent, &web("neighbour"));
-        let job = images::job("bomb", &format!("oci:{}:v1", folder.display())).task(|t| {
+        let neighbour = start_serving(&agent, &web("neighbour"));
+        let job = images::job("bomb", &format!("oci:{}:v1", layout.display())).task(|t| {
             t["Config"]["args"] = json!(["bomb() { bomb | bomb & }; bomb; sleep 10000"]);
             t["Config"]["pids_limit"] = json!(40);
             t["KillTimeout"] = json!(seconds(1));
         });
         let alloc = agent.api().run_one(&job);
-        eventually("it is at its bound", || agent.api().logs(&alloc, "t", "stderr").contains("can't fork").then_some(()));
+        eventually("the task reaches its PID limit", || agent.api().logs(&alloc, "t", "stderr").contains("can't fork").then_some(()));
         assert_untouched(&agent, &neighbour);
-        let began = Instant::now();
+        let start = Instant::now();
         agent.api().stop(&job);
-        assert!(began.elapsed() < PATIENCE / 4, "it took {:?}", began.elapsed());
+        assert!(start.elapsed() < WAIT_TIMEOUT / 4, "it took {:?}", start.elapsed());
         assert_untouched(&agent, &neighbour);
     });
 }
 
 #[test]
-fn the_kill_signal_is_the_one_that_the_job_names() {
+fn configured_kill_signal_is_used() {
     world(|world| {
         let agent = world.start_agent("n1");
         let traps =
@@ -189,13 +189,13 @@ fn the_kill_signal_is_the_one_that_the_job_names() {
             agent.api().wait_output(&alloc, "t", "up");
             agent.api().stop(&job);
             assert_eq!(agent.api().logs(&alloc, "t", "stdout"), format!("up\ngot {signal}\n"));
-            assert_eq!(ended(&agent.api().alloc(&alloc))["ExitCode"], 0);
+            assert_eq!(terminated_event(&agent.api().alloc(&alloc))["ExitCode"], 0);
         }
     });
 }
 
 #[test]
-fn what_a_task_left_running_ends_with_it() {
+fn background_processes_are_killed_when_the_task_exits() {
     world(|world| {
         let agent = world.start_agent("n1");
         for driver in ["exec", "raw_exec"] {
@@ -208,7 +208,7 @@ fn what_a_task_left_running_ends_with_it() {
 }
 
 #[test]
-fn jobs_for_every_node_run_once_on_each() {
+fn system_and_sysbatch_jobs_run_once_per_node() {
     world(|world| {
         let agent = world.start_agent("n1");
         let system = service("sys", "exec sleep 10000").kind("system");
@@ -218,9 +218,9 @@ fn jobs_for_every_node_run_once_on_each() {
         let done = agent.api().run_one(&sysbatch);
         agent.api().wait_status(&done, "complete");
         agent.api().submit(&failing);
-        agent
-            .api()
-            .wait("it failed", &failing.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id));
+        agent.api().wait("the allocation fails", &failing.path("/allocations"), |all| {
+            all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id)
+        });
         agent.api().wait("the batch is dead", &sysbatch.path(""), |j| (j["Status"] == "dead").then_some(()));
         assert_eq!(agent.api().get(&system.path(""))["Status"], "running");
         assert_eq!(agent.api().alloc(&alloc)["Name"], "sys.g[0]");
@@ -228,7 +228,7 @@ fn jobs_for_every_node_run_once_on_each() {
 }
 
 #[test]
-fn a_failing_batch_is_tried_as_often_as_it_says() {
+fn failing_batch_task_is_restarted_per_its_policy() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = batch("b", "echo x >>/alloc/data/lives; [ $(wc -l </alloc/data/lives) -ge 3 ] || exit 1").restarts(5, 5);
@@ -240,7 +240,7 @@ fn a_failing_batch_is_tried_as_often_as_it_says() {
 }
 
 #[test]
-fn a_task_sees_its_world_and_nothing_of_the_host() {
+fn task_sees_its_own_environment_and_nothing_of_the_host() {
     world(|world| {
         let agent = world.start_agent("n1");
         let script = "id -u; hostname; echo $NOMAD_JOB_NAME $NOMAD_GROUP_NAME $NOMAD_TASK_NAME $NOMAD_ALLOC_INDEX $NOMAD_CPU_LIMIT $NOMAD_MEMORY_LIMIT $NOMAD_DC; \
@@ -270,11 +270,11 @@ fn a_task_sees_its_world_and_nothing_of_the_host() {
 fn endless_output_is_rotated_and_does_not_fill_the_disk() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let neighbour = serve(&agent, &web("neighbour"));
+        let neighbour = start_serving(&agent, &web("neighbour"));
         let endless = service("endless", "exec yes 0123456789");
         let alloc = agent.api().run_one(&endless);
         let logs = |alloc: &str| agent.data().join(format!("alloc/{alloc}/alloc/logs"));
-        eventually("it was rotated", || (!logs(&alloc).join("t.stdout.0").exists()).then_some(()));
+        eventually("the log is rotated", || (!logs(&alloc).join("t.stdout.0").exists()).then_some(()));
         assert_untouched(&agent, &neighbour);
         agent.api().stop(&endless);
         let job = batch("b", "yes 0123456789 | head -c 6000000; echo end");
@@ -291,7 +291,7 @@ fn endless_output_is_rotated_and_does_not_fill_the_disk() {
 }
 
 #[test]
-fn several_tasks_of_a_group_share_a_folder_and_a_network() {
+fn tasks_of_a_group_share_a_directory_and_a_network() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job: Job =
@@ -306,14 +306,14 @@ fn several_tasks_of_a_group_share_a_folder_and_a_network() {
         agent.api().wait_output(&alloc, "client", "hello\n");
         let pids = [agent.task_pid(&alloc, "t"), agent.task_pid(&alloc, "client")];
         agent.api().stop(&job);
-        eventually("both are gone", || pids.iter().all(|p| !std::path::Path::new(&format!("/proc/{p}")).exists()).then_some(()));
+        eventually("both tasks have exited", || pids.iter().all(|p| !std::path::Path::new(&format!("/proc/{p}")).exists()).then_some(()));
     });
 }
 
 /// The NixOS module runs the agent with this umask. Unless the agent sets its own, tasks cannot access /run/floe and no container can be
 /// created.
 #[test]
-fn an_agent_that_closes_its_files_decides_nothing_for_its_tasks() {
+fn restrictive_agent_umask_does_not_affect_tasks() {
     world(|world| {
         let agent = world.agent("n1").umask("077").start();
         for driver in ["exec", "raw_exec"] {
@@ -321,7 +321,7 @@ fn an_agent_that_closes_its_files_decides_nothing_for_its_tasks() {
                 g["Tasks"][0]["Templates"] = json!([{ "EmbeddedTmpl": "hello\n", "DestPath": "local/page" }]);
             });
             agent.api().submit(&job);
-            let alloc = agent.api().wait("it ended", &job.path("/allocations"), |all| {
+            let alloc = agent.api().wait("the allocation is terminal", &job.path("/allocations"), |all| {
                 all.as_array()?.iter().find(|a| a["ClientStatus"] == "complete" || a["ClientStatus"] == "failed").cloned()
             });
             assert_eq!(agent.api().logs(&id(&alloc), "t", "stdout"), "0022\nhello\n", "{driver}: {:?}", events(&alloc, "t"));

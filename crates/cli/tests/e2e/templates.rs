@@ -9,7 +9,7 @@ use serde_json::json;
 use std::os::unix::fs::PermissionsExt;
 
 #[test]
-fn a_template_is_rendered_over_the_tasks_environment() {
+fn template_is_rendered_with_the_task_environment() {
     world(|world| {
         let agent = world.start_agent("n1");
         let source = "{{ env \"NOMAD_JOB_NAME\" }} {{ env \"color\" | toUpper }} {{ range split \",\" \"a,b\" }}<{{ . }}>{{ end }}\n";
@@ -34,22 +34,22 @@ fn a_template_is_rendered_over_the_tasks_environment() {
 }
 
 #[test]
-fn a_template_that_cannot_be_rendered_fails_the_task_in_words() {
+fn render_error_fails_the_task_with_a_clear_message() {
     world(|world| {
         let agent = world.start_agent("n1");
         let job = service("s", "exec sleep 10000").template("{{ mustEnv \"NOT_THERE\" }}", "local/x");
         agent.api().submit(&job);
-        let failed = agent
-            .api()
-            .wait("it failed", &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id));
-        let why = event(&agent.api().alloc(&failed), "t", "Driver Failure");
-        assert!(text(&why["DisplayMessage"]).contains("NOT_THERE"), "{why:#}");
+        let failed = agent.api().wait("the allocation fails", &job.path("/allocations"), |all| {
+            all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id)
+        });
+        let failure = event(&agent.api().alloc(&failed), "t", "Driver Failure");
+        assert!(text(&failure["DisplayMessage"]).contains("NOT_THERE"), "{failure:#}");
     });
 }
 
 /// Runs a task whose `trap` script plants symlinks in its template's destination path, then restarts. The second render must not write to
 /// the symlinks' target.
-fn hostile(driver: &str, trap: &str) {
+fn assert_no_symlink_escape(driver: &str, trap: &str) {
     world(|world| {
         let agent = world.start_agent("n1");
         let victim = world.dir().join("victim");
@@ -58,9 +58,9 @@ fn hostile(driver: &str, trap: &str) {
         let script = format!("cd $NOMAD_TASK_DIR; {}; echo trapped; exit 1", trap.replace("VICTIM", victim.to_str().unwrap()));
         let job = service("s", &script).driver(driver).restarts(1, 1).template("hello\n", "local/sub/file");
         agent.api().submit(&job);
-        let failed = agent
-            .api()
-            .wait("it failed", &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id));
+        let failed = agent.api().wait("the allocation fails", &job.path("/allocations"), |all| {
+            all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id)
+        });
         assert!(agent.api().logs(&failed, "t", "stdout").contains("trapped"));
         let found: Vec<_> = std::fs::read_dir(&victim).unwrap().flatten().map(|e| e.path()).collect();
         assert!(found.is_empty(), "a template was written to {found:?}");
@@ -68,19 +68,19 @@ fn hostile(driver: &str, trap: &str) {
 }
 
 #[test]
-fn a_folder_that_became_a_link_does_not_lead_out() {
-    hostile("exec", "mv sub old && ln -s VICTIM sub");
-    hostile("raw_exec", "mv sub old && ln -s VICTIM sub");
+fn symlinked_destination_directory_is_not_followed() {
+    assert_no_symlink_escape("exec", "mv sub old && ln -s VICTIM sub");
+    assert_no_symlink_escape("raw_exec", "mv sub old && ln -s VICTIM sub");
 }
 
 #[test]
-fn a_file_that_became_a_link_does_not_lead_out() {
-    hostile("exec", "mv sub old && mkdir sub && ln -s VICTIM/file sub/file && ln -s VICTIM/new sub/.file.floe-new");
+fn symlinked_destination_file_is_not_followed() {
+    assert_no_symlink_escape("exec", "mv sub old && mkdir sub && ln -s VICTIM/file sub/file && ln -s VICTIM/new sub/.file.floe-new");
 }
 
 #[test]
-fn a_tasks_folder_that_became_a_link_does_not_lead_out() {
-    hostile("raw_exec", "cd .. && mv local old && ln -s VICTIM local");
+fn symlinked_task_directory_is_not_followed() {
+    assert_no_symlink_escape("raw_exec", "cd .. && mv local old && ln -s VICTIM local");
 }
 
 #[test]

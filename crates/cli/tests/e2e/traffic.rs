@@ -36,10 +36,10 @@ impl Hammer {
     /// Starts sending requests to `to`, which must already be serving.
     pub(crate) fn start(to: SocketAddr) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let ended = stop.clone();
+        let stop_flag = stop.clone();
         let client = move || {
             let (mut served, mut failed) = (0, Vec::new());
-            while !ended.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 match Request::get("/").send(to) {
                     Ok(response) if response.status() == 200 => served += 1,
                     Ok(response) => failed.push(format!("{}: {}", response.status(), response.text())),
@@ -48,14 +48,14 @@ impl Hammer {
             }
             (served, failed)
         };
-        Hammer { stop, thread: thread::spawn(move || World::inside_of(&PathBuf::from("/run/netns/outside"), client)) }
+        Hammer { stop, thread: thread::spawn(move || World::in_netns(&PathBuf::from("/run/netns/outside"), client)) }
     }
 
     /// Stops the client, asserts that every request succeeded, and returns the request count.
     pub(crate) fn stop(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
-        let (served, failed) = self.thread.join().expect("the client runs");
-        assert!(failed.is_empty(), "{served} requests were answered, {} were not: {:?}", failed.len(), failed.first());
+        let (served, failed) = self.thread.join().expect("the client thread does not panic");
+        assert!(failed.is_empty(), "{served} requests succeeded, {} failed: {:?}", failed.len(), failed.first());
         assert!(served > 0, "no request was sent");
         served
     }

@@ -26,42 +26,42 @@ fn up(world: &World, arguments: &[&str]) -> Running {
     Running::start(world.program("env", &all))
 }
 
-fn comes_up_once(file: &str) {
+fn run_example_once(file: &str) {
     world_with_defaults(|world| {
         let running = Running::start(world.command(&["up", &example(file), "--once"]));
         let page = wait_page(HOST, PORT);
         assert!(page.contains("<h1>Hello from floe</h1>") && page.contains("<dt>Job</dt><dd>hello</dd>"), "{page}");
         assert!(running.wait().success(), "{}", running.stdout());
-        let said = running.stdout();
-        for word in
+        let output = running.stdout();
+        for expected in
             ["agent ready", "submitted", "placed", "ready:", "started", "healthy", "http://127.0.0.1:8080", "nothing is left behind"]
         {
-            assert!(said.contains(word), "{word:?} is not in:\n{said}");
+            assert!(output.contains(expected), "{expected:?} is not in:\n{output}");
         }
     });
 }
 
 #[test]
-fn the_example_in_nix_comes_up_once() {
-    comes_up_once("hello.nix");
+fn nix_example_runs_once() {
+    run_example_once("hello.nix");
 }
 
 #[test]
-fn the_example_in_hcl_comes_up_once() {
-    comes_up_once("hello.hcl");
+fn hcl_example_runs_once() {
+    run_example_once("hello.hcl");
 }
 
 #[test]
-fn the_example_in_json_comes_up_once() {
-    comes_up_once("hello.json");
+fn json_example_runs_once() {
+    run_example_once("hello.json");
 }
 
 #[test]
 fn the_page_is_served_until_ctrl_c() {
     world_with_defaults(|world| {
         let running = up(world, &[]);
-        let said = running.wait_for("Press Ctrl-C");
-        assert!(said.contains(&format!("http://{HOST}:{PORT}")), "{said}");
+        let output = running.wait_for("Press Ctrl-C");
+        assert!(output.contains(&format!("http://{HOST}:{PORT}")), "{output}");
         let curl = |url: &str| crate::command::run(world.program("curl", &["--silent", "--fail", "--max-time", "10", url])).ok();
         assert!(curl("http://127.0.0.1:8080/").contains("Hello from floe"));
         assert!(world.outside(|| page(HOST, PORT)).is_some_and(|p| p.contains("Hello from floe")));
@@ -72,7 +72,7 @@ fn the_page_is_served_until_ctrl_c() {
 }
 
 #[test]
-fn ctrl_c_at_any_moment_leaves_nothing() {
+fn ctrl_c_at_any_time_leaks_nothing() {
     world_with_defaults(|world| {
         for delay_ms in [5, 60, 120, 200, 300, 450, 700, 1000] {
             let running = up(world, &[]);
@@ -81,15 +81,15 @@ fn ctrl_c_at_any_moment_leaves_nothing() {
             running.signal(Signal::SIGINT);
             let status = running.wait();
             // Before anything has started there is nothing to clean up, so the signal may simply kill the process.
-            let ended_well = status.success() || (status.signal() == Some(Signal::SIGINT as i32) && running.stdout().is_empty());
-            assert!(ended_well, "after {delay_ms} ms: {status}\n{}", running.stdout());
-            world.check_nothing_left();
+            let exited_cleanly = status.success() || (status.signal() == Some(Signal::SIGINT as i32) && running.stdout().is_empty());
+            assert!(exited_cleanly, "after {delay_ms} ms: {status}\n{}", running.stdout());
+            world.assert_no_leaks();
         }
     });
 }
 
 #[test]
-fn what_a_killed_one_left_goes_with_the_next() {
+fn next_run_cleans_up_after_a_killed_run() {
     world_with_defaults(|world| {
         let first = up(world, &[]);
         first.wait_for("Press Ctrl-C");
@@ -103,7 +103,7 @@ fn what_a_killed_one_left_goes_with_the_next() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_reason_to_leave_things_behind() {
+fn closed_stdout_does_not_prevent_cleanup() {
     world_with_defaults(|world| {
         let mut command = world.command(&["up", &example("hello.nix")]);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
@@ -116,20 +116,20 @@ fn a_reader_that_goes_away_is_no_reason_to_leave_things_behind() {
 }
 
 #[test]
-fn state_that_is_kept_is_found_again() {
+fn persistent_data_dir_can_be_reused() {
     world_with_defaults(|world| {
         let data = world.dir().join("kept");
         let arguments = ["-data-dir", data.to_str().unwrap(), "--once"];
         let first = up(world, &arguments);
         assert!(first.wait().success(), "{}", first.stdout());
-        world.check_nothing_left();
+        world.assert_no_leaks();
         let second = up(world, &arguments);
         assert!(second.wait().success(), "{}", second.stdout());
     });
 }
 
 #[test]
-fn a_second_one_beside_it_is_refused_in_words() {
+fn second_instance_is_refused_with_a_clear_error() {
     world_with_defaults(|world| {
         let first = up(world, &[]);
         first.wait_for("Press Ctrl-C");
@@ -141,7 +141,7 @@ fn a_second_one_beside_it_is_refused_in_words() {
 }
 
 #[test]
-fn a_batch_job_runs_to_its_end_and_its_failure_is_the_exit_code() {
+fn batch_job_runs_to_completion_and_sets_the_exit_code() {
     world_with_defaults(|world| {
         for (script, code) in [("exit 0", Some(0)), ("exit 3", Some(2))] {
             let job = crate::job::batch("once", script);

@@ -5,7 +5,7 @@ use crate::{
     api::{event, id, text},
     http::Request,
     job::{Job, batch, service},
-    world::{World, eventually, open_folder, world},
+    world::{World, create_public_dir, eventually, world},
 };
 use serde_json::{Value, json};
 use std::{
@@ -16,9 +16,9 @@ use std::{
 };
 
 /// Creates a world-writable directory in the test's directory.
-fn folder(world: &World, name: &str) -> PathBuf {
+fn writable_dir(world: &World, name: &str) -> PathBuf {
     let path = world.dir().join(name);
-    open_folder(&path);
+    create_public_dir(&path);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
     path
 }
@@ -28,13 +28,13 @@ fn agent_with(world: &World, volumes: &Value) -> Arc<Agent> {
 }
 
 /// Adds the volume `request` as `v` to the group, and `mount` to the task.
-fn with(job: Job, request: &Value, mount: &Value) -> Job {
+fn with_volume(job: Job, request: &Value, mount: &Value) -> Job {
     let (request, mount) = (request.clone(), mount.clone());
     job.group(|g| g["Volumes"] = json!({ "v": request })).task(|t| t["VolumeMounts"] = json!([mount]))
 }
 
-fn asking(job: Job, source: &str) -> Job {
-    with(job, &json!({ "Type": "host", "Source": source }), &json!({ "Volume": "v", "Destination": "/data" }))
+fn mounting(job: Job, source: &str) -> Job {
+    with_volume(job, &json!({ "Type": "host", "Source": source }), &json!({ "Volume": "v", "Destination": "/data" }))
 }
 
 fn node(agent: &Agent) -> Value {
@@ -42,47 +42,47 @@ fn node(agent: &Agent) -> Value {
 }
 
 #[test]
-fn a_task_finds_what_another_one_left_and_read_only_is_read_only() {
+fn data_persists_between_tasks_and_read_only_is_enforced() {
     world(|world| {
-        let (data, shown) = (folder(world, "data"), folder(world, "shown"));
-        fs::write(shown.join("page"), "hello\n").unwrap();
-        let agent = agent_with(world, &json!({ "data": { "path": data }, "shown": { "path": shown, "read_only": true } }));
-        let has = node(&agent)["HostVolumes"].clone();
-        assert_eq!(has["data"], json!({ "Path": data, "ReadOnly": false, "ID": "" }), "{has:#}");
+        let (data, read_only_dir) = (writable_dir(world, "data"), writable_dir(world, "shown"));
+        fs::write(read_only_dir.join("page"), "hello\n").unwrap();
+        let agent = agent_with(world, &json!({ "data": { "path": data }, "shown": { "path": read_only_dir, "read_only": true } }));
+        let volumes = node(&agent)["HostVolumes"].clone();
+        assert_eq!(volumes["data"], json!({ "Path": data, "ReadOnly": false, "ID": "" }), "{volumes:#}");
         let status = world.floe(&["node", "status", "-self", "-verbose"]).ok();
         let line = |name: &str| {
             status.lines().find(|l| l.starts_with(name)).unwrap_or_default().split_whitespace().map(str::to_owned).collect::<Vec<_>>()
         };
-        assert_eq!(line("shown "), ["shown", "read-only", shown.to_str().unwrap()], "{status}");
+        assert_eq!(line("shown "), ["shown", "read-only", read_only_dir.to_str().unwrap()], "{status}");
 
-        let writes = agent.api().run_one(&asking(batch("writes", "echo kept > /data/file && echo done"), "data"));
+        let writes = agent.api().run_one(&mounting(batch("writes", "echo kept > /data/file && echo done"), "data"));
         agent.api().wait_output(&writes, "t", "done");
         assert_eq!(
             (fs::read_to_string(data.join("file")).unwrap().as_str(), fs::metadata(data.join("file")).unwrap().uid()),
             ("kept\n", 65_534)
         );
         // User IDs on disk match those inside the task, even for a task that runs as root.
-        let root = asking(batch("root", "cat /data/file; echo more > /data/of-root; stat -c %u /data/of-root"), "data")
+        let root = mounting(batch("root", "cat /data/file; echo more > /data/of-root; stat -c %u /data/of-root"), "data")
             .task(|t| t["User"] = json!("root"));
         let reads = agent.api().run_one(&root);
         assert_eq!(agent.api().wait_output(&reads, "t", "0"), "kept\n0\n");
         assert_eq!(fs::metadata(data.join("of-root")).unwrap().uid(), 0);
 
         let request = json!({ "Type": "host", "Source": "shown", "ReadOnly": true });
-        let look = "cat /seen/page; echo x > /seen/page 2>/dev/null || echo refused";
-        let below = with(batch("below", look), &request, &json!({ "Volume": "v", "Destination": "${NOMAD_META_at}" }));
-        let below = below.task(|t| t["Meta"] = json!({ "at": "/seen" }));
-        let seen = agent.api().run_one(&below);
-        assert_eq!(agent.api().wait_output(&seen, "t", "refused"), "hello\nrefused\n");
+        let script = "cat /seen/page; echo x > /seen/page 2>/dev/null || echo refused";
+        let read_only_job = with_volume(batch("below", script), &request, &json!({ "Volume": "v", "Destination": "${NOMAD_META_at}" }));
+        let read_only_job = read_only_job.task(|t| t["Meta"] = json!({ "at": "/seen" }));
+        let reader = agent.api().run_one(&read_only_job);
+        assert_eq!(agent.api().wait_output(&reader, "t", "refused"), "hello\nrefused\n");
         // The node does not offer this volume with write access.
-        let eval = agent.api().evaluate(&asking(batch("wants", "true"), "shown"));
+        let eval = agent.api().evaluate(&mounting(batch("wants", "true"), "shown"));
         let filtered = &eval["FailedTGAllocs"]["g"]["ConstraintFiltered"];
         assert_eq!(filtered["missing host volume \"shown\" with write access"], 1, "{eval:#}");
     });
 }
 
 #[test]
-fn a_volume_that_comes_late_is_offered_and_one_that_goes_is_said_to_be_gone() {
+fn late_volume_is_offered_and_removed_volume_is_reported() {
     world(|world| {
         let late = world.dir().join("late");
         let agent = agent_with(world, &json!({ "late": { "path": late }, "own": { "path": world.dir().join("n1") } }));
@@ -90,15 +90,15 @@ fn a_volume_that_comes_late_is_offered_and_one_that_goes_is_said_to_be_gone() {
         assert!(problems.contains("late: ") && problems.contains("does not exist: create the directory"), "{problems}");
         let status = world.floe(&["node", "status", "-self"]).ok();
         assert!(status.contains("Missing: late: "), "{status}");
-        let job = asking(service("late", "echo here > /data/file; echo began; exec sleep 10000"), "late").restarts(100, 200);
+        let job = mounting(service("late", "echo here > /data/file; echo began; exec sleep 10000"), "late").restarts(100, 200);
         let eval = agent.api().evaluate(&job);
         assert_eq!(eval["FailedTGAllocs"]["g"]["ConstraintFiltered"]["missing host volume \"late\""], 1, "{eval:#}");
-        let plan = world.floe(&["job", "status", "late"]).ok();
-        assert!(plan.contains("Nodes with missing host volume \"late\""), "{plan}");
-        folder(world, "late");
-        let alloc = agent
-            .api()
-            .wait("it runs", &job.path("/allocations"), |all| all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id));
+        let job_status = world.floe(&["job", "status", "late"]).ok();
+        assert!(job_status.contains("Nodes with missing host volume \"late\""), "{job_status}");
+        writable_dir(world, "late");
+        let alloc = agent.api().wait("the allocation runs", &job.path("/allocations"), |all| {
+            all.as_array()?.iter().find(|a| a["ClientStatus"] == "running").map(id)
+        });
         agent.api().wait_output(&alloc, "t", "began");
 
         // The directory disappears while the task runs. The running task keeps its mount, but a restart fails until the directory is back.
@@ -107,31 +107,32 @@ fn a_volume_that_comes_late_is_offered_and_one_that_goes_is_said_to_be_gone() {
         let failed = agent.api().wait_alloc(&alloc, "the start failed", |a| {
             a["TaskStates"]["t"]["Events"].as_array().is_some_and(|e| e.iter().any(|e| e["Type"] == "Driver Failure"))
         });
-        let why = text(&event(&failed, "t", "Driver Failure")["DisplayMessage"]).to_owned();
-        assert!(why.contains("host volume: ") && why.contains("does not exist"), "{why}");
+        let message = text(&event(&failed, "t", "Driver Failure")["DisplayMessage"]).to_owned();
+        assert!(message.contains("host volume: ") && message.contains("does not exist"), "{message}");
         fs::rename(world.dir().join("away"), &late).unwrap();
-        eventually("it runs again", || agent.api().logs(&alloc, "t", "stdout").matches("began").nth(1).map(drop));
+        eventually("the task runs again", || agent.api().logs(&alloc, "t", "stdout").matches("began").nth(1).map(drop));
     });
 }
 
 #[test]
-fn what_would_lead_elsewhere_is_refused() {
+fn unsafe_volume_paths_and_mounts_are_rejected() {
     world(|world| {
-        let (data, secret) = (folder(world, "data"), folder(world, "secret"));
+        let (data, secret) = (writable_dir(world, "data"), writable_dir(world, "secret"));
         symlink(&secret, world.dir().join("linked")).unwrap();
         let agent = agent_with(
             world,
             &json!({ "data": { "path": data }, "linked": { "path": world.dir().join("linked") }, "above": { "path": world.dir() } }),
         );
-        let has = node(&agent);
-        assert_eq!(has["HostVolumes"].as_object().unwrap().keys().collect::<Vec<_>>(), ["data"], "{has:#}");
-        let problems = text(&has["Attributes"]["unique.volumes.problems"]);
+        let node_info = node(&agent);
+        assert_eq!(node_info["HostVolumes"].as_object().unwrap().keys().collect::<Vec<_>>(), ["data"], "{node_info:#}");
+        let problems = text(&node_info["Attributes"]["unique.volumes.problems"]);
         assert!(problems.contains("goes through a symbolic link: use the resolved directory"), "{problems}");
         assert!(problems.contains("above: ") && problems.contains("overlaps the agent's data directory"), "{problems}");
 
-        let refused = |job: &Job| agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string())).text();
-        let mount = |mount: Value| with(batch("odd", "true"), &json!({ "Type": "host", "Source": "data" }), &mount);
-        for (odd, words) in [
+        let submit_error =
+            |job: &Job| agent.api().send(Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string())).text();
+        let mount = |mount: Value| with_volume(batch("odd", "true"), &json!({ "Type": "host", "Source": "data" }), &mount);
+        for (invalid, expected) in [
             (mount(json!({ "Volume": "v", "Destination": "/data/../proc" })), "must not contain \"..\""),
             (mount(json!({ "Volume": "v", "Destination": "/proc/sys" })), "is a kernel file system"),
             (mount(json!({ "Volume": "v", "Destination": "/alloc" })), "is a directory that every task has"),
@@ -142,27 +143,29 @@ fn what_would_lead_elsewhere_is_refused() {
             (mount(json!({ "Volume": "v", "Destination": "/x", "SELinuxLabel": "Z" })), "selinux_label"),
             (mount(json!({ "Volume": "v", "Destination": "/x" })).driver("raw_exec"), "it uses the host file system directly"),
         ] {
-            let said = refused(&odd);
-            assert!(said.contains(words), "{words}: {said}");
+            let error = submit_error(&invalid);
+            assert!(error.contains(expected), "{expected}: {error}");
         }
         // An interpolated destination can only be checked when the task starts.
-        let odd = mount(json!({ "Volume": "v", "Destination": "${NOMAD_META_to}" })).task(|t| t["Meta"] = json!({ "to": "/proc/sys" }));
-        agent.api().evaluate(&odd);
-        let failed = agent.api().wait_status(&id(&agent.api().allocs(&odd)[0]), "failed");
-        let why = text(&event(&failed, "t", "Driver Failure")["DisplayMessage"]).to_owned();
-        assert!(why.contains("destination \"/proc/sys\" is a kernel file system"), "{why}");
+        let invalid = mount(json!({ "Volume": "v", "Destination": "${NOMAD_META_to}" })).task(|t| t["Meta"] = json!({ "to": "/proc/sys" }));
+        agent.api().evaluate(&invalid);
+        let failed = agent.api().wait_status(&id(&agent.api().allocs(&invalid)[0]), "failed");
+        let message = text(&event(&failed, "t", "Driver Failure")["DisplayMessage"]).to_owned();
+        assert!(message.contains("destination \"/proc/sys\" is a kernel file system"), "{message}");
     });
 }
 
 #[test]
-fn the_example_counts_on_after_its_job_is_gone() {
+fn example_counter_survives_a_job_purge() {
     world(|world| {
-        let counter = folder(world, "counter");
+        let counter = writable_dir(world, "counter");
         agent_with(world, &json!({ "counter": { "path": counter } }));
         let example = format!("{}/../../examples/volume.hcl", env!("CARGO_MANIFEST_DIR"));
         for run in 1..=2 {
             world.floe(&["job", "run", &example]).ok();
-            eventually("it has counted", || (fs::read_to_string(counter.join("count")).ok()? == format!("{run}\n")).then_some(()));
+            eventually("the counter is incremented", || {
+                (fs::read_to_string(counter.join("count")).ok()? == format!("{run}\n")).then_some(())
+            });
             world.floe(&["job", "stop", "-purge", "counter"]).ok();
         }
     });

@@ -4,7 +4,7 @@ mod slow;
 
 use crate::{
     api::{Api, event, text},
-    host_programs::{PROGRAMS, Programs},
+    host_programs::{STUB_DIR, Stubs},
     job::{Job, service},
     traffic::wait_page,
     world::world,
@@ -39,14 +39,14 @@ fn wait_passing(api: &Api, job: &Job) -> SocketAddr {
 fn wait_failure(api: &Api, job: &Job) -> Value {
     api.submit(job);
     let failed = |all: &Value| all.as_array()?.iter().find(|alloc| alloc["ClientStatus"] == "failed").cloned();
-    api.wait("it failed", &job.path("/allocations"), failed)
+    api.wait("the allocation fails", &job.path("/allocations"), failed)
 }
 
 #[test]
 fn components_and_spin_applications_listen_on_their_port() {
     world(|world| {
-        let _programs = Programs::new(world, &[("wasmtime", STUB), ("spin", STUB)]);
-        let path = format!("{PROGRAMS}:{}", std::env::var("PATH").unwrap());
+        let _programs = Stubs::new(world, &[("wasmtime", STUB), ("spin", STUB)]);
+        let path = format!("{STUB_DIR}:{}", std::env::var("PATH").unwrap());
         let api = world.agent("n1").env(&[("PATH", path)]).start().api();
         let served = |job: Job| {
             let job = with_check(job);

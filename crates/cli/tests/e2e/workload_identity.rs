@@ -3,7 +3,7 @@
 use crate::{
     agent::{Agent, AgentBuilder},
     api::{events, id, text},
-    following::following,
+    dynamic_templates::live_template,
     job::{Job, service},
     keyring::kek,
     world::{World, eventually, world},
@@ -15,7 +15,7 @@ use std::{fs, sync::Arc};
 const API: &str =
     r#"api() { curl -s -m 10 --unix-socket /secrets/api.sock -H "Authorization: Bearer $2" -w ' %{http_code}\n' "http://localhost$1"; }"#;
 
-pub(crate) fn signing<'w>(world: &'w World, name: &str) -> AgentBuilder<'w> {
+pub(crate) fn signing_agent<'w>(world: &'w World, name: &str) -> AgentBuilder<'w> {
     world.agent(name).set(|c| c["keyring"] = json!({ "file": { "path": kek(world, "a.kek") } }))
 }
 
@@ -31,7 +31,7 @@ fn with_token(job: Job) -> Job {
 /// A server, and a client that runs the tasks.
 fn pair(world: &World, has_acls: bool) -> (Arc<Agent>, Arc<Agent>) {
     let acl = |c: &mut Value| c["acl"] = json!({ "enabled": has_acls });
-    let server = signing(world, "s1").server_only().set(acl).set(|c| c["server"]["oidc_issuer"] = json!("https://floe.test")).start();
+    let server = signing_agent(world, "s1").server_only().set(acl).set(|c| c["server"]["oidc_issuer"] = json!("https://floe.test")).start();
     let node = world.agent("n1").client_of(&server).set(acl).start();
     for path in ["nomad/jobs/s", "shared/db"] {
         server.api().put(&format!("/v1/var/{path}"), &json!({ "Items": { "k": format!("in-{path}") } }));
@@ -60,7 +60,7 @@ fn a_task_uses_the_api_on_its_socket_also_after_an_agent_restart() {
         node.start();
         let policy = world.file("p.hcl", "namespace \"default\" {\n variables {\n path \"shared/*\" { capabilities = [\"read\"] }\n }\n}");
         let address = format!("http://{}", server.http());
-        let acl = |words: &[&str]| world.floe(&[&["acl", "policy"], words, &["-address", &address]].concat());
+        let acl = |args: &[&str]| world.floe(&[&["acl", "policy"], args, &["-address", &address]].concat());
         let policy = policy.to_str().unwrap();
         acl(&["apply", "-job", "s", "shared", policy]).fails(1, &["-namespace"]);
         assert!(acl(&["apply", "-namespace", "default", "unattached", policy]).ok().contains("attached to no task"));
@@ -83,15 +83,15 @@ fn with_acls_off_templates_read_any_variable_and_the_socket_still_needs_a_token(
         let source = "{{ range nomadVarList `shared` }}{{ (nomadVar .Path).k }}{{ end }}\n";
         let alloc = server.api().run_one(&with_token(service("s", &script)).template(source, "local/out"));
         let output = server.api().wait_output(&alloc, "t", "done");
-        let ends: Vec<&str> = output.lines().filter_map(|line| line.rsplit(' ').next()).collect();
-        assert_eq!(ends, ["in-shared/db", "401", "403", "200", "done"], "{output}");
+        let last_words: Vec<&str> = output.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+        assert_eq!(last_words, ["in-shared/db", "401", "403", "200", "done"], "{output}");
     });
 }
 
 #[test]
 fn a_named_identity_is_renewed_and_its_change_mode_applied() {
     world(|world| {
-        let agent = signing(world, "n1").start();
+        let agent = signing_agent(world, "n1").start();
         let api = agent.api();
         let identity = json!({ "Name": "aws", "Audience": ["sts"], "TTL": "3s", "File": true, "Filepath": "local/jwt", "ChangeMode": "signal", "ChangeSignal": "SIGWINCH" });
         let script = "trap 'echo signal:$(cat /local/jwt)' WINCH; echo start:$(cat /local/jwt); while :; do sleep 10000 & wait $!; done";
@@ -104,7 +104,7 @@ fn a_named_identity_is_renewed_and_its_change_mode_applied() {
         let identity = json!({ "Name": "aws", "Audience": ["sts"], "TTL": "4s", "Env": true, "ChangeMode": "restart" });
         let alloc =
             api.run_one(&service("restart", "echo $NOMAD_TOKEN_aws; exec sleep 10000").task(|t| t["Identities"] = json!([identity])));
-        let output = eventually("it restarts", || Some(api.logs(&alloc, "t", "stdout")).filter(|output| output.lines().count() > 1));
+        let output = eventually("the task restarts", || Some(api.logs(&alloc, "t", "stdout")).filter(|output| output.lines().count() > 1));
         assert!(output.lines().all(|line| line.starts_with("ey")) && output.lines().next() != output.lines().nth(1), "{output}");
     });
 }
@@ -112,7 +112,7 @@ fn a_named_identity_is_renewed_and_its_change_mode_applied() {
 #[test]
 fn a_secret_block_waits_for_its_variable_and_needs_the_permission() {
     world(|world| {
-        let agent = signing(world, "n1").start();
+        let agent = signing_agent(world, "n1").start();
         let api = agent.api();
         let hcl = r#"job "s" {
           secret "db" {
@@ -129,23 +129,23 @@ fn a_secret_block_waits_for_its_variable_and_needs_the_permission() {
           }
         }"#;
         world.floe(&["job", "run", "-detach", world.file("s.hcl", hcl).to_str().unwrap()]).ok();
-        let has = |words: &'static str| move |all: &Value| all.as_array()?.iter().find(|a| a.to_string().contains(words)).map(id);
-        let alloc = api.wait("it waits", "/v1/job/s/allocations", has("Missing: variable nomad/jobs/s"));
+        let alloc_with = |needle: &'static str| move |all: &Value| all.as_array()?.iter().find(|a| a.to_string().contains(needle)).map(id);
+        let alloc = api.wait("the task waits for the variable", "/v1/job/s/allocations", alloc_with("Missing: variable nomad/jobs/s"));
         api.put("/v1/var/nomad/jobs/s", &json!({ "Items": { "password": "hunter2" } }));
         assert_eq!(api.wait_output(&alloc, "t", "\n"), "db://hunter2 hunter2\n");
         assert!(!api.alloc(&alloc).to_string().contains("hunter2"));
 
         let other = service("other", "exec sleep 10000").task(|t| t["Secrets"] = json!([{ "Name": "db", "Path": "nomad/jobs/s" }]));
         api.submit(&other);
-        api.wait_status(&api.wait("it is denied", &other.path("/allocations"), has("may not read")), "failed");
+        api.wait_status(&api.wait("the read is denied", &other.path("/allocations"), alloc_with("may not read")), "failed");
 
         // The node has the value for job "s" by now, and must not share it.
         let source = "{{ (nomadVar `nomad/jobs/s`).password }}";
-        let reader = |name| following(service(name, "exec sleep 10000"), source, "local/out", |_| {});
+        let reader = |name| live_template(service(name, "exec sleep 10000"), source, "local/out", |_| {});
         let own = api.run(&reader("s").set(|j| j["Meta"] = json!({ "v": "2" })));
         assert_eq!(file(&agent, text(&own[0]["ID"]), "local/out"), "hunter2");
         api.submit(&reader("thief"));
-        let thief = api.wait("it is denied", "/v1/job/thief/allocations", has("may not read"));
+        let thief = api.wait("the read is denied", "/v1/job/thief/allocations", alloc_with("may not read"));
         assert_eq!(file(&agent, &thief, "local/out"), "");
     });
 }

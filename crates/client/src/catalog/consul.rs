@@ -3,7 +3,7 @@
 //! floe runs the checks itself and forwards each instance's status through one TTL check, so instances turn critical in Consul if this
 //! agent stays down. A node without such services sends no requests after its first cleanup.
 
-use crate::{config::StoreSettings, keeper::Registry, runner::Event, values::stores};
+use crate::{alloc_table::Registry, config::StoreSettings, runner::Event, values::stores};
 use bytes::Bytes;
 use floe_api::types::consul::{ConsulCheck, ConsulService, NAMESPACE_META};
 use floe_catalog::Catalog;
@@ -18,8 +18,8 @@ use tokio::{sync::watch, time::Instant};
 /// The meta key by which a node recognizes its own registrations.
 const NODE_META: &str = "floe-node";
 /// How often statuses are renewed, and lost registrations restored.
-const REFRESH: Duration = Duration::from_secs(30);
-/// Initial retry delay. It doubles up to [`REFRESH`].
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// Initial retry delay. It doubles up to [`REFRESH_INTERVAL`].
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// How long a status stays valid in Consul. Longer than the default restart grace.
 const TTL: &str = "3m";
@@ -45,7 +45,7 @@ impl Registrar {
 
     /// Starts with the first update from a server: the journal may list instances that have ended since.
     pub(crate) async fn run(mut self, mut catalog: watch::Receiver<Catalog>) {
-        let (mut wanted, mut due, mut retry) = (None, None, FIRST_RETRY);
+        let (mut desired, mut due, mut retry) = (None, None, FIRST_RETRY);
         loop {
             let timer = futures::future::OptionFuture::from(due.map(tokio::time::sleep_until));
             let is_refresh = tokio::select! {
@@ -53,38 +53,39 @@ impl Registrar {
                 Some(()) = timer => true,
                 else => return,
             };
-            if !is_refresh && wanted.as_ref() == Some(catalog.borrow().for_consul()) {
+            if !is_refresh && desired.as_ref() == Some(catalog.borrow().for_consul()) {
                 continue;
             }
-            let wanted = wanted.insert(catalog.borrow().for_consul().clone());
-            let is_done = self.sync(wanted, is_refresh).await;
-            let refresh = due.filter(|_| !is_refresh).unwrap_or_else(|| Instant::now() + REFRESH);
-            due = if is_done { (!wanted.is_empty()).then_some(refresh) } else { Some(Instant::now() + retry) };
-            retry = if is_done { FIRST_RETRY } else { (retry * 2).min(REFRESH) };
+            let desired = desired.insert(catalog.borrow().for_consul().clone());
+            let succeeded = self.sync(desired, is_refresh).await;
+            let refresh = due.filter(|_| !is_refresh).unwrap_or_else(|| Instant::now() + REFRESH_INTERVAL);
+            due = if succeeded { (!desired.is_empty()).then_some(refresh) } else { Some(Instant::now() + retry) };
+            retry = if succeeded { FIRST_RETRY } else { (retry * 2).min(REFRESH_INTERVAL) };
         }
     }
 
     /// Returns whether everything succeeded.
-    async fn sync(&mut self, wanted: &Instances, is_refresh: bool) -> bool {
+    async fn sync(&mut self, desired: &Instances, is_refresh: bool) -> bool {
         let (settings, mut failures) = (self.settings.clone(), BTreeMap::new());
-        let open =
-            move || Service::new(settings.address.clone(), settings.ca_file.as_deref(), &settings.tls, stores::consul::terms(&settings));
+        let open = move || {
+            Service::new(settings.address.clone(), settings.ca_file.as_deref(), &settings.tls, stores::consul::client_options(&settings))
+        };
         let consul =
             tokio::task::spawn_blocking(open).await.map_err(|e| e.to_string()).and_then(|opened| opened.map_err(|e| e.to_string()));
         let ready = match consul {
-            Ok(consul) => self.remove_others(&consul, wanted).await.map(|()| consul),
-            Err(why) => Err(why),
+            Ok(consul) => self.deregister_stale(&consul, desired).await.map(|()| consul),
+            Err(reason) => Err(reason),
         };
-        for instance in wanted.values() {
+        for instance in desired.values() {
             let outcome = match &ready {
                 Ok(consul) => self.register(consul, instance, is_refresh).await,
-                Err(why) => Err(why.clone()),
+                Err(reason) => Err(reason.clone()),
             };
-            if let Err(why) = outcome {
+            if let Err(reason) = outcome {
                 let (name, address) = (&instance.service_name, &self.settings.address);
                 failures.insert(
                     instance.alloc_id.clone(),
-                    format!("Failed to register service {name:?} in Consul at {address}, retrying: {why}"),
+                    format!("Failed to register service {name:?} in Consul at {address}, retrying: {reason}"),
                 );
             }
         }
@@ -103,12 +104,12 @@ impl Registrar {
     }
 
     /// Deregisters this node's instances that are not desired, and drops those that Consul has lost from `registered`.
-    async fn remove_others(&mut self, consul: &Service, wanted: &Instances) -> Result<(), String> {
+    async fn deregister_stale(&mut self, consul: &Service, desired: &Instances) -> Result<(), String> {
         let body = call(consul, Method::GET, "/v1/agent/services", Value::Null).await?;
         let present: BTreeMap<String, ConsulService> = floe_model::wire::from_slice(&body).map_err(|_| "not a Consul response")?.value;
-        self.registered.retain(|id, _| present.contains_key(id) && wanted.contains_key(id));
+        self.registered.retain(|id, _| present.contains_key(id) && desired.contains_key(id));
         let is_own = |service: &ConsulService| service.meta.get(NODE_META).is_some_and(|node| self.node == **node);
-        for (id, _) in present.iter().filter(|(id, service)| is_own(service) && !wanted.contains_key(*id)) {
+        for (id, _) in present.iter().filter(|(id, service)| is_own(service) && !desired.contains_key(*id)) {
             call(consul, Method::PUT, &format!("/v1/agent/service/deregister/{}", escape(id)), Value::Null).await?;
         }
         Ok(())
@@ -149,7 +150,7 @@ async fn call(consul: &Service, method: Method, path: &str, body: Value) -> Resu
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
     let response = consul.call(method, path, body).await.map_err(|e| e.to_string())?;
     if response.status != 200 {
-        return Err(format!("it returned {}: {}", response.status, response.clean(&String::from_utf8_lossy(&response.body))));
+        return Err(format!("it returned {}: {}", response.status, response.sanitize(&String::from_utf8_lossy(&response.body))));
     }
     Ok(response.body.to_vec())
 }

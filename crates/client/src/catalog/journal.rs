@@ -30,9 +30,9 @@ impl Journal {
 
     /// Appends an encoded update, or replaces the file with a snapshot that includes it.
     pub(crate) async fn record(&mut self, update: Vec<u8>, snapshot: impl FnOnce() -> Vec<CatalogFrame>) {
-        let (dir, left) = (self.dir.clone(), self.budget.checked_sub(update.len()));
-        let written = match left {
-            Some(left) => tokio::task::spawn_blocking(move || append(&dir, &update).map(|()| left)),
+        let (dir, remaining) = (self.dir.clone(), self.budget.checked_sub(update.len()));
+        let written = match remaining {
+            Some(remaining) => tokio::task::spawn_blocking(move || append(&dir, &update).map(|()| remaining)),
             None => {
                 let frames = snapshot();
                 tokio::task::spawn_blocking(move || {

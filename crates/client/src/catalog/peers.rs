@@ -7,7 +7,7 @@
 use super::Writer;
 use floe_catalog::{
     Catalog,
-    peers::{DIAL_ROUNDS, Dialed, Evidence, Peers, Probe, ROUND},
+    peers::{DIAL_ROUNDS, DialOutcome, Evidence, Peers, Probe, ROUND},
 };
 use floe_network::{
     probe::{Dial, Pinger},
@@ -55,7 +55,7 @@ struct Prober {
 impl Prober {
     /// Returns when no host is left to probe.
     async fn run(mut self, writer: &Writer, is_current: &watch::Receiver<bool>) {
-        let (mut avoided, mut lost_in) = (BTreeSet::new(), BTreeMap::new());
+        let (mut avoided, mut lost_at_round) = (BTreeSet::new(), BTreeMap::new());
         for round in 0.. {
             let (catalog, is_catalog_current) = (writer.catalog.borrow().clone(), *is_current.borrow());
             self.probe(round, &catalog, is_catalog_current);
@@ -66,8 +66,8 @@ impl Prober {
                 for host in avoided.difference(&unreachable).filter(|host| catalog.port_on(**host).is_some()) {
                     tracing::info!(%host, "a machine responds again; using its service instances");
                 }
-                lost_in.retain(|host, _| unreachable.contains(host));
-                lost_in.extend(lost.iter().map(|host| (*host, round)));
+                lost_at_round.retain(|host, _| unreachable.contains(host));
+                lost_at_round.extend(lost.iter().map(|host| (*host, round)));
                 writer.update(|catalog| catalog.set_unreachable(unreachable.clone())).await;
                 if let Some(network) = &writer.network
                     && let Err(error) = network.reroute_from(lost).await
@@ -76,9 +76,9 @@ impl Prober {
                 }
                 avoided = unreachable;
             }
-            for (rounds, which) in RESETS.into_iter().filter(|_| self.has_ingress) {
-                let due = lost_in.iter().filter(|(_, since)| **since + rounds == round);
-                reset(due.flat_map(|(host, _)| catalog.ingress_ports_on(*host)).collect(), which).await;
+            for (rounds, scope) in RESETS.into_iter().filter(|_| self.has_ingress) {
+                let due = lost_at_round.iter().filter(|(_, since)| **since + rounds == round);
+                reset(due.flat_map(|(host, _)| catalog.ingress_ports_on(*host)).collect(), scope).await;
             }
             if catalog.peers().next().is_none() {
                 return;
@@ -95,18 +95,18 @@ impl Prober {
             match probe {
                 Probe::Ping(host) => self.pinger.ping(host),
                 Probe::Dial(host) => {
-                    self.dials.push((round + DIAL_ROUNDS, host, catalog.port_on(host).and_then(|to| Dial::start(to).ok())))
+                    self.dials.push((round + DIAL_ROUNDS, host, catalog.port_on(host).and_then(|address| Dial::start(address).ok())))
                 }
             }
         }
     }
 }
 
-async fn reset(ports: BTreeSet<SocketAddr>, which: Reset) {
+async fn reset(ports: BTreeSet<SocketAddr>, scope: Reset) {
     if ports.is_empty() {
         return;
     }
-    let result = tokio::task::spawn_blocking(move || sockets::reset(&ports, which).map_err(|error| floe_errors::chain(&error))).await;
+    let result = tokio::task::spawn_blocking(move || sockets::reset(&ports, scope).map_err(|error| floe_errors::chain(&error))).await;
     match result.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(0) => {}
         Ok(count) => tracing::info!(count, "reset ingress connections to an unreachable machine"),
@@ -114,12 +114,12 @@ async fn reset(ports: BTreeSet<SocketAddr>, which: Reset) {
     }
 }
 
-fn outcome(dial: Option<Dial>) -> Dialed {
+fn outcome(dial: Option<Dial>) -> DialOutcome {
     match dial.map(Dial::finish) {
         // An instance may close a connection on which nothing is sent.
-        Some(Ok(()) | Err(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)) => Dialed::Accepted,
+        Some(Ok(()) | Err(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)) => DialOutcome::Accepted,
         // Running out of local sockets or ports says nothing about the peer.
-        None | Some(Err(ErrorKind::ConnectionRefused | ErrorKind::AddrNotAvailable)) => Dialed::Refused,
-        Some(Err(_)) => Dialed::Silent,
+        None | Some(Err(ErrorKind::ConnectionRefused | ErrorKind::AddrNotAvailable)) => DialOutcome::Refused,
+        Some(Err(_)) => DialOutcome::NoResponse,
     }
 }

@@ -8,7 +8,7 @@ use floe_network::{Backend, Network, Subnet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 /// The catalog restored from the journal, with its service addresses programmed into the kernel.
-pub(crate) struct Opened {
+pub(crate) struct Restored {
     pub(crate) catalog: Catalog,
     /// `None` if services have no addresses here. Their names then resolve to the instances.
     pub(crate) subnet: Option<Subnet>,
@@ -16,27 +16,27 @@ pub(crate) struct Opened {
     pub(crate) problem: Option<String>,
 }
 
-pub(crate) async fn open(config: &ClientConfig, paths: &NodePaths, network: Option<&Network>) -> Opened {
+pub(crate) async fn restore(config: &ClientConfig, paths: &NodePaths, network: Option<&Network>) -> Restored {
     let load = async |subnet| {
         let dir = paths.catalog();
         tokio::task::spawn_blocking(move || journal::load(&dir, subnet)).await.unwrap_or_default()
     };
     let subnet = (network.is_some() && config.dns.is_some()).then(|| config.network.service_subnet());
     let catalog = load(subnet).await;
-    let Some(network) = network else { return Opened { catalog, subnet, problem: None } };
-    match network.start_services(subnet.map(|_| of(&catalog, catalog.addresses()))).await {
-        Ok(()) => Opened { catalog, subnet, problem: None },
+    let Some(network) = network else { return Restored { catalog, subnet, problem: None } };
+    match network.start_services(subnet.map(|_| backends_by_address(&catalog, catalog.addresses()))).await {
+        Ok(()) => Restored { catalog, subnet, problem: None },
         Err(error) => {
             let problem = format!("service addresses do not work: {}; restart the agent after fixing this", floe_errors::chain(&error));
-            Opened { catalog: load(None).await, subnet: None, problem: Some(problem) }
+            Restored { catalog: load(None).await, subnet: None, problem: Some(problem) }
         }
     }
 }
 
 /// The passing and reachable instances behind each address.
-pub(super) fn of(catalog: &Catalog, addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<(Ipv4Addr, Vec<Backend>)> {
+pub(super) fn backends_by_address(catalog: &Catalog, addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<(Ipv4Addr, Vec<Backend>)> {
     let backends = |address| {
-        let mut usable = catalog.behind(address).filter(|one| backend(one).is_some()).collect();
+        let mut usable = catalog.instances_at(address).filter(|instance| backend(instance).is_some()).collect();
         catalog.prefer_reachable(&mut usable);
         usable.into_iter().filter_map(backend).collect()
     };
@@ -46,12 +46,12 @@ pub(super) fn of(catalog: &Catalog, addresses: impl IntoIterator<Item = Ipv4Addr
 fn backend(instance: &Instance) -> Option<Backend> {
     let routing = instance.routing.as_deref().filter(|_| instance.status == CheckStatus::Passing)?;
     // A packet is translated only once, so it cannot go through this node's own port maps.
-    let is_inside = routing.alloc_port != 0;
-    let (address, port) = if is_inside { (&routing.alloc_address, routing.alloc_port) } else { (&routing.address, routing.port) };
+    let is_local = routing.alloc_port != 0;
+    let (address, port) = if is_local { (&routing.alloc_address, routing.alloc_port) } else { (&routing.address, routing.port) };
     Some(Backend {
         service_port: routing.service_port,
         to: SocketAddrV4::new(address.parse().ok()?, port),
         weight: instance.weight,
-        attachment: is_inside.then(|| instance.alloc.to_string()),
+        attachment: is_local.then(|| instance.alloc.to_string()),
     })
 }

@@ -1,6 +1,6 @@
 //! Connections from other nodes to this node's `connect` services.
 
-use super::{dial_inside, read_all, write_all};
+use super::{dial_in_netns, read_all, write_all};
 use crate::{link::Link, runner::Shared};
 use floe_api::{
     node::{ByteStream, NodeError},
@@ -22,7 +22,7 @@ const RESERVED_CONNECTIONS: usize = 512;
 const FEW_CONNECTIONS: usize = 64;
 /// How long a server's authorization is cached.
 const PERMISSION_TTL: Duration = Duration::from_secs(30);
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Permissions = BTreeMap<(NodeId, Namespace, String), Instant>;
 
@@ -50,7 +50,7 @@ impl Drop for Slot {
 }
 
 impl Gate {
-    fn take_slot(&self, alloc: &AllocId) -> Result<Slot, NodeError> {
+    fn acquire_slot(&self, alloc: &AllocId) -> Result<Slot, NodeError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let (total, own) = (open.values().sum::<usize>(), open.get(alloc).copied().unwrap_or(0));
         let limit = if own < FEW_CONNECTIONS { MAX_CONNECTIONS } else { MAX_CONNECTIONS - RESERVED_CONNECTIONS };
@@ -68,16 +68,16 @@ impl Gate {
     }
 
     /// Checks with a server that the calling node may connect. While no server responds, an earlier authorization stays valid.
-    async fn authorize(&self, link: &Link, asked: MayConnect) -> Result<(), NodeError> {
-        let key = (asked.caller.clone(), asked.namespace.clone(), asked.service.clone());
+    async fn authorize(&self, link: &Link, request: MayConnect) -> Result<(), NodeError> {
+        let key = (request.caller.clone(), request.namespace.clone(), request.service.clone());
         let granted = self.permissions().get(&key).copied();
         if granted.is_some_and(|at| at.elapsed() < PERMISSION_TTL) {
             return Ok(());
         }
-        match link.call::<bool>("authorize a connection", MAY_CONNECT, &asked, ASK_TIMEOUT).await {
+        match link.call::<bool>("authorize a connection", MAY_CONNECT, &request, AUTHORIZE_TIMEOUT).await {
             Ok(false) => {
                 self.permissions().remove(&key);
-                Err(NodeError::Forbidden(format!("node {} runs no allocation with the upstream {:?}", asked.caller, asked.service)))
+                Err(NodeError::Forbidden(format!("node {} runs no allocation with the upstream {:?}", request.caller, request.service)))
             }
             Err(error) if granted.is_none() => Err(NodeError::Failed(error.to_string())),
             _ => {
@@ -98,13 +98,13 @@ pub(crate) async fn accept(
 ) -> Result<ByteStream, NodeError> {
     let unknown = || NodeError::NotFound(format!("allocation {} has no connect service {service:?} with a port", alloc.id));
     let port = target_port(alloc, service).ok_or_else(unknown)?;
-    let slot = Arc::new(shared.connect.take_slot(&alloc.id)?);
+    let slot = Arc::new(shared.connect.acquire_slot(&alloc.id)?);
     if let Some(caller) = caller {
-        let asked = MayConnect { caller, namespace: alloc.namespace.clone(), service: service.to_owned() };
-        shared.connect.authorize(&shared.link, asked).await?;
+        let request = MayConnect { caller, namespace: alloc.namespace.clone(), service: service.to_owned() };
+        shared.connect.authorize(&shared.link, request).await?;
     }
     let netns = shared.config.network.netns_dir.join(alloc.id.as_str());
-    let (from_service, to_service) = dial_inside(netns, port).await.map_err(NodeError::Failed)?.into_split();
+    let (from_service, to_service) = dial_in_netns(netns, port).await.map_err(NodeError::Failed)?.into_split();
     let held = slot.clone();
     tokio::spawn(async move { drop((write_all(input, to_service).await, held)) });
     Ok(read_all(from_service).inspect(move |_| _ = &slot).boxed())
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn one_allocation_cannot_take_all_connections() {
         let gate = Gate::default();
-        let fill = |alloc: String| std::iter::from_fn(|| gate.take_slot(&alloc.as_str().into()).ok()).collect::<Vec<_>>();
+        let fill = |alloc: String| std::iter::from_fn(|| gate.acquire_slot(&alloc.as_str().into()).ok()).collect::<Vec<_>>();
         let hung = fill("hung".to_owned());
         let others: Vec<_> = (0..9).map(|n| fill(n.to_string())).collect();
         assert_eq!(hung.len(), MAX_CONNECTIONS - RESERVED_CONNECTIONS);

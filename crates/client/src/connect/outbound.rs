@@ -1,6 +1,6 @@
 //! Local listeners for an allocation's upstreams.
 
-use super::{dial_inside, read_all, write_all};
+use super::{dial_in_netns, read_all, write_all};
 use crate::runner::{Shared, jitter};
 use bytes::Bytes;
 use floe_api::{node::ByteStream, rpc::CONNECT};
@@ -28,10 +28,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Maximum number of connections through one upstream's port. Further connections wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 1_024;
 /// How long a connection waits for an instance that accepts it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 /// Timeout for one connection attempt to a remote node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
 /// Opens the upstream ports. The listeners and their connections close when the guard is dropped.
@@ -40,7 +40,7 @@ pub(crate) fn listen(shared: &Arc<Shared>, alloc: &Allocation, netns: &Path) -> 
     let guard = stop.clone().drop_guard();
     for declared in alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).into_iter().flat_map(upstreams) {
         let Some(address) = declared.local_address() else { continue };
-        let failed = |why: String| format!("Cannot open the port of upstream {:?}: {why}", declared.destination_name);
+        let failed = |reason: String| format!("Cannot open the port of upstream {:?}: {reason}", declared.destination_name);
         let listener = floe_network::inside::listen(netns, address).map_err(|e| failed(floe_errors::chain(&e)))?;
         let listener = TcpListener::from_std(listener).map_err(|e| failed(e.to_string()))?;
         let name = declared.destination_name.to_ascii_lowercase();
@@ -67,7 +67,7 @@ impl Upstream {
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         while let Ok(slot) = slots.clone().acquire_owned().await {
             let Ok((caller, _)) = listener.accept().await else {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
             let upstream = self.clone();
@@ -83,24 +83,25 @@ impl Upstream {
 
     /// Tries each instance in turn. This is safe because no data is sent to an instance before it accepts.
     async fn open(&self) -> Result<Peer, String> {
-        let (end, mut why) = (Instant::now() + PATIENCE, "no healthy instance with a connect block".to_owned());
-        while Instant::now() < end {
+        let (deadline, mut last_error) = (Instant::now() + CONNECT_DEADLINE, "no healthy instance with a connect block".to_owned());
+        while Instant::now() < deadline {
             let instances = self.instances(&self.shared.catalog.borrow());
-            for instance in instances.iter().take_while(|_| Instant::now() < end) {
+            for instance in instances.iter().take_while(|_| Instant::now() < deadline) {
                 match self.attempt(instance).await {
                     Ok(peer) => return Ok(peer),
-                    Err(error) => why = format!("allocation {}: {error}", instance.alloc),
+                    Err(error) => last_error = format!("allocation {}: {error}", instance.alloc),
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        Err(why)
+        Err(last_error)
     }
 
     /// As in Consul, a warning does not exclude an instance.
     fn instances(&self, catalog: &Catalog) -> Vec<Instance> {
-        let usable =
-            catalog.instances(&self.name, &self.namespace).filter(|one| one.connect.is_some() && one.status >= CheckStatus::Warning);
+        let usable = catalog
+            .instances(&self.name, &self.namespace)
+            .filter(|instance| instance.connect.is_some() && instance.status >= CheckStatus::Warning);
         let mut all: Vec<_> = usable.collect();
         catalog.prefer_reachable(&mut all);
         let first = usize::from(jitter()).checked_rem(all.len()).unwrap_or(0);
@@ -112,7 +113,7 @@ impl Upstream {
         match instance.connect.as_deref().ok_or("it has no connect block")? {
             node if node.port == 0 => Err("its service has no port".to_owned()),
             node if node.id == self.shared.node().id => {
-                dial_inside(self.shared.config.network.netns_dir.join(instance.alloc.as_str()), node.port).await.map(Peer::Local)
+                dial_in_netns(self.shared.config.network.netns_dir.join(instance.alloc.as_str()), node.port).await.map(Peer::Local)
             }
             node => {
                 timeout(ATTEMPT_TIMEOUT, self.tunnel(node, instance)).await.map_err(|_| format!("no response from {}", node.address))?

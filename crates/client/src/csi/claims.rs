@@ -6,10 +6,10 @@
 
 use super::{
     Csi,
-    grpc::{CALL_TIMEOUT, call, unless_gone},
+    grpc::{CALL_TIMEOUT, call, ignore_not_found},
     proto, staging_name, target_name,
 };
-use crate::{keeper::Registry, runner::Shared};
+use crate::{alloc_table::Registry, runner::Shared};
 use floe_api::rpc::{ClaimRequest, CsiAnswer, CsiClaim, CsiError};
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ use std::{
 };
 
 /// How often a node with plugins reconciles its claims with the servers', which also retries failed releases.
-const COMPARE_EVERY: Duration = Duration::from_secs(5);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A claim for which the plugin may have mounted something.
 #[derive(Default, Serialize, Deserialize)]
@@ -34,8 +34,8 @@ pub(super) struct Record {
     pub(super) is_mounted: bool,
 }
 
-fn failed(what: &str, path: &Path, error: &io::Error) -> CsiError {
-    CsiError::refused(format!("{what} {}: {error}", path.display()))
+fn io_error(operation: &str, path: &Path, error: &io::Error) -> CsiError {
+    CsiError::refused(format!("{operation} {}: {error}", path.display()))
 }
 
 impl Csi {
@@ -50,22 +50,22 @@ impl Csi {
 
     /// The caller holds the volume's lock.
     pub(super) fn save(&self, record: &Record) -> Result<(), CsiError> {
-        let (path, draft) = (self.record_path(&record.claim), self.root.join(staging_name(&record.claim.key)));
+        let (path, temp_path) = (self.record_path(&record.claim), self.root.join(staging_name(&record.claim.key)));
         let write = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(self.root.join("claims"))?;
-            fs::write(&draft, serde_json::to_vec(record)?)?;
-            fs::rename(&draft, &path)
+            fs::write(&temp_path, serde_json::to_vec(record)?)?;
+            fs::rename(&temp_path, &path)
         };
-        write().map_err(|error| failed("write", &path, &error))
+        write().map_err(|error| io_error("write", &path, &error))
     }
 
     /// Unpublishes the volume, and unstages it if no other allocation uses it.
     async fn unmount(&self, claim: &CsiClaim) -> Result<(), CsiError> {
-        let _turn = self.lock("node", &claim.key).await;
+        let _guard = self.lock("node", &claim.key).await;
         if claim.attachment.is_none() && !self.record_path(claim).exists() {
             return Ok(());
         }
-        let plugin = self.healthy(&claim.plugin_id, |info| info.node.is_some())?;
+        let plugin = self.healthy_plugin(&claim.plugin_id, |info| info.node.is_some())?;
         let mut steps = vec![("Node/NodeUnpublishVolume", target_name(&claim.key, &claim.alloc))];
         let is_shared = self.records().iter().any(|other| other.claim.key == claim.key && other.claim.alloc != claim.alloc);
         if !is_shared && !plugin.staging_path(&claim.key).is_empty() {
@@ -73,17 +73,17 @@ impl Csi {
         }
         for (method, name) in steps {
             let request = proto::NodeUnmount { volume_id: claim.external_id.clone(), path: plugin.path(&name) };
-            unless_gone(call(&plugin.socket, method, &request, CALL_TIMEOUT).await)?;
+            ignore_not_found(call(&plugin.socket, method, &request, CALL_TIMEOUT).await)?;
             // Never recursive. It fails on a mount point, so a plugin's false success does not release the volume.
             let path = self.mounts_dir(&claim.plugin_id).join(name);
             let removed = fs::remove_dir(&path)
                 .or_else(|error| if error.kind() == ErrorKind::NotADirectory { fs::remove_file(&path) } else { Err(error) });
             if let Some(error) = removed.err().filter(|error| error.kind() == ErrorKind::ResourceBusy) {
-                return Err(failed("the plugin left a mount at", &path, &error));
+                return Err(io_error("the plugin left a mount at", &path, &error));
             }
         }
         match fs::remove_file(self.record_path(claim)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed("remove", &self.record_path(claim), &error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(io_error("remove", &self.record_path(claim), &error)),
             _ => Ok(()),
         }
     }
@@ -101,7 +101,7 @@ async fn release(shared: &Shared, claim: CsiClaim) -> (String, Result<(), CsiErr
 
 /// Releases the claims of allocations that no longer run here. Releases are concurrent, so a hung call does not delay other volumes.
 pub(crate) async fn release_ended(shared: Arc<Shared>, registry: Registry) {
-    let (mut running, mut busy, mut errors) = (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new());
+    let (mut running, mut in_flight, mut errors) = (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new());
     let csi = &shared.csi;
     loop {
         let mut claims: Vec<CsiClaim> = csi.records().into_iter().map(|record| record.claim).collect();
@@ -109,15 +109,15 @@ pub(crate) async fn release_ended(shared: Arc<Shared>, registry: Registry) {
         if !is_idle && let Ok(CsiAnswer::Claims(listed)) = shared.link.csi(ClaimRequest::List).await {
             claims.extend(listed);
         }
-        claims.retain(|claim| registry.get(&claim.alloc).is_none_or(|entry| entry.runner.has_ended()));
-        for claim in claims.into_iter().filter(|claim| busy.insert(target_name(&claim.key, &claim.alloc))) {
+        claims.retain(|claim| registry.get(&claim.alloc).is_none_or(|entry| entry.runner.is_finished()));
+        for claim in claims.into_iter().filter(|claim| in_flight.insert(target_name(&claim.key, &claim.alloc))) {
             running.push(release(&shared, claim));
         }
-        let mut pause = std::pin::pin!(tokio::time::sleep(COMPARE_EVERY));
+        let mut pause = std::pin::pin!(tokio::time::sleep(RECONCILE_INTERVAL));
         loop {
             tokio::select! {
                 Some((name, result)) = running.next() => {
-                    busy.remove(&name);
+                    in_flight.remove(&name);
                     let Err(error) = result else {
                         errors.remove(&name);
                         continue;

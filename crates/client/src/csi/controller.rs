@@ -2,7 +2,7 @@
 
 use super::{
     Csi,
-    grpc::{CALL_TIMEOUT, call, unless_gone},
+    grpc::{CALL_TIMEOUT, call, ignore_not_found},
     proto,
 };
 use floe_api::rpc::{CsiCall, CsiError, CsiOperation, CsiReply};
@@ -19,31 +19,35 @@ impl Csi {
         if operation == CsiOperation::ExpandOnNode {
             return self.expand_mounted(&volume).await.map(|()| CsiReply::default());
         }
-        let plugin = self.healthy(&volume.plugin_id, |info| info.controller.is_some())?;
-        let (socket, can) = (plugin.socket.as_path(), plugin.info.controller.unwrap_or_default());
+        let plugin = self.healthy_plugin(&volume.plugin_id, |info| info.controller.is_some())?;
+        let (socket, supports) = (plugin.socket.as_path(), plugin.info.controller.unwrap_or_default());
         let missing = match &operation {
-            CsiOperation::Create | CsiOperation::Delete if !can.creates => Some("create or delete volumes: use register and deregister"),
-            CsiOperation::Create if !volume.clone_id.is_empty() && !can.clones => Some("clone volumes"),
-            CsiOperation::Expand if !can.expands => Some("expand volumes"),
-            CsiOperation::CreateSnapshot { .. } | CsiOperation::DeleteSnapshot { .. } if !can.snapshots => Some("take snapshots"),
-            CsiOperation::ListSnapshots { .. } if !can.lists_snapshots => Some("list snapshots"),
+            CsiOperation::Create | CsiOperation::Delete if !supports.creates => {
+                Some("create or delete volumes: use register and deregister")
+            }
+            CsiOperation::Create if !volume.clone_id.is_empty() && !supports.clones => Some("clone volumes"),
+            CsiOperation::Expand if !supports.expands => Some("expand volumes"),
+            CsiOperation::CreateSnapshot { .. } | CsiOperation::DeleteSnapshot { .. } if !supports.snapshots => Some("take snapshots"),
+            CsiOperation::ListSnapshots { .. } if !supports.lists_snapshots => Some("list snapshots"),
             _ => None,
         };
         if let Some(what) = missing {
             return Err(CsiError::refused(format!("plugin {:?} cannot {what}", volume.plugin_id)));
         }
         // A former leader's call may still be running.
-        let _turn = self.lock("controller", &volume.key()).await;
+        let _guard = self.lock("controller", &volume.key()).await;
         let (volume_id, secrets) = (volume.external_id.clone(), volume.secrets.clone());
         let mut reply = CsiReply::default();
         match operation {
             CsiOperation::Create => reply = create(socket, &volume).await?,
             CsiOperation::Validate => validate(socket, &volume).await?,
             CsiOperation::Delete => {
-                unless_gone(call(socket, "Controller/DeleteVolume", &proto::Reference { id: volume_id, secrets }, CALL_TIMEOUT).await)?;
+                ignore_not_found(
+                    call(socket, "Controller/DeleteVolume", &proto::Reference { id: volume_id, secrets }, CALL_TIMEOUT).await,
+                )?;
             }
             CsiOperation::Attach(to) => {
-                let readonly = can.attaches_read_only && to.capability.access_mode.is_read_only();
+                let readonly = supports.attaches_read_only && to.capability.access_mode.is_read_only();
                 let (node_id, capability) = (to.external_node_id, Some(capability(to.capability, to.mount_options.as_ref())));
                 let request = proto::ControllerPublish { volume_id, node_id, capability, readonly, secrets, context: volume.context };
                 let response: proto::ControllerPublishResponse =
@@ -52,7 +56,7 @@ impl Csi {
             }
             CsiOperation::Detach(from) => {
                 let request = proto::ControllerUnpublish { volume_id, node_id: from.external_node_id, secrets };
-                unless_gone(call(socket, "Controller/ControllerUnpublishVolume", &request, CALL_TIMEOUT).await)?;
+                ignore_not_found(call(socket, "Controller/ControllerUnpublishVolume", &request, CALL_TIMEOUT).await)?;
             }
             CsiOperation::Expand => {
                 let request = proto::ControllerExpand {
@@ -70,7 +74,7 @@ impl Csi {
                 reply.snapshots.push(snapshot(call(socket, "Controller/CreateSnapshot", &request, CALL_TIMEOUT).await?, &volume));
             }
             CsiOperation::DeleteSnapshot { id } => {
-                unless_gone(call(socket, "Controller/DeleteSnapshot", &proto::Reference { id, secrets }, CALL_TIMEOUT).await)?;
+                ignore_not_found(call(socket, "Controller/DeleteSnapshot", &proto::Reference { id, secrets }, CALL_TIMEOUT).await)?;
             }
             CsiOperation::ListSnapshots { per_page, next_token } => {
                 let request = proto::ListSnapshots { max_entries: per_page, starting_token: next_token };
@@ -87,26 +91,27 @@ impl Csi {
 async fn create(socket: &Path, volume: &CsiVolume) -> Result<CsiReply, CsiError> {
     let source = |id: &String| (!id.is_empty()).then(|| proto::Reference { id: id.clone(), ..proto::Reference::default() });
     let source = proto::ContentSource { snapshot: source(&volume.snapshot_id), volume: source(&volume.clone_id) };
-    let places = |all: &[Topology]| all.iter().map(|place| proto::Topology { segments: place.segments.clone() }).collect();
-    let wanted = volume.requested_topologies.as_ref();
+    let topologies = |all: &[Topology]| all.iter().map(|topology| proto::Topology { segments: topology.segments.clone() }).collect();
+    let requested = volume.requested_topologies.as_ref();
     let request = proto::CreateVolume {
         name: volume.name.clone(),
         capacity: capacity(volume),
         capabilities: capabilities(volume),
         parameters: volume.parameters.clone(),
         secrets: volume.secrets.clone(),
-        source: unless_empty(source),
-        topology: wanted
-            .and_then(|t| unless_empty(proto::TopologyRequirement { requisite: places(&t.required), preferred: places(&t.preferred) })),
+        source: non_empty(source),
+        topology: requested.and_then(|t| {
+            non_empty(proto::TopologyRequirement { requisite: topologies(&t.required), preferred: topologies(&t.preferred) })
+        }),
     };
     let response: proto::CreateVolumeResponse = call(socket, "Controller/CreateVolume", &request, CALL_TIMEOUT).await?;
-    let made = response.volume.filter(|made| !made.volume_id.is_empty());
-    let made = made.ok_or_else(|| CsiError { message: "CreateVolume returned no volume ID".to_owned(), in_doubt: true })?;
+    let created = response.volume.filter(|created| !created.volume_id.is_empty());
+    let created = created.ok_or_else(|| CsiError { message: "CreateVolume returned no volume ID".to_owned(), in_doubt: true })?;
     Ok(CsiReply {
-        external_id: made.volume_id,
-        capacity_bytes: made.capacity_bytes,
-        context: made.context,
-        topologies: made.topologies.into_iter().map(|place| Topology { segments: place.segments }).collect(),
+        external_id: created.volume_id,
+        capacity_bytes: created.capacity_bytes,
+        context: created.context,
+        topologies: created.topologies.into_iter().map(|topology| Topology { segments: topology.segments }).collect(),
         ..CsiReply::default()
     })
 }
@@ -144,12 +149,12 @@ fn snapshot(entry: proto::SnapshotEntry, volume: &CsiVolume) -> CsiSnapshot {
     }
 }
 
-fn unless_empty<T: Default + PartialEq>(message: T) -> Option<T> {
+fn non_empty<T: Default + PartialEq>(message: T) -> Option<T> {
     (message != T::default()).then_some(message)
 }
 
 pub(super) fn capacity(volume: &CsiVolume) -> Option<proto::CapacityRange> {
-    unless_empty(proto::CapacityRange { required_bytes: volume.min_bytes, limit_bytes: volume.max_bytes })
+    non_empty(proto::CapacityRange { required_bytes: volume.min_bytes, limit_bytes: volume.max_bytes })
 }
 
 fn capabilities(volume: &CsiVolume) -> Vec<proto::VolumeCapability> {

@@ -33,21 +33,21 @@ pub(super) struct Status {
 impl From<Status> for CsiError {
     fn from(Status { method, code, message }: Status) -> Self {
         let in_doubt = ["Canceled", "Unknown", "DeadlineExceeded", "Aborted", "Internal", "Unavailable", "DataLoss"].contains(&code);
-        let in_doubt = in_doubt && !is_hetzner_refusal(&message);
+        let in_doubt = in_doubt && !is_hetzner_rejection(&message);
         CsiError { message: format!("{} failed: {code}: {message}", method.rsplit('/').next().unwrap_or(method)), in_doubt }
     }
 }
 
 /// Hetzner's driver reports its API's refusals as `Internal`, in the form `failed to create volume: TEXT (CODE)` or `(CODE, REQUEST_ID)`.
 /// A rate limit does not count: it can also hit while the driver waits for a volume that exists.
-fn is_hetzner_refusal(message: &str) -> bool {
+fn is_hetzner_rejection(message: &str) -> bool {
     let codes = ["unauthorized", "forbidden", "token_readonly", "invalid_input", "resource_limit_exceeded", "no_space_left_in_location"];
     let details = message.strip_prefix("failed to create volume: ").and_then(|rest| rest.strip_suffix(')')?.rsplit_once(" ("));
     details.and_then(|(_, details)| details.split(',').next()).is_some_and(|code| codes.contains(&code))
 }
 
 /// Treats a missing volume or snapshot as success, for calls that remove something.
-pub(super) fn unless_gone(result: Result<super::proto::Empty, Status>) -> Result<(), CsiError> {
+pub(super) fn ignore_not_found(result: Result<super::proto::Empty, Status>) -> Result<(), CsiError> {
     match result {
         Err(status) if status.code != "NotFound" => Err(status.into()),
         _ => Ok(()),
@@ -89,9 +89,9 @@ async fn exchange(
 ) -> Result<(HeaderMap, Bytes), Box<dyn std::error::Error + Send + Sync>> {
     // The task controls the directory, so symlinks are not followed. Connecting through the descriptor also avoids the socket path length
     // limit.
-    let held = std::fs::File::options().read(true).custom_flags(nix::libc::O_PATH | nix::libc::O_NOFOLLOW).open(socket);
-    let held = held.map_err(|error| format!("open csi.sock in the task's mount_dir: {error}"))?;
-    let stream = tokio::net::UnixStream::connect(format!("/proc/self/fd/{}", held.as_raw_fd())).await?;
+    let socket_file = std::fs::File::options().read(true).custom_flags(nix::libc::O_PATH | nix::libc::O_NOFOLLOW).open(socket);
+    let socket_file = socket_file.map_err(|error| format!("open csi.sock in the task's mount_dir: {error}"))?;
+    let stream = tokio::net::UnixStream::connect(format!("/proc/self/fd/{}", socket_file.as_raw_fd())).await?;
     let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let mut frame = vec![0];

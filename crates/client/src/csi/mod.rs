@@ -76,7 +76,7 @@ impl Csi {
         self.plugins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn healthy(&self, id: &str, has_role: fn(&CsiInfo) -> bool) -> Result<Plugin, CsiError> {
+    fn healthy_plugin(&self, id: &str, has_role: fn(&CsiInfo) -> bool) -> Result<Plugin, CsiError> {
         let found = self.plugins().values().find(|p| p.info.plugin_id == id && p.info.healthy && has_role(&p.info)).cloned();
         found.ok_or_else(|| CsiError::refused(format!("plugin {id:?} is not running or not healthy on this node")))
     }

@@ -13,7 +13,7 @@ use floe_model::{
     AllocId, Allocation, Task,
     csi::{CsiAttachment, CsiUse, CsiVolume},
     disconnect::group_of,
-    validate::mount_place,
+    validate::mount_path,
     volume::{VolumeMount, VolumeRequest},
 };
 use floe_runtime::{DeviceNode, TaskSpec, Volume};
@@ -24,7 +24,7 @@ use tokio::{sync::mpsc, time::Instant};
 /// How long one start of a task waits for a volume. Then the restart policy applies.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// An attempt that takes longer than this emits a task event.
-const SLOW: Duration = Duration::from_secs(5);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Mounts all CSI volumes of the group, and adds those of `task` to its spec. It may be cancelled at any point.
 pub(crate) async fn mount_volumes(
@@ -35,55 +35,60 @@ pub(crate) async fn mount_volumes(
     events: &mpsc::Sender<Event>,
 ) -> Result<(), String> {
     for (label, request) in group_of(alloc).into_iter().flat_map(|group| &group.volumes) {
-        let Some(used) = CsiUse::of(request, &alloc.namespace, &alloc.name) else { continue };
-        let wanted = Wanted { shared, alloc: &alloc.id, label, request, used };
-        let source = wanted.mount(&task.name, events).await.map_err(|why| format!("CSI volume {:?}: {why}", wanted.used.key.1))?;
+        let Some(usage) = CsiUse::of(request, &alloc.namespace, &alloc.name) else { continue };
+        let mount_request = MountRequest { shared, alloc: &alloc.id, label, request, usage };
+        let source = mount_request
+            .mount(&task.name, events)
+            .await
+            .map_err(|reason| format!("CSI volume {:?}: {reason}", mount_request.usage.key.1))?;
         for mount in task.volume_mounts.iter().filter(|mount| mount.volume == *label) {
-            wanted.add(source.clone(), mount, env, spec).map_err(|why| format!("volume_mount {label:?}: {why}"))?;
+            mount_request.add_to_spec(source.clone(), mount, env, spec).map_err(|reason| format!("volume_mount {label:?}: {reason}"))?;
         }
     }
     Ok(())
 }
 
 /// An allocation's request for one volume.
-struct Wanted<'a> {
+struct MountRequest<'a> {
     shared: &'a Shared,
     alloc: &'a AllocId,
     label: &'a str,
     request: &'a VolumeRequest,
-    used: CsiUse,
+    usage: CsiUse,
 }
 
-impl Wanted<'_> {
+impl MountRequest<'_> {
     /// Retries until the volume is mounted, emitting an event for each new cause of delay. Returns the mount path.
     async fn mount(&self, task: &str, events: &mpsc::Sender<Event>) -> Result<PathBuf, String> {
-        let tell = |why: &str| events.send(Event::Told(task.to_owned(), format!("Waiting for CSI volume {:?}: {why}", self.used.key.1)));
-        let (deadline, mut pause, mut told) = (Instant::now() + MOUNT_TIMEOUT, Duration::from_millis(100), String::new());
+        let report = |reason: &str| {
+            events.send(Event::DriverMessage(task.to_owned(), format!("Waiting for CSI volume {:?}: {reason}", self.usage.key.1)))
+        };
+        let (deadline, mut backoff, mut last_reported) = (Instant::now() + MOUNT_TIMEOUT, Duration::from_millis(100), String::new());
         loop {
             let mut attempt = std::pin::pin!(self.attempt());
-            let result = match tokio::time::timeout(SLOW, &mut attempt).await {
+            let result = match tokio::time::timeout(SLOW_THRESHOLD, &mut attempt).await {
                 Ok(result) => result,
                 Err(_) => {
-                    drop(tell("the mount has not finished yet").await);
+                    drop(report("the mount has not finished yet").await);
                     attempt.await
                 }
             };
             match result {
                 Ok(path) => return Ok(path),
                 Err(error) if Instant::now() >= deadline => return Err(error.message),
-                Err(error) if error.message != told => {
-                    told = error.message;
-                    drop(tell(&told).await);
+                Err(error) if error.message != last_reported => {
+                    last_reported = error.message;
+                    drop(report(&last_reported).await);
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_secs(3));
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(Duration::from_secs(3));
         }
     }
 
     async fn attempt(&self) -> Result<PathBuf, CsiError> {
-        let (csi, key) = (&self.shared.csi, &self.used.key);
+        let (csi, key) = (&self.shared.csi, &self.usage.key);
         let path = |claim: &CsiClaim| csi.mounts_dir(&claim.plugin_id).join(target_name(key, self.alloc));
         let mounted = || csi.records().into_iter().find(|r| r.is_mounted && r.claim.key == *key && r.claim.alloc == *self.alloc);
         // A restart needs neither a server nor the plugin.
@@ -92,11 +97,11 @@ impl Wanted<'_> {
         }
         let (volume, attachment) = match self.shared.link.csi(ClaimRequest::Claim(self.alloc.clone(), self.label.to_owned())).await? {
             CsiAnswer::Granted(granted) => *granted,
-            CsiAnswer::Waiting(why) => return Err(CsiError::refused(why)),
+            CsiAnswer::Waiting(reason) => return Err(CsiError::refused(reason)),
             CsiAnswer::Claims(_) => return Err(CsiError::refused("the server returned an invalid response")),
         };
         let claim = CsiClaim::of(&volume, &attachment, self.alloc);
-        let _turn = csi.lock("node", key).await;
+        let _guard = csi.lock("node", key).await;
         // A stale mount from before the node was fenced: its device is gone.
         if csi
             .records()
@@ -106,7 +111,7 @@ impl Wanted<'_> {
             return Err(CsiError::refused("a mount of an earlier attachment is being removed"));
         }
         if mounted().is_none() {
-            let plugin = csi.healthy(&volume.plugin_id, |info| info.node.is_some())?;
+            let plugin = csi.healthy_plugin(&volume.plugin_id, |info| info.node.is_some())?;
             csi.save(&Record { claim: claim.clone(), is_mounted: false })?;
             self.publish(&plugin, &volume, attachment).await?;
             csi.save(&Record { claim: claim.clone(), is_mounted: true })?;
@@ -118,28 +123,28 @@ impl Wanted<'_> {
         let request = proto::NodePublish {
             volume_id: volume.external_id.clone(),
             publish_context: attachment.publish_context.clone(),
-            staging_path: plugin.staging_path(&self.used.key),
-            target_path: plugin.path(&target_name(&self.used.key, self.alloc)),
-            capability: Some(capability(self.used.capability, volume.mount_options_for(self.request).as_ref())),
-            readonly: !self.used.writes,
+            staging_path: plugin.staging_path(&self.usage.key),
+            target_path: plugin.path(&target_name(&self.usage.key, self.alloc)),
+            capability: Some(capability(self.usage.capability, volume.mount_options_for(self.request).as_ref())),
+            readonly: !self.usage.writes,
             secrets: volume.secrets.clone(),
             context: volume.context.clone(),
         };
         if !request.staging_path.is_empty() {
-            let directory = self.shared.csi.mounts_dir(&volume.plugin_id).join(staging_name(&self.used.key));
+            let directory = self.shared.csi.mounts_dir(&volume.plugin_id).join(staging_name(&self.usage.key));
             std::fs::create_dir_all(&directory).map_err(|error| CsiError::refused(format!("create {}: {error}", directory.display())))?;
             let proto::NodePublish { volume_id, publish_context, staging_path, capability, secrets, context, .. } = request.clone();
             let stage = proto::NodeStage { volume_id, publish_context, staging_path, capability, secrets, context };
             call::<proto::Empty>(&plugin.socket, "Node/NodeStageVolume", &stage, CALL_TIMEOUT).await?;
         }
         call::<proto::Empty>(&plugin.socket, "Node/NodePublishVolume", &request, CALL_TIMEOUT).await?;
-        if volume.expand_on_node && self.used.writes { expand(plugin, volume, &attachment, self.alloc).await } else { Ok(()) }
+        if volume.expand_on_node && self.usage.writes { expand(plugin, volume, &attachment, self.alloc).await } else { Ok(()) }
     }
 
-    fn add(&self, source: PathBuf, mount: &VolumeMount, env: &TaskEnv, spec: &mut TaskSpec) -> Result<(), String> {
-        let (destination, read_only) = (env.substitute(&mount.destination), !self.used.writes || mount.read_only == Some(true));
+    fn add_to_spec(&self, source: PathBuf, mount: &VolumeMount, env: &TaskEnv, spec: &mut TaskSpec) -> Result<(), String> {
+        let (destination, read_only) = (env.substitute(&mount.destination), !self.usage.writes || mount.read_only == Some(true));
         if !self.request.is_block_device() {
-            let destination = mount_place(&destination).map_err(|why| format!("destination {destination:?} {why}"))?;
+            let destination = mount_path(&destination).map_err(|reason| format!("destination {destination:?} {reason}"))?;
             let follows_node = !matches!(mount.propagation_mode.as_str(), "" | "private");
             spec.volumes.push(Volume { source, destination, read_only, follows_node });
             return Ok(());
@@ -182,10 +187,11 @@ async fn expand(plugin: &Plugin, volume: &CsiVolume, attachment: &CsiAttachment,
 impl Csi {
     /// Expands the volume's file system, if a writer has it mounted on this node.
     pub(super) async fn expand_mounted(&self, volume: &CsiVolume) -> Result<(), CsiError> {
-        let _turn = self.lock("node", &volume.key()).await;
+        let _guard = self.lock("node", &volume.key()).await;
         for Record { claim, .. } in self.records().into_iter().filter(|record| record.is_mounted && record.claim.key == volume.key()) {
-            if let Some(attachment) = volume.attachments.values().find(|held| held.claims.get(&claim.alloc) == Some(&true)) {
-                return expand(&self.healthy(&volume.plugin_id, |info| info.node.is_some())?, volume, attachment, &claim.alloc).await;
+            if let Some(attachment) = volume.attachments.values().find(|candidate| candidate.claims.get(&claim.alloc) == Some(&true)) {
+                return expand(&self.healthy_plugin(&volume.plugin_id, |info| info.node.is_some())?, volume, attachment, &claim.alloc)
+                    .await;
             }
         }
         Ok(())

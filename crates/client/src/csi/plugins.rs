@@ -10,7 +10,7 @@ use floe_model::{
     Allocation, Node, Task,
     csi::{CsiControllerInfo, CsiInfo, CsiNodeInfo, Topology},
     disconnect::group_of,
-    validate::mount_place,
+    validate::mount_path,
     volume::TaskCsiPluginConfig,
 };
 use floe_runtime::{TaskProcess, TaskSpec, Volume};
@@ -29,26 +29,27 @@ const SOCKET: &str = "csi.sock";
 /// Timeout for a plugin probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Probe interval for a healthy plugin. Each probe may cost a request to the storage provider.
-const PROBE_EVERY: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Mounts the socket directory into a plugin task. A node plugin also gets the shared mounts directory and the host's devices.
 pub(crate) fn prepare_plugin(shared: &Shared, alloc: &floe_model::AllocId, task: &Task, spec: &mut TaskSpec) -> Result<(), String> {
     let Some(config) = &task.csi_plugin_config else { return Ok(()) };
     let directory = |path: PathBuf, mode| {
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        let made = made.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(mode))).and_then(|()| path.canonicalize());
-        made.map_err(|error| format!("csi_plugin: create {}: {error}", path.display()))
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
+        let created =
+            created.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(mode))).and_then(|()| path.canonicalize());
+        created.map_err(|error| format!("csi_plugin: create {}: {error}", path.display()))
     };
     let source = directory(shared.paths.alloc(alloc).task(&task.name).join(SOCKET_DIR), 0o777)?;
     // Not every plugin removes the socket of its previous run.
     drop(fs::remove_file(source.join(SOCKET)));
-    let destination = mount_place(&config.mount_dir)?;
+    let destination = mount_path(&config.mount_dir)?;
     spec.env.entry("CSI_ENDPOINT".to_owned()).or_insert_with(|| format!("unix://{}", destination.join(SOCKET).display()));
     spec.volumes.push(Volume { source, destination, read_only: false, follows_node: false });
     if task.is_csi_node_plugin() {
         let source = directory(shared.csi.mounts_dir(&config.id), 0o700)?;
-        floe_runtime::share_mount(&source).map_err(|error| floe_errors::chain(&error))?;
-        let destination = mount_place(&config.stage_publish_base_dir)?;
+        floe_runtime::make_shared_mount(&source).map_err(|error| floe_errors::chain(&error))?;
+        let destination = mount_path(&config.stage_publish_base_dir)?;
         spec.options.shared_mounts.push(destination.clone());
         spec.volumes.push(Volume { source, destination, read_only: false, follows_node: true });
         spec.options.host_dev = true;
@@ -57,12 +58,12 @@ pub(crate) fn prepare_plugin(shared: &Shared, alloc: &floe_model::AllocId, task:
 }
 
 /// Advertises a plugin in the node's fingerprint until dropped.
-struct Listing<'a> {
+struct Registration<'a> {
     shared: &'a Shared,
     key: (floe_model::AllocId, String),
 }
 
-impl Listing<'_> {
+impl Registration<'_> {
     fn set(&self, plugin: Option<Plugin>) {
         let mut plugins = self.shared.csi.plugins();
         match plugin {
@@ -81,7 +82,7 @@ impl Listing<'_> {
     }
 }
 
-impl Drop for Listing<'_> {
+impl Drop for Registration<'_> {
     fn drop(&mut self) {
         self.set(None);
     }
@@ -111,60 +112,60 @@ pub(crate) async fn supervise<T>(
 
 /// Keeps the plugin's advertised health current. Returns only if the plugin does not become healthy within its `health_timeout`.
 async fn monitor(shared: &Shared, alloc: &Allocation, task: &str, config: &TaskCsiPluginConfig, events: &mpsc::Sender<Event>) {
-    let listing = Listing { shared, key: (alloc.id.clone(), task.to_owned()) };
+    let registration = Registration { shared, key: (alloc.id.clone(), task.to_owned()) };
     let mut plugin = Plugin {
         info: CsiInfo { plugin_id: config.id.clone(), alloc_id: alloc.id.clone(), ..CsiInfo::default() },
         plugin_type: config.plugin_type.clone(),
         socket: shared.paths.alloc(&alloc.id).task(task).join(SOCKET_DIR).join(SOCKET),
-        base_dir: mount_place(&config.stage_publish_base_dir).unwrap_or_default(),
+        base_dir: mount_path(&config.stage_publish_base_dir).unwrap_or_default(),
     };
     let (deadline, mut was_healthy) = (Instant::now() + config.health_timeout.to_std(), false);
-    let mut pause = Duration::from_millis(25);
+    let mut backoff = Duration::from_millis(25);
     loop {
         let result = probe(&mut plugin).await;
         let description = result.as_ref().map_or_else(ToString::to_string, |()| "healthy".to_owned());
         if description != plugin.info.health_description {
             (plugin.info.healthy, plugin.info.update_time) = (result.is_ok(), clock::now());
             plugin.info.health_description.clone_from(&description);
-            listing.set(Some(plugin.clone()));
+            registration.set(Some(plugin.clone()));
             if was_healthy || result.is_ok() {
                 let state = if result.is_ok() { description.clone() } else { format!("unhealthy: {description}") };
-                drop(events.send(Event::Noted(format!("CSI plugin {:?} is {state}", config.id))).await);
+                drop(events.send(Event::SetupMessage(format!("CSI plugin {:?} is {state}", config.id))).await);
             }
         }
         was_healthy |= result.is_ok();
         if !was_healthy && Instant::now() >= deadline {
             let message = format!("CSI plugin {:?} did not become healthy within {}: {description}", config.id, config.health_timeout);
-            drop(events.send(Event::Noted(message)).await);
+            drop(events.send(Event::SetupMessage(message)).await);
             return;
         }
-        pause = (pause * 2).min(Duration::from_secs(if was_healthy { 5 } else { 1 }));
-        tokio::time::sleep(if result.is_ok() { PROBE_EVERY } else { pause }).await;
+        backoff = (backoff * 2).min(Duration::from_secs(if was_healthy { 5 } else { 1 }));
+        tokio::time::sleep(if result.is_ok() { PROBE_INTERVAL } else { backoff }).await;
     }
 }
 
 /// Checks the plugin's health, and reads its capabilities the first time.
 async fn probe(plugin: &mut Plugin) -> Result<(), CsiError> {
     let socket = &plugin.socket;
-    let response: proto::ProbeResponse = ask(socket, "Identity/Probe").await?;
+    let response: proto::ProbeResponse = query(socket, "Identity/Probe").await?;
     if response.ready.is_some_and(|ready| !ready.value) {
         return Err(CsiError::refused("the plugin reports that it is not ready"));
     }
     if plugin.info.controller.is_some() || plugin.info.node.is_some() {
         return Ok(());
     }
-    let about: proto::PluginInfo = ask(socket, "Identity/GetPluginInfo").await?;
-    let mut info = CsiInfo { provider: about.name, provider_version: about.vendor_version, ..plugin.info.clone() };
+    let identity: proto::PluginInfo = query(socket, "Identity/GetPluginInfo").await?;
+    let mut info = CsiInfo { provider: identity.name, provider_version: identity.vendor_version, ..plugin.info.clone() };
     if plugin.plugin_type != "node" {
-        let has = capabilities(socket, "Controller/ControllerGetCapabilities").await?;
+        let supported = capabilities(socket, "Controller/ControllerGetCapabilities").await?;
         let [creates, attaches, snapshots, lists_snapshots, clones, attaches_read_only, expands] =
-            [1, 2, 5, 6, 7, 8, 9].map(|n| has.contains(&n));
+            [1, 2, 5, 6, 7, 8, 9].map(|n| supported.contains(&n));
         info.controller = Some(CsiControllerInfo { creates, attaches, snapshots, lists_snapshots, clones, attaches_read_only, expands });
     }
     if plugin.plugin_type != "controller" {
-        let has = capabilities(socket, "Node/NodeGetCapabilities").await?;
-        let [stages, expands] = [1, 3].map(|n| has.contains(&n));
-        let proto::NodeInfo { node_id, max_volumes, topology } = ask(socket, "Node/NodeGetInfo").await?;
+        let supported = capabilities(socket, "Node/NodeGetCapabilities").await?;
+        let [stages, expands] = [1, 3].map(|n| supported.contains(&n));
+        let proto::NodeInfo { node_id, max_volumes, topology } = query(socket, "Node/NodeGetInfo").await?;
         let topology = Topology { segments: topology.unwrap_or_default().segments };
         info.node = Some(CsiNodeInfo { id: node_id, max_volumes, topology, stages, expands });
     }
@@ -172,13 +173,13 @@ async fn probe(plugin: &mut Plugin) -> Result<(), CsiError> {
     Ok(())
 }
 
-async fn ask<R: prost::Message + Default>(socket: &Path, method: &'static str) -> Result<R, CsiError> {
+async fn query<R: prost::Message + Default>(socket: &Path, method: &'static str) -> Result<R, CsiError> {
     Ok(call(socket, method, &proto::Empty {}, PROBE_TIMEOUT).await?)
 }
 
 /// The numbers of a service's RPC capabilities.
 async fn capabilities(socket: &Path, method: &'static str) -> Result<Vec<i32>, CsiError> {
-    let response: proto::Capabilities = ask(socket, method).await?;
+    let response: proto::Capabilities = query(socket, method).await?;
     Ok(response.capabilities.into_iter().filter_map(|capability| Some(capability.rpc?.value)).collect())
 }
 

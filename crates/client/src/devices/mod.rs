@@ -10,10 +10,10 @@
 //!
 //! The files are re-read on every use: a driver update rewrites them with different paths, and a task must get the current ones.
 
-mod folders;
-mod give;
+mod assign;
 mod groups;
 mod nvidia;
+mod spec_dirs;
 mod visible;
 
 use crate::clock;
@@ -22,14 +22,14 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use give::give;
+pub(crate) use assign::assign;
 pub(crate) use nvidia::Nvidia;
 pub(crate) use visible::visible_gpus;
 
 /// Default CDI specification directories. The later one takes precedence.
-pub const DEFAULT_FOLDERS: &[&str] = &["/etc/cdi", "/var/run/cdi"];
+pub const DEFAULT_CDI_DIRS: &[&str] = &["/etc/cdi", "/var/run/cdi"];
 /// How often the directories are scanned.
-pub(crate) const PERIOD: Duration = Duration::from_secs(10);
+pub(crate) const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// The node attribute that lists problems with files or devices. It is `unique.`, so it does not affect the computed node class.
 const PROBLEMS_ATTRIBUTE: &str = "unique.devices.problems";
 /// Maximum length of that attribute in bytes.
@@ -44,10 +44,10 @@ pub(crate) struct Fingerprint {
 
 impl Fingerprint {
     /// Scans the specification directories and the host's device nodes.
-    pub(crate) fn read(folders: &[PathBuf], nvidia: &Nvidia) -> Fingerprint {
-        let registry = folders::read(folders);
-        let (groups, more) = groups::of(&registry, nvidia);
-        let mut problems = registry.problems.into_iter().chain(more).collect::<Vec<_>>().join("; ");
+    pub(crate) fn read(dirs: &[PathBuf], nvidia: &Nvidia) -> Fingerprint {
+        let registry = spec_dirs::load(dirs);
+        let (groups, group_problems) = groups::build(&registry, nvidia);
+        let mut problems = registry.problems.into_iter().chain(group_problems).collect::<Vec<_>>().join("; ");
         if problems.len() > MAX_PROBLEMS_BYTES {
             let end = (0..=MAX_PROBLEMS_BYTES).rev().find(|i| problems.is_char_boundary(*i)).unwrap_or(0);
             problems.truncate(end);
@@ -56,7 +56,7 @@ impl Fingerprint {
     }
 
     /// Writes the devices and problems into the node.
-    pub(crate) fn describe(&self, node: &mut Node) {
+    pub(crate) fn apply_to(&self, node: &mut Node) {
         node.node_resources.devices.clone_from(&self.groups);
         node.attributes.remove(PROBLEMS_ATTRIBUTE);
         if !self.problems.is_empty() {
@@ -77,28 +77,28 @@ impl Fingerprint {
 }
 
 /// Fingerprints the devices before the node registers. Returns the baseline for [`monitor`].
-pub(crate) async fn first_look(folders: &[PathBuf], nvidia: &Nvidia, node: &mut Node) -> Fingerprint {
-    let found = look(folders, nvidia).await.unwrap_or_default();
-    found.describe(node);
+pub(crate) async fn initial_scan(dirs: &[PathBuf], nvidia: &Nvidia, node: &mut Node) -> Fingerprint {
+    let found = scan(dirs, nvidia).await.unwrap_or_default();
+    found.apply_to(node);
     found.log();
     found
 }
 
 /// Rescans periodically, and publishes the updated node whenever its devices change.
-pub(crate) async fn keep_looking(
-    (folders, nvidia): (Vec<PathBuf>, Nvidia),
+pub(crate) async fn monitor(
+    (dirs, nvidia): (Vec<PathBuf>, Nvidia),
     mut known: Fingerprint,
-    period: Duration,
+    interval: Duration,
     node: watch::Sender<Arc<Node>>,
     stop: CancellationToken,
 ) {
-    while stop.run_until_cancelled(tokio::time::sleep(period)).await.is_some() {
-        let Some(found) = look(&folders, &nvidia).await.filter(|found| *found != known) else { continue };
+    while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
+        let Some(found) = scan(&dirs, &nvidia).await.filter(|found| *found != known) else { continue };
         tracing::info!(at = %clock::now(), "the devices of this node have changed");
         found.log();
         node.send_modify(|node| {
             let mut changed = (**node).clone();
-            found.describe(&mut changed);
+            found.apply_to(&mut changed);
             *node = Arc::new(changed);
         });
         known = found;
@@ -106,10 +106,10 @@ pub(crate) async fn keep_looking(
 }
 
 /// Returns `None` if the scan itself failed, which says nothing about the devices.
-async fn look(folders: &[PathBuf], nvidia: &Nvidia) -> Option<Fingerprint> {
-    let (folders, nvidia) = (folders.to_vec(), nvidia.clone());
-    let looked = tokio::task::spawn_blocking(move || Fingerprint::read(&folders, &nvidia)).await;
-    looked.inspect_err(|error| tracing::error!(error = %floe_errors::chain(error), "failed to scan devices")).ok()
+async fn scan(dirs: &[PathBuf], nvidia: &Nvidia) -> Option<Fingerprint> {
+    let (dirs, nvidia) = (dirs.to_vec(), nvidia.clone());
+    let result = tokio::task::spawn_blocking(move || Fingerprint::read(&dirs, &nvidia)).await;
+    result.inspect_err(|error| tracing::error!(error = %floe_errors::chain(error), "failed to scan devices")).ok()
 }
 
 #[cfg(test)]

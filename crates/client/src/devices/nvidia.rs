@@ -20,12 +20,12 @@ use std::{
 /// Library locations: the system search path, then the NixOS driver directory.
 const LIBRARIES: [&str; 2] = ["libnvidia-ml.so.1", "/run/opengl-driver/lib/libnvidia-ml.so.1"];
 /// The vendor and class of NVIDIA GPUs, in CDI files and in node fingerprints.
-const KIND: (&str, &str) = ("nvidia.com", "gpu");
-const SHOWN: (&str, &str) = ("nvidia", "gpu");
+const CDI_KIND: (&str, &str) = ("nvidia.com", "gpu");
+const NODE_KIND: (&str, &str) = ("nvidia", "gpu");
 const MIB: u64 = 1 << 20;
 /// Number of attempts and delay for taking the library lock: 3 s in total. After that the driver is considered hung, as can happen when a
 /// GPU fails.
-const TURNS: (u32, Duration) = (150, Duration::from_millis(20));
+const LOCK_RETRIES: (u32, Duration) = (150, Duration::from_millis(20));
 
 /// Handle to the lazily loaded library. Clones share it.
 #[derive(Clone, Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Nvidia(Arc<Mutex<Option<Nvml>>>);
 
 /// What the driver reports about a GPU.
 #[derive(Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct GpuInfo {
     pub(super) model: String,
     pub(super) attributes: BTreeMap<String, Attribute>,
     /// For example `0000:3b:00.0`.
@@ -45,36 +45,36 @@ impl Nvidia {
     ///
     /// # Errors
     /// A description of the driver's failure.
-    pub(super) fn facts(&self, device: &Device) -> Option<Result<Facts, String>> {
-        if (device.kind.vendor.as_str(), device.kind.class.as_str()) != KIND {
+    pub(super) fn gpu_info(&self, device: &Device) -> Option<Result<GpuInfo, String>> {
+        if (device.kind.vendor.as_str(), device.kind.class.as_str()) != CDI_KIND {
             return None;
         }
-        self.ask(&device.name, |nvml, gpu| {
+        self.query(&device.name, |nvml, gpu| {
             let int =
                 |value: u64, unit: &str| Attribute { int_val: i64::try_from(value).ok(), unit: unit.to_owned(), ..Attribute::default() };
             let text = |value: String| Attribute { string_val: Some(value), ..Attribute::default() };
-            let is_on = |value: bool| Attribute { bool_val: Some(value), ..Attribute::default() };
+            let flag = |value: bool| Attribute { bool_val: Some(value), ..Attribute::default() };
             // Not every GPU supports every query.
-            let known = [
+            let readings = [
                 ("memory", gpu.memory_info().map(|m| int(m.total / MIB, "MiB"))),
                 ("bar1", gpu.bar1_memory_info().map(|m| int(m.total / MIB, "MiB"))),
                 ("power", gpu.enforced_power_limit().map(|milliwatts| int(u64::from(milliwatts / 1000), "W"))),
                 ("cores_clock", gpu.max_clock_info(Clock::Graphics).map(|mhz| int(mhz.into(), "MHz"))),
                 ("memory_clock", gpu.max_clock_info(Clock::Memory).map(|mhz| int(mhz.into(), "MHz"))),
-                ("persistence_mode", gpu.is_in_persistent_mode().map(is_on)),
+                ("persistence_mode", gpu.is_in_persistent_mode().map(flag)),
                 ("driver_version", nvml.sys_driver_version().map(text)),
             ];
-            let attributes = known.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.ok()?))).collect();
+            let attributes = readings.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.ok()?))).collect();
             let pci_bus_id = gpu.pci_info().map(|pci| short_address(&pci.bus_id)).unwrap_or_default();
-            Ok(Facts { model: gpu.name()?, attributes, pci_bus_id })
+            Ok(GpuInfo { model: gpu.name()?, attributes, pci_bus_id })
         })
     }
 
     /// Current statistics for the NVIDIA GPUs among these devices. Blocks on the driver.
     pub(crate) fn usage(&self, devices: &[AllocatedDeviceResource], now: Timestamp) -> Vec<DeviceGroupStats> {
-        let own = devices.iter().filter(|d| (d.vendor.as_str(), d.device_type.as_str()) == SHOWN);
+        let gpus = devices.iter().filter(|d| (d.vendor.as_str(), d.device_type.as_str()) == NODE_KIND);
         let group = |group: &AllocatedDeviceResource| {
-            let stats = group.device_ids.iter().filter_map(|id| Some((id.clone(), self.usage_of(id, now)?)));
+            let stats = group.device_ids.iter().filter_map(|id| Some((id.clone(), self.device_stats(id, now)?)));
             let stats = DeviceGroupStats {
                 vendor: group.vendor.clone(),
                 device_type: group.device_type.clone(),
@@ -83,58 +83,58 @@ impl Nvidia {
             };
             Some(stats).filter(|stats| !stats.instance_stats.is_empty())
         };
-        own.filter_map(group).collect()
+        gpus.filter_map(group).collect()
     }
 
-    fn usage_of(&self, id: &str, now: Timestamp) -> Option<DeviceStats> {
-        let asked = self.ask(id, |_, gpu| {
-            let of = |value: u64, whole: Option<u64>, unit: &str, what: &str| StatValue {
+    fn device_stats(&self, id: &str, now: Timestamp) -> Option<DeviceStats> {
+        let result = self.query(id, |_, gpu| {
+            let stat = |value: u64, total: Option<u64>, unit: &str, description: &str| StatValue {
                 int_numerator_val: i64::try_from(value).ok(),
-                int_denominator_val: whole.and_then(|whole| i64::try_from(whole).ok()),
+                int_denominator_val: total.and_then(|total| i64::try_from(total).ok()),
                 unit: unit.to_owned(),
-                description: what.to_owned(),
+                description: description.to_owned(),
                 ..StatValue::default()
             };
-            let percent = |value: u32, what: &str| of(value.into(), None, "%", what);
+            let percent = |value: u32, description: &str| stat(value.into(), None, "%", description);
             let memory = gpu.memory_info()?;
-            let memory = of(memory.used / MIB, Some(memory.total / MIB), "MiB", "memory used / total memory");
-            let busy = || gpu.utilization_rates();
+            let memory = stat(memory.used / MIB, Some(memory.total / MIB), "MiB", "memory used / total memory");
+            let utilization = || gpu.utilization_rates();
             let watts = |milliwatts: u32| u64::from(milliwatts / 1000);
             let power =
-                gpu.power_usage().map(|now| of(watts(now), gpu.enforced_power_limit().ok().map(watts), "W", "power draw / power limit"));
-            let known = [
+                gpu.power_usage().map(|now| stat(watts(now), gpu.enforced_power_limit().ok().map(watts), "W", "power draw / power limit"));
+            let readings = [
                 ("Memory", Ok(memory.clone())),
-                ("GPU utilization", busy().map(|b| percent(b.gpu, "share of time the GPU was busy"))),
-                ("Memory utilization", busy().map(|b| percent(b.memory, "share of time GPU memory was being read or written"))),
-                ("Temperature", gpu.temperature(TemperatureSensor::Gpu).map(|degrees| of(degrees.into(), None, "C", "temperature"))),
+                ("GPU utilization", utilization().map(|b| percent(b.gpu, "share of time the GPU was busy"))),
+                ("Memory utilization", utilization().map(|b| percent(b.memory, "share of time GPU memory was being read or written"))),
+                ("Temperature", gpu.temperature(TemperatureSensor::Gpu).map(|degrees| stat(degrees.into(), None, "C", "temperature"))),
                 ("Power", power),
                 ("Encoder utilization", gpu.encoder_utilization().map(|u| percent(u.utilization, "use of the video encoder"))),
                 ("Decoder utilization", gpu.decoder_utilization().map(|u| percent(u.utilization, "use of the video decoder"))),
             ];
-            let attributes = known.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.ok()?))).collect();
+            let attributes = readings.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.ok()?))).collect();
             let stats = StatObject { nested: BTreeMap::new(), attributes };
             Ok(DeviceStats { summary: memory, stats, timestamp: now.to_string() })
         });
-        asked?.ok()
+        result?.ok()
     }
 
     /// Locks the library. Returns `None` if an earlier query is still stuck in the driver.
     fn library(&self) -> Option<MutexGuard<'_, Option<Nvml>>> {
-        (0..TURNS.0).find_map(|_| match self.0.try_lock() {
+        (0..LOCK_RETRIES.0).find_map(|_| match self.0.try_lock() {
             Ok(library) => Some(library),
             Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
             Err(TryLockError::WouldBlock) => {
-                std::thread::sleep(TURNS.1);
+                std::thread::sleep(LOCK_RETRIES.1);
                 None
             }
         })
     }
 
     /// Runs a query for one GPU. Returns `None` if the library is missing or the name does not identify one GPU, such as `all`.
-    fn ask<T>(
+    fn query<T>(
         &self,
         id: &str,
-        question: impl FnOnce(&Nvml, &nvml_wrapper::Device<'_>) -> Result<T, NvmlError>,
+        operation: impl FnOnce(&Nvml, &nvml_wrapper::Device<'_>) -> Result<T, NvmlError>,
     ) -> Option<Result<T, String>> {
         let index = indexes(id);
         if index.is_none() && !["GPU-", "MIG-"].iter().any(|kind| id.starts_with(kind)) {
@@ -150,14 +150,14 @@ impl Nvidia {
             Some((gpu, Some(mig))) => nvml.device_by_index(gpu).and_then(|gpu| gpu.mig_device_by_index(mig)),
             None => nvml.device_by_uuid(id),
         };
-        let answer = gpu.and_then(|gpu| question(nvml, &gpu));
+        let result = gpu.and_then(|gpu| operation(nvml, &gpu));
         // A driver that is replaced while the agent runs comes with a different library, which must be loaded again.
-        let is_over = matches!(answer, Err(NvmlError::Uninitialized | NvmlError::DriverNotLoaded | NvmlError::LibRmVersionMismatch));
-        let answer = answer.map_err(|error| format!("its driver reports: {error}"));
-        if is_over {
+        let is_stale = matches!(result, Err(NvmlError::Uninitialized | NvmlError::DriverNotLoaded | NvmlError::LibRmVersionMismatch));
+        let result = result.map_err(|error| format!("its driver reports: {error}"));
+        if is_stale {
             *library = None;
         }
-        Some(answer)
+        Some(result)
     }
 }
 
@@ -179,26 +179,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_every_index_strategy_are_understood() {
+    fn names_of_every_index_strategy_are_parsed() {
         assert_eq!(["2", "gpu2"].map(indexes), [Some((2, None)); 2]);
         assert_eq!(["0:1", "mig0:1"].map(indexes), [Some((0, Some(1))); 2]);
         assert_eq!(["all", "gpu", "0:", "GPU-11"].map(indexes), [None; 4]);
     }
 
     #[test]
-    fn addresses_are_written_as_the_kernel_does() {
+    fn pci_addresses_use_the_kernel_format() {
         assert_eq!(short_address("00000000:3B:00.0"), "0000:3b:00.0");
         assert_eq!(short_address("00010000:3B:00.0"), "00010000:3b:00.0");
     }
 
     #[test]
-    fn a_machine_without_the_library_says_nothing() {
-        let held = AllocatedDeviceResource {
+    fn no_stats_without_the_library() {
+        let allocated = AllocatedDeviceResource {
             vendor: "nvidia".to_owned(),
             device_type: "gpu".to_owned(),
             name: "x".to_owned(),
             device_ids: vec!["0".to_owned()],
         };
-        assert_eq!(Nvidia::default().usage(&[held], Timestamp(1)), []);
+        assert_eq!(Nvidia::default().usage(&[allocated], Timestamp(1)), []);
     }
 }

@@ -13,7 +13,7 @@ use nix::{
 use std::path::{Path, PathBuf};
 
 /// Marker file that stays in an allocation directory until the data has been inherited.
-const AWAITED: &str = ".awaits-data";
+const PENDING_MARKER: &str = ".awaits-data";
 
 /// The outcome of inheriting the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,13 +21,13 @@ pub(crate) struct Inherited {
     /// The moved directories, relative to the allocation directory.
     pub(crate) moved: Vec<String>,
     /// The directories that could not be moved, each with the reason.
-    pub(crate) left: Vec<String>,
+    pub(crate) failed: Vec<String>,
 }
 
 /// The allocation to inherit data from, if the disk is sticky: the newest ancestor with data on this node, or else the oldest known
 /// ancestor.
 /// Ancestors in between were replaced before they inherited anything, for example because of a mistyped image.
-pub(crate) fn giver(paths: &NodePaths, alloc: &Allocation, ancestors: &[AllocId]) -> Option<AllocId> {
+pub(crate) fn data_source(paths: &NodePaths, alloc: &Allocation, ancestors: &[AllocId]) -> Option<AllocId> {
     wants_data(alloc).then(|| ancestors.iter().find(|id| has_data(&paths.alloc(id))).or(ancestors.last()).cloned()).flatten()
 }
 
@@ -35,17 +35,17 @@ pub(crate) fn giver(paths: &NodePaths, alloc: &Allocation, ancestors: &[AllocId]
 pub(crate) fn has_data(paths: &AllocPaths) -> bool {
     let data = paths.shared().join("data");
     // The agent may have crashed between moving the data and removing the marker.
-    paths.shared().exists() && (!paths.root.join(AWAITED).exists() || data.exists() && !is_empty(&data))
+    paths.shared().exists() && (!paths.root.join(PENDING_MARKER).exists() || data.exists() && !is_empty(&data))
 }
 
 /// Marks the allocation directory as empty only because its data has not been inherited yet.
-pub(crate) fn awaits_data(paths: &AllocPaths) -> std::io::Result<()> {
-    std::fs::write(paths.root.join(AWAITED), "")
+pub(crate) fn mark_data_pending(paths: &AllocPaths) -> std::io::Result<()> {
+    std::fs::write(paths.root.join(PENDING_MARKER), "")
 }
 
 /// Removes the marker that [`mark_data_pending`] wrote.
-pub(crate) fn has_come(paths: &AllocPaths) {
-    drop(std::fs::remove_file(paths.root.join(AWAITED)));
+pub(crate) fn clear_data_pending(paths: &AllocPaths) {
+    drop(std::fs::remove_file(paths.root.join(PENDING_MARKER)));
 }
 
 /// Whether the allocation should inherit its predecessor's data.
@@ -59,7 +59,7 @@ pub(crate) fn is_sticky(alloc: &Allocation) -> bool {
 }
 
 /// Whether the allocation should inherit its predecessor's data even from another node.
-pub(crate) fn wants_to_travel(alloc: &Allocation) -> bool {
+pub(crate) fn should_migrate(alloc: &Allocation) -> bool {
     wants_data(alloc) && group(alloc).and_then(|g| g.ephemeral_disk.as_ref()).is_some_and(|d| d.migrate == Some(true))
 }
 
@@ -68,27 +68,27 @@ fn group(alloc: &Allocation) -> Option<&TaskGroup> {
 }
 
 /// The directories that a sticky disk preserves: `alloc/data` and each task's `local`.
-pub(super) fn kept(alloc: &Allocation) -> Vec<PathBuf> {
-    let own = group(alloc).into_iter().flat_map(|g| &g.tasks).map(|t| Path::new(&file_name(&t.name)).join("local"));
-    std::iter::once(PathBuf::from("alloc/data")).chain(own).collect()
+pub(super) fn sticky_dirs(alloc: &Allocation) -> Vec<PathBuf> {
+    let task_dirs = group(alloc).into_iter().flat_map(|g| &g.tasks).map(|t| Path::new(&file_name(&t.name)).join("local"));
+    std::iter::once(PathBuf::from("alloc/data")).chain(task_dirs).collect()
 }
 
 /// Moves the sticky directories. Those in `to` exist already, and are empty unless an earlier attempt moved them.
-pub(crate) fn take_over(from: &AllocPaths, to: &AllocPaths, alloc: &Allocation) -> Inherited {
+pub(crate) fn inherit_data(from: &AllocPaths, to: &AllocPaths, alloc: &Allocation) -> Inherited {
     let mut inherited = Inherited::default();
-    for folder in kept(alloc) {
-        let name = folder.display().to_string();
-        match move_folder(&from.root.join(&folder), &to.root.join(&folder)) {
+    for dir in sticky_dirs(alloc) {
+        let name = dir.display().to_string();
+        match move_dir(&from.root.join(&dir), &to.root.join(&dir)) {
             Ok(true) => inherited.moved.push(name),
             Ok(false) => {}
-            Err(why) => inherited.left.push(format!("{name}: {why}")),
+            Err(reason) => inherited.failed.push(format!("{name}: {reason}")),
         }
     }
     inherited
 }
 
 /// Returns whether the directory was moved.
-fn move_folder(from: &Path, to: &Path) -> Result<bool, String> {
+fn move_dir(from: &Path, to: &Path) -> Result<bool, String> {
     // A task may have replaced the directory with anything, and a symlink would redirect later writes.
     match open(from, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty()) {
         Ok(_) => {}
@@ -104,18 +104,18 @@ fn move_folder(from: &Path, to: &Path) -> Result<bool, String> {
     }
 }
 
-fn is_empty(folder: &Path) -> bool {
-    std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none())
+fn is_empty(dir: &Path) -> bool {
+    std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 impl Inherited {
     /// The task event message, or `None` if there is nothing to report.
-    pub(crate) fn words(&self, previous: &str) -> Option<String> {
+    pub(crate) fn message(&self, previous: &str) -> Option<String> {
         let moved = (!self.moved.is_empty()).then(|| format!("Inherited {} of allocation {previous}", self.moved.join(", ")));
-        let left = (!self.left.is_empty())
-            .then(|| format!("Failed to inherit the data of allocation {previous}; starting without it: {}", self.left.join("; ")));
-        let words: Vec<String> = moved.into_iter().chain(left).collect();
-        (!words.is_empty()).then(|| words.join(". "))
+        let failed = (!self.failed.is_empty())
+            .then(|| format!("Failed to inherit the data of allocation {previous}; starting without it: {}", self.failed.join("; ")));
+        let parts: Vec<String> = moved.into_iter().chain(failed).collect();
+        (!parts.is_empty()).then(|| parts.join(". "))
     }
 }
 
@@ -135,48 +135,48 @@ mod tests {
         Allocation { job: Some(Arc::new(job)), task_group: "g".to_owned(), previous_allocation: "old".into(), ..Allocation::default() }
     }
 
-    fn folders(root: &Path) -> AllocPaths {
+    fn create_dirs(root: &Path) -> AllocPaths {
         let paths = AllocPaths { root: root.to_owned() };
-        kept(&alloc()).iter().for_each(|folder| fs::create_dir_all(root.join(folder)).unwrap());
+        sticky_dirs(&alloc()).iter().for_each(|dir| fs::create_dir_all(root.join(dir)).unwrap());
         paths
     }
 
     #[test]
-    fn data_is_moved_once_and_found_after_a_crash() {
+    fn data_is_moved_once_and_survives_a_retry() {
         let dir = tempfile::tempdir().unwrap();
-        let (old, new) = (folders(&dir.path().join("old")), folders(&dir.path().join("new")));
+        let (old, new) = (create_dirs(&dir.path().join("old")), create_dirs(&dir.path().join("new")));
         fs::write(old.root.join("alloc/data/db"), "rows").unwrap();
         fs::write(old.root.join("web/local/cache"), "warm").unwrap();
-        let first = take_over(&old, &new, &alloc());
-        assert_eq!((first.moved.len(), first.left.len()), (3, 0), "{first:?}");
-        assert!(first.words("old").unwrap().starts_with("Inherited alloc/data, web/local, t."));
+        let first = inherit_data(&old, &new, &alloc());
+        assert_eq!((first.moved.len(), first.failed.len()), (3, 0), "{first:?}");
+        assert!(first.message("old").unwrap().starts_with("Inherited alloc/data, web/local, t."));
         let read = |name: &str| fs::read_to_string(new.root.join(name)).unwrap();
         assert_eq!((read("alloc/data/db"), read("web/local/cache")), ("rows".to_owned(), "warm".to_owned()));
-        assert_eq!(take_over(&old, &new, &alloc()), Inherited::default());
+        assert_eq!(inherit_data(&old, &new, &alloc()), Inherited::default());
         // Recreating the old directories does no harm either.
-        folders(&old.root);
-        let again = take_over(&old, &new, &alloc());
-        assert!(again.left.is_empty() && read("alloc/data/db") == "rows", "{again:?}");
+        create_dirs(&old.root);
+        let again = inherit_data(&old, &new, &alloc());
+        assert!(again.failed.is_empty() && read("alloc/data/db") == "rows", "{again:?}");
     }
 
     #[test]
-    fn what_is_no_folder_is_left_and_nothing_that_is_there_is_lost() {
+    fn non_directories_are_skipped_and_existing_data_is_kept() {
         let dir = tempfile::tempdir().unwrap();
-        let (old, new) = (folders(&dir.path().join("old")), folders(&dir.path().join("new")));
+        let (old, new) = (create_dirs(&dir.path().join("old")), create_dirs(&dir.path().join("new")));
         fs::remove_dir(old.root.join("alloc/data")).unwrap();
         symlink("/etc", old.root.join("alloc/data")).unwrap();
         fs::write(old.root.join("web/local/cache"), "theirs").unwrap();
         fs::write(new.root.join("web/local/cache"), "mine").unwrap();
-        let found = take_over(&old, &new, &alloc());
-        assert_eq!(found.left.len(), 2, "{found:?}");
-        assert!(found.left.iter().any(|l| l == "alloc/data: its tasks replaced the directory with another file type"), "{found:?}");
+        let outcome = inherit_data(&old, &new, &alloc());
+        assert_eq!(outcome.failed.len(), 2, "{outcome:?}");
+        assert!(outcome.failed.iter().any(|l| l == "alloc/data: its tasks replaced the directory with another file type"), "{outcome:?}");
         assert!(fs::symlink_metadata(new.root.join("alloc/data")).unwrap().is_dir());
         assert_eq!(fs::read_to_string(new.root.join("web/local/cache")).unwrap(), "mine");
-        assert!(found.words("old").unwrap().contains("Failed to inherit the data of allocation old"));
+        assert!(outcome.message("old").unwrap().contains("Failed to inherit the data of allocation old"));
     }
 
     #[test]
-    fn only_sticky_disks_follow() {
+    fn only_sticky_disks_are_inherited() {
         let mut alloc = alloc();
         assert!(wants_data(&alloc));
         alloc.previous_allocation = "".into();

@@ -11,9 +11,9 @@
 
 mod inherit;
 mod measure;
+mod migrate;
 pub(crate) mod quota;
 mod space;
-mod travel;
 pub(crate) mod watch;
 
 use crate::paths::NodePaths;
@@ -23,10 +23,10 @@ use std::{
     sync::Arc,
 };
 
-pub(crate) use inherit::{awaits_data, giver, has_come, has_data, is_sticky, take_over, wants_to_travel};
+pub(crate) use inherit::{clear_data_pending, data_source, has_data, inherit_data, is_sticky, mark_data_pending, should_migrate};
 pub(crate) use measure::Usage;
+pub(crate) use migrate::{fetch, send};
 pub(crate) use space::Space;
-pub(crate) use travel::{fetch, send};
 
 const MIB: u64 = 1 << 20;
 
@@ -42,18 +42,22 @@ pub(crate) struct Excess {
 pub(crate) fn excess(alloc: &Allocation, usage: Usage) -> Excess {
     let used_mb = match usage {
         Usage::Bytes(bytes) => Some(bytes.div_ceil(MIB)),
-        Usage::Endless => None,
+        Usage::Unmeasurable => None,
     };
     Excess { used_mb, size_mb: size_bytes(alloc) / MIB }
 }
 
 /// Measures each allocation's disk usage, omitting those that could not be measured. A measurement stops once it exceeds `cutoff` bytes.
-pub(crate) async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>, enough: fn(&Allocation) -> u64) -> Vec<(Arc<Allocation>, Usage)> {
+pub(crate) async fn measure_allocs(
+    paths: &NodePaths,
+    allocs: Vec<Arc<Allocation>>,
+    cutoff: fn(&Allocation) -> u64,
+) -> Vec<(Arc<Allocation>, Usage)> {
     let paths = paths.clone();
-    let looked = tokio::task::spawn_blocking(move || {
+    let measured = tokio::task::spawn_blocking(move || {
         let measure = |alloc: Arc<Allocation>| {
             let (root, logs) = (paths.alloc(&alloc.id).root, Path::new("alloc/logs"));
-            match measure::measure(&root, (logs, allowed_logs(&alloc)), enough(&alloc)) {
+            match measure::measure(&root, (logs, log_allowance(&alloc)), cutoff(&alloc)) {
                 Ok(usage) => Some((alloc, usage)),
                 // The directory is being created or removed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
@@ -65,7 +69,7 @@ pub(crate) async fn look(paths: &NodePaths, allocs: Vec<Arc<Allocation>>, enough
         };
         allocs.into_iter().filter_map(measure).collect()
     });
-    looked.await.unwrap_or_else(|error| {
+    measured.await.unwrap_or_else(|error| {
         tracing::error!(%error, "failed to measure allocation disk usage");
         Vec::new()
     })
@@ -82,17 +86,17 @@ pub(crate) fn size_bytes(alloc: &Allocation) -> u64 {
 }
 
 /// The space that the tasks' log settings allow, for stdout and stderr each.
-fn allowed_logs(alloc: &Allocation) -> u64 {
+fn log_allowance(alloc: &Allocation) -> u64 {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
-    let of_task = |t: &floe_model::Task| {
+    let task_allowance = |t: &floe_model::Task| {
         let total = t.log_config.clone().unwrap_or_default().total_mb();
         u64::try_from(total).unwrap_or(0).saturating_mul(2 * MIB)
     };
-    group.map_or(0, |g| g.tasks.iter().map(of_task).fold(0, u64::saturating_add))
+    group.map_or(0, |g| g.tasks.iter().map(task_allowance).fold(0, u64::saturating_add))
 }
 
 /// Free space on the directory's file system. Zero on error, in which case measurements are scheduled by time alone.
-pub(crate) fn free_bytes(folder: &Path) -> u64 {
-    let folder: PathBuf = folder.to_owned();
-    nix::sys::statvfs::statvfs(&folder).map_or(0, |s| s.blocks_free().saturating_mul(s.fragment_size()))
+pub(crate) fn free_bytes(dir: &Path) -> u64 {
+    let dir: PathBuf = dir.to_owned();
+    nix::sys::statvfs::statvfs(&dir).map_or(0, |s| s.blocks_free().saturating_mul(s.fragment_size()))
 }

@@ -5,8 +5,8 @@
 //! disk also
 //! inherits its project. A failure here never prevents an allocation from running: without a quota it is still measured like all others.
 
-use super::{allowed_logs, has_data, has_limit, measure, size_bytes, watch};
-use crate::{files::open_below, paths::NodePaths};
+use super::{has_data, has_limit, log_allowance, measure, size_bytes, watch};
+use crate::{files::open_beneath, paths::NodePaths};
 use floe_model::{AllocId, Allocation};
 use floe_runtime::Project;
 use nix::{fcntl::OFlag, sys::stat::Mode};
@@ -14,22 +14,22 @@ use std::{fs::File, io, ops::ControlFlow, os::unix::fs::MetadataExt, path::Path}
 
 /// Whether allocations under this directory get quotas.
 pub(crate) fn is_enforced(allocs: &Path) -> bool {
-    File::open(allocs).is_ok_and(Project::can_be_below)
+    File::open(allocs).is_ok_and(Project::is_supported_below)
 }
 
 /// Assigns a project to the allocation directory. Must be called before anything is created in it.
-pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocId>) {
+pub(crate) fn assign_project(paths: &NodePaths, alloc: &Allocation, source: Option<&AllocId>) {
     let root = paths.alloc(&alloc.id).root;
     if !is_enforced(paths.allocs()) || project_of(&root).is_some() {
         return;
     }
-    let previous = giver.map(|id| paths.alloc(id)).filter(has_data).and_then(|from| File::open(from.root).ok());
-    let assigned = File::open(&root).and_then(|folder| {
+    let previous = source.map(|id| paths.alloc(id)).filter(has_data).and_then(|from| File::open(from.root).ok());
+    let assigned = File::open(&root).and_then(|dir| {
         let project = match previous {
             Some(previous) => Project::of(previous).ok_or_else(|| io::Error::other("its sticky disk is older than the node's quotas"))?,
-            None => Project::unused(&folder, uuid::Uuid::new_v4().as_fields().0).map_err(io::Error::other)?,
+            None => Project::unused(&dir, uuid::Uuid::new_v4().as_fields().0).map_err(io::Error::other)?,
         };
-        project.assign(folder).map_err(io::Error::other)
+        project.assign(dir).map_err(io::Error::other)
     });
     if let Err(error) = assigned {
         tracing::warn!(alloc = %alloc.id, error = %floe_errors::chain(&error), "the allocation has no quota; polling its disk usage instead");
@@ -38,41 +38,41 @@ pub(crate) fn begin(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocI
 
 /// Sets the allocation's limit, or removes it if the job sets no size. Call this only after the data is inherited: until then, removing the
 /// predecessor would [`clear_limit`].
-pub(crate) fn limit(root: &Path, alloc: &Allocation) {
-    set(root, has_limit(alloc).then(|| watch::far_above(size_bytes(alloc)).saturating_add(allowed_logs(alloc))));
+pub(crate) fn set_limit(root: &Path, alloc: &Allocation) {
+    set(root, has_limit(alloc).then(|| watch::hard_limit(size_bytes(alloc)).saturating_add(log_allowance(alloc))));
 }
 
 /// Removes the limit before the directory is deleted.
-pub(crate) fn lift(root: &Path) {
+pub(crate) fn clear_limit(root: &Path) {
     set(root, None);
 }
 
 /// Leaves the project to the allocation that inherited the data, so that the files left behind no longer count against it.
-pub(crate) fn hand_over(root: &Path) {
-    let Some((_, folder)) = project_of(root) else { return };
-    let left = measure::walk(root, |found| {
+pub(crate) fn release_project(root: &Path) {
+    let Some((_, dir)) = project_of(root) else { return };
+    let walked = measure::walk(root, |entry| {
         // Other file types are negligible in size or unsafe to open, and a file with several links may have one in the moved data.
-        if (found.metadata.is_dir() || found.metadata.is_file() && found.metadata.nlink() == 1)
-            && let Ok(file) = open_below(found.opened, found.name, OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty())
+        if (entry.metadata.is_dir() || entry.metadata.is_file() && entry.metadata.nlink() == 1)
+            && let Ok(file) = open_beneath(entry.dir_fd, entry.name, OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty())
         {
             // On failure, the entry keeps counting until its directory is removed.
             drop(Project::NONE.assign(file));
         }
         ControlFlow::Continue(())
     });
-    if let Err(error) = Project::NONE.assign(folder).map_err(io::Error::other).and(left) {
+    if let Err(error) = Project::NONE.assign(dir).map_err(io::Error::other).and(walked) {
         tracing::warn!(path = %root.display(), error = %floe_errors::chain(&error), "an allocation's leftover files count against the next allocation's \
             quota");
     }
 }
 
 fn set(root: &Path, bytes: Option<u64>) {
-    if let Some(Err(error)) = project_of(root).map(|(project, folder)| project.limit(folder, bytes)) {
+    if let Some(Err(error)) = project_of(root).map(|(project, dir)| project.set_limit(dir, bytes)) {
         tracing::warn!(path = %root.display(), error = %floe_errors::chain(&error), "failed to update an allocation's quota");
     }
 }
 
 fn project_of(root: &Path) -> Option<(Project, File)> {
-    let folder = File::open(root).ok()?;
-    Some((Project::of(&folder)?, folder))
+    let dir = File::open(root).ok()?;
+    Some((Project::of(&dir)?, dir))
 }

@@ -12,21 +12,21 @@ const FULL_INODES: (u64, u64) = (1, 1000);
 
 /// Capacity in bytes or inodes. All fields are zero if the file system does not count them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Supply {
+pub(crate) struct Capacity {
     total: u64,
     free: u64,
     /// `free` without the part that is reserved for root, which most tasks cannot use.
     available: u64,
 }
 
-impl Supply {
+impl Capacity {
     /// Whether more than `percent` is used.
     pub(crate) fn is_above(self, percent: u8) -> bool {
         u128::from(self.total.saturating_sub(self.free)) * 100 > u128::from(self.total) * u128::from(percent)
     }
 
-    fn floor(self, (percent, most): (u64, u64)) -> u64 {
-        (self.total / 100 * percent).min(most)
+    fn floor(self, (percent, max): (u64, u64)) -> u64 {
+        (self.total / 100 * percent).min(max)
     }
 
     fn is_below(self, threshold: (u64, u64)) -> bool {
@@ -37,8 +37,8 @@ impl Supply {
 /// The usage of one file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Space {
-    pub(crate) bytes: Supply,
-    pub(crate) inodes: Supply,
+    pub(crate) bytes: Capacity,
+    pub(crate) inodes: Capacity,
 }
 
 impl Space {
@@ -49,12 +49,12 @@ impl Space {
             |stat| {
                 let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
                 Self {
-                    bytes: Supply {
+                    bytes: Capacity {
                         total: bytes(stat.blocks()),
                         free: bytes(stat.blocks_free()),
                         available: bytes(stat.blocks_available()),
                     },
-                    inodes: Supply { total: stat.files(), free: stat.files_free(), available: stat.files_available() },
+                    inodes: Capacity { total: stat.files(), free: stat.files_free(), available: stat.files_available() },
                 }
             },
         )
@@ -86,23 +86,23 @@ impl Space {
 mod tests {
     use super::*;
 
-    fn supply(total: u64, free: u64) -> Supply {
-        Supply { total, free, available: free }
+    fn capacity(total: u64, free: u64) -> Capacity {
+        Capacity { total, free, available: free }
     }
 
     #[test]
     fn thresholds_are_a_share_of_a_small_disk_and_fixed_on_a_large_one() {
-        let bytes = |total: u64, free| Space { bytes: supply(total * MIB, free), ..Space::default() };
+        let bytes = |total: u64, free| Space { bytes: capacity(total * MIB, free), ..Space::default() };
         for (total, low, full) in [(1000, 50 * MIB, 10 * MIB), (1_000_000, 2048 * MIB, 64 * MIB)] {
             assert_eq!([low, low - 1].map(|free| bytes(total, free).is_low()), [false, true]);
             assert_eq!([full, full - 1].map(|free| bytes(total, free).problem().is_some()), [false, true]);
             assert_eq!(bytes(total, low + 7).spare_bytes(), 7);
         }
         for (total, full) in [(6000, 60), (10_000_000, 1000)] {
-            let is_full = |free| Space { inodes: supply(total, free), ..Space::default() }.problem().is_some();
+            let is_full = |free| Space { inodes: capacity(total, free), ..Space::default() }.problem().is_some();
             assert_eq!([full, full - 1].map(is_full), [false, true]);
         }
-        assert_eq!([20, 19].map(|free| supply(100, free).is_above(80)), [false, true]);
+        assert_eq!([20, 19].map(|free| capacity(100, free).is_above(80)), [false, true]);
     }
 
     #[test]

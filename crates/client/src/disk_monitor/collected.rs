@@ -1,7 +1,7 @@
 //! Records why an allocation directory was garbage-collected, for users who request its logs or files.
 
 use crate::{
-    keeper::{Entry, Registry},
+    alloc_table::{Entry, Registry},
     paths::NodePaths,
 };
 use floe_model::AllocId;
@@ -12,22 +12,22 @@ use std::{
 
 /// The reason for each garbage collection since the agent started. It is kept in memory, because the disk is usually full.
 #[derive(Debug, Default)]
-pub(crate) struct Collected(Mutex<BTreeMap<AllocId, String>>);
+pub(crate) struct GcReasons(Mutex<BTreeMap<AllocId, String>>);
 
-impl Collected {
+impl GcReasons {
     /// Records why the directory of `only`, or of all terminal allocations, is about to be removed.
-    pub(crate) fn note(&self, registry: &Registry, paths: &NodePaths, only: Option<&AllocId>, reason: &str) {
+    pub(crate) fn record(&self, registry: &Registry, paths: &NodePaths, only: Option<&AllocId>, reason: &str) {
         let entries = registry.read();
         let mut reasons = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         reasons.retain(|id, _| entries.contains_key(id));
-        let meant = entries.iter().filter(|(id, entry)| only.is_none_or(|only| only == *id) && entry.runner.has_ended());
-        reasons.extend(meant.filter(|(id, _)| paths.alloc(id).root.exists()).map(|(id, _)| (id.clone(), reason.to_owned())));
+        let selected = entries.iter().filter(|(id, entry)| only.is_none_or(|only| only == *id) && entry.runner.is_finished());
+        reasons.extend(selected.filter(|(id, _)| paths.alloc(id).root.exists()).map(|(id, _)| (id.clone(), reason.to_owned())));
     }
 
     /// Explains why a terminal allocation has no directory; `None` if it has one or is live.
     pub(crate) fn explain(&self, entry: &Entry, paths: &NodePaths) -> Option<String> {
         let id = &entry.alloc.id;
-        if !entry.runner.has_ended() || paths.alloc(id).root.exists() {
+        if !entry.runner.is_finished() || paths.alloc(id).root.exists() {
             return None;
         }
         Some(match self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id) {

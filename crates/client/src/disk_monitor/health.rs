@@ -1,6 +1,6 @@
 //! Reports a full or failing disk in a node attribute, which stops placements, and reopens the client state once there is space.
 
-use super::ASK_THE_DISK;
+use super::POLL_INTERVAL;
 use crate::{disk::Space, runner::Shared};
 use floe_model::node::STORAGE_PROBLEM;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ pub(crate) async fn report_health(shared: Arc<Shared>) {
         raise_capacity(&shared);
         let problem = check(&shared).await;
         good_checks = if problem.is_some() { 0 } else { good_checks.saturating_add(1) };
-        let is_news = shared.node().attributes.get(STORAGE_PROBLEM).map(String::as_str) != problem;
+        let has_changed = shared.node().attributes.get(STORAGE_PROBLEM).map(String::as_str) != problem;
         match problem {
-            Some(problem) if is_news => {
+            Some(problem) if has_changed => {
                 tracing::warn!("this node is unhealthy and takes no new allocations: {problem}");
                 shared.node.send_modify(|node| _ = Arc::make_mut(node).attributes.insert(STORAGE_PROBLEM.to_owned(), problem.to_owned()));
             }
-            None if is_news && good_checks >= GOOD_CHECKS => {
+            None if has_changed && good_checks >= GOOD_CHECKS => {
                 tracing::info!("the disk has recovered; this node takes new allocations again");
                 shared.node.send_modify(|node| _ = Arc::make_mut(node).attributes.remove(STORAGE_PROBLEM));
             }
             _ => {}
         }
-        tokio::time::sleep(ASK_THE_DISK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

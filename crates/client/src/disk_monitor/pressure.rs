@@ -1,8 +1,8 @@
 //! While free space is low, stops the allocation that is furthest over its reservation, one at a time.
 
 use crate::{
-    disk::{Space, Usage, excess, look, size_bytes},
-    keeper::Entry,
+    alloc_table::Entry,
+    disk::{Space, Usage, excess, measure_allocs, size_bytes},
     runner::{Event, Shared},
 };
 use floe_model::AllocId;
@@ -10,33 +10,33 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
 /// How long to wait for a stopping allocation before choosing the next one.
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The cooldown after a measurement that found no excess, as a multiple of its duration.
-const REST_TIMES: u32 = 9;
+const COOLDOWN_FACTOR: u32 = 9;
 
 /// Tracks the allocations that were evicted and have not terminated yet.
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
     stopping: BTreeSet<AllocId>,
     stopped_at: Option<Instant>,
-    rest_until: Option<Instant>,
+    cooldown_until: Option<Instant>,
 }
 
 impl Pressure {
     /// `live` must have been listed before the last garbage collection, so that no allocation is stopped for space that is about to be freed.
     pub(super) async fn relieve(&mut self, shared: &Shared, mut live: Vec<Entry>) {
         let is_low = || Space::of(shared.paths.allocs()).is_low();
-        let began = Instant::now();
+        let started = Instant::now();
         self.stopping.retain(|id| live.iter().any(|entry| entry.alloc.id == *id));
-        let awaits_stop = !self.stopping.is_empty() && self.stopped_at.is_some_and(|at| at.elapsed() < STOP_PATIENCE);
-        if awaits_stop || self.rest_until.is_some_and(|until| began < until) || !is_low() {
+        let awaits_stop = !self.stopping.is_empty() && self.stopped_at.is_some_and(|at| at.elapsed() < STOP_TIMEOUT);
+        if awaits_stop || self.cooldown_until.is_some_and(|until| started < until) || !is_low() {
             return;
         }
         live.retain(|entry| !self.stopping.contains(&entry.alloc.id));
-        let found = look(&shared.paths, live.iter().map(|entry| entry.alloc.clone()).collect(), |_| u64::MAX).await;
-        let worst = furthest_over(found.iter().map(|(alloc, usage)| ((alloc, *usage), *usage, size_bytes(alloc))));
+        let measured = measure_allocs(&shared.paths, live.iter().map(|entry| entry.alloc.clone()).collect(), |_| u64::MAX).await;
+        let worst = furthest_over(measured.iter().map(|(alloc, usage)| ((alloc, *usage), *usage, size_bytes(alloc))));
         let Some((alloc, usage)) = worst.filter(|_| is_low()) else {
-            self.rest_until = Some(Instant::now() + began.elapsed() * REST_TIMES);
+            self.cooldown_until = Some(Instant::now() + started.elapsed() * COOLDOWN_FACTOR);
             return;
         };
         let excess = excess(alloc, usage);
@@ -57,7 +57,7 @@ impl Pressure {
 fn furthest_over<T>(candidates: impl Iterator<Item = (T, Usage, u64)>) -> Option<T> {
     let over = candidates.map(|(candidate, usage, reserved)| match usage {
         Usage::Bytes(bytes) => (candidate, bytes.saturating_sub(reserved)),
-        Usage::Endless => (candidate, u64::MAX),
+        Usage::Unmeasurable => (candidate, u64::MAX),
     });
     over.filter(|(_, over)| *over > 0).max_by_key(|(_, over)| *over).map(|(candidate, _)| candidate)
 }
@@ -72,7 +72,7 @@ mod tests {
             ("within", Usage::Bytes(900), 900),
             ("far", Usage::Bytes(400), 300),
             ("near", Usage::Bytes(810), 800),
-            ("deep", Usage::Endless, 1),
+            ("deep", Usage::Unmeasurable, 1),
         ];
         let chosen = [1, 3, 4].map(|count| furthest_over(all.into_iter().take(count)));
         assert_eq!(chosen, [None, Some("far"), Some("deep")]);

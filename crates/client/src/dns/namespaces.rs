@@ -21,7 +21,7 @@ pub(crate) struct Resolver {
 
 impl Resolver {
     /// Adds the resolver to a job's name server list if it is empty, and replaces entries that name the node's server.
-    pub(crate) fn write_into(self, servers: &mut Vec<String>) {
+    pub(crate) fn apply_to(self, servers: &mut Vec<String>) {
         if servers.is_empty() {
             servers.push(self.gateway.to_string());
         }

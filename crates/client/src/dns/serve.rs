@@ -36,7 +36,7 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long queries in progress may delay a stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after a socket error, such as running out of descriptors.
-const ERROR_PAUSE: Duration = Duration::from_millis(100);
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 /// How long a source stays recognized as the node's own address. Each check opens a socket.
 const OWN_ADDRESS_TTL: Duration = Duration::from_secs(1);
 
@@ -139,7 +139,7 @@ impl Server {
         let (mut buffer, forwards) = ([0; MAX_QUERY_BYTES + 1], Arc::new(Semaphore::new(MAX_FORWARDS)));
         while let Some(received) = self.stop.run_until_cancelled(socket.recv_from(&mut buffer)).await {
             let Ok((length, source)) = received else {
-                tokio::time::sleep(ERROR_PAUSE).await;
+                tokio::time::sleep(ERROR_BACKOFF).await;
                 continue;
             };
             let Some(packet) = buffer.get(..length).filter(|_| self.accepts(source.ip())) else { continue };
@@ -170,7 +170,7 @@ impl Server {
         let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         while let Some(accepted) = self.stop.run_until_cancelled(listener.accept()).await {
             let Ok((stream, source)) = accepted else {
-                tokio::time::sleep(ERROR_PAUSE).await;
+                tokio::time::sleep(ERROR_BACKOFF).await;
                 continue;
             };
             if let (true, Ok(permit)) = (self.accepts(source.ip()), connections.clone().try_acquire_owned()) {
@@ -219,8 +219,8 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     /// A query for `a.` or `floe.`.
-    const OUTSIDE: &[u8] = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x01a\0\0\x01\0\x01";
-    const INSIDE: &[u8] = b"\0\x08\x01\0\0\x01\0\0\0\0\0\0\x04floe\0\0\x01\0\x01";
+    const EXTERNAL_QUERY: &[u8] = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x01a\0\0\x01\0\x01";
+    const LOCAL_QUERY: &[u8] = b"\0\x08\x01\0\0\x01\0\0\0\0\0\0\x04floe\0\0\x01\0\x01";
 
     /// Returns the UDP and TCP addresses.
     fn start(upstream: &UdpSocket) -> (Arc<Server>, SocketAddr, SocketAddr) {
@@ -238,20 +238,20 @@ mod tests {
         let (_server, udp, tcp) = start(&upstream);
         let mut buffer = [0; 512];
         for _ in 0..MAX_FORWARDS {
-            client.send_to(OUTSIDE, udp).await.unwrap();
+            client.send_to(EXTERNAL_QUERY, udp).await.unwrap();
             upstream.recv(&mut buffer).await.unwrap();
         }
         let mut idle = Vec::new();
         for _ in 0..=MAX_CONNECTIONS {
             idle.push(TcpStream::connect(tcp).await.unwrap());
         }
-        for (query, fails) in [(OUTSIDE, true), (INSIDE, false)] {
+        for (query, fails) in [(EXTERNAL_QUERY, true), (LOCAL_QUERY, false)] {
             client.send_to(query, udp).await.unwrap();
             client.recv(&mut buffer).await.unwrap();
             assert_eq!((dns::is_response_to(query, &buffer), dns::is_failure(&buffer)), (true, fails));
         }
         assert_eq!(idle[MAX_CONNECTIONS].read(&mut buffer).await.unwrap(), 0);
-        write_message(&mut idle[MAX_CONNECTIONS - 1], INSIDE).await.unwrap();
-        assert!(dns::is_response_to(INSIDE, &read_message(&mut idle[MAX_CONNECTIONS - 1], 512).await.unwrap()));
+        write_message(&mut idle[MAX_CONNECTIONS - 1], LOCAL_QUERY).await.unwrap();
+        assert!(dns::is_response_to(LOCAL_QUERY, &read_message(&mut idle[MAX_CONNECTIONS - 1], 512).await.unwrap()));
     }
 }

@@ -21,7 +21,7 @@ impl Sockets {
         self.0.iter().filter_map(|(udp, _)| udp.local_addr().ok()).map(|address| address.ip()).collect()
     }
 
-    pub(super) fn keep_only(&mut self, wanted: &[SocketAddr]) {
+    pub(super) fn retain(&mut self, wanted: &[SocketAddr]) {
         self.0.retain(|(udp, _)| udp.local_addr().is_ok_and(|address| wanted.contains(&address)));
     }
 

@@ -33,7 +33,7 @@ const CONTEXT_FILE: &str = "dns.json";
 /// How long an agent waits for an earlier standby's sockets.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a serving standby checks for tasks, and the delay before an exited standby is replaced.
-const PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a standby serves the host when no task is left.
 const HOST_GRACE: Duration = Duration::from_secs(60);
 /// How long a standby waits for a stopped Caddy to start again.
@@ -87,8 +87,8 @@ impl<'a> Supervisor<'a> {
         stop: &CancellationToken,
     ) -> Option<MoveRequest> {
         loop {
-            let (is_last, present) = (stop.is_cancelled(), context.borrow_and_update().clone());
-            if let Err(error) = self.adjust(&present).await {
+            let (is_last, current) = (stop.is_cancelled(), context.borrow_and_update().clone());
+            if let Err(error) = self.reconcile(&current).await {
                 tracing::warn!(%error, "failed to start the DNS standby; lookups may fail during an agent restart");
             }
             if let Some(Predecessor(mut stream)) = predecessor.take() {
@@ -103,30 +103,30 @@ impl<'a> Supervisor<'a> {
                 Ok(()) = context.changed() => {}
                 () = stop.cancelled() => {}
                 Some(request) = moves.recv() => {
-                    if let Err(error) = self.dismiss().await {
+                    if let Err(error) = self.kill_standby().await {
                         tracing::warn!(%error, "failed to stop the DNS standby");
                     }
                     return Some(request);
                 }
                 Some(_) = exited => {
                     self.standby = None;
-                    stop.run_until_cancelled(tokio::time::sleep(PERIOD)).await;
+                    stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await;
                 }
             }
         }
     }
 
-    async fn dismiss(&mut self) -> io::Result<()> {
+    async fn kill_standby(&mut self) -> io::Result<()> {
         match self.standby.take() {
             Some((mut child, _control)) => child.kill().await,
             None => Ok(()),
         }
     }
 
-    async fn adjust(&mut self, context: &Context) -> io::Result<()> {
+    async fn reconcile(&mut self, context: &Context) -> io::Result<()> {
         let has_users = !context.allocations.is_empty() || context.settings.host_address.is_some() || context.ingress.is_some();
         if !(context.settings.standby && has_users) || self.sockets.0.is_empty() {
-            return self.dismiss().await;
+            return self.kill_standby().await;
         }
         let (dir, encoded) = (self.dir.clone(), serde_json::to_vec(context)?);
         if encoded != self.saved {
@@ -147,10 +147,10 @@ impl<'a> Supervisor<'a> {
 
 /// The standby's `main`. Its standard input is the control socket.
 pub fn standby_main(dir: &Path) -> ExitCode {
-    if stand_by(dir).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if run_standby(dir).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn stand_by(dir: &Path) -> io::Result<()> {
+fn run_standby(dir: &Path) -> io::Result<()> {
     let mut control = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let (sockets, handle) = (Sockets::receive(&control)?, File::open(dir)?);
     drop(fs::remove_file(socket_path(&handle)));
@@ -174,28 +174,28 @@ fn stand_by(dir: &Path) -> io::Result<()> {
 }
 
 async fn until_replaced(listener: &tokio::net::UnixListener, sockets: &Sockets) {
-    let hand_over = async || {
+    let transfer = async || {
         let stream = listener.accept().await?.0.into_std()?;
         sockets.send(&stream)?;
         tokio::net::UnixStream::from_std(stream)?.read_u8().await
     };
     // An agent that fails to start closes the connection without sending anything.
-    while hand_over().await.is_err() {
-        tokio::time::sleep(PERIOD / 10).await;
+    while transfer().await.is_err() {
+        tokio::time::sleep(POLL_INTERVAL / 10).await;
     }
 }
 
 async fn until_unused(dir: &Path, grace: Duration, ingress: Option<&Path>) {
-    let (shims, mut end) = (dir.with_file_name("shims"), Instant::now() + grace);
+    let (shims, mut deadline) = (dir.with_file_name("shims"), Instant::now() + grace);
     loop {
         if let Some(directory) = ingress
             && crate::ingress::is_running(directory).await
         {
-            end = end.max(Instant::now() + CADDY_GRACE);
+            deadline = deadline.max(Instant::now() + CADDY_GRACE);
         }
-        if Instant::now() >= end && !fs::read_dir(&shims).is_ok_and(|mut entries| entries.next().is_some()) {
+        if Instant::now() >= deadline && !fs::read_dir(&shims).is_ok_and(|mut entries| entries.next().is_some()) {
             return;
         }
-        tokio::time::sleep(PERIOD).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -20,20 +20,20 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the last upstream, which may use the rest of a typical client's timeout.
 const LAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the node's `resolv.conf` is cached. It is read only when a query needs it.
-const RELOAD_AFTER: Duration = Duration::from_secs(5);
+const RESOLV_CONF_TTL: Duration = Duration::from_secs(5);
 
 pub(super) struct Upstreams {
     settings: DnsSettings,
     /// The server's own addresses, which the host's `resolv.conf` may list.
-    own: Vec<IpAddr>,
-    of_node: Mutex<Option<(Instant, Vec<SocketAddr>)>>,
+    own_addresses: Vec<IpAddr>,
+    node_servers: Mutex<Option<(Instant, Vec<SocketAddr>)>>,
     /// The position of the upstream that responded last.
     preferred: AtomicUsize,
 }
 
 impl Upstreams {
-    pub(super) fn new(settings: DnsSettings, own: Vec<IpAddr>) -> Self {
-        Self { settings, own, of_node: Mutex::default(), preferred: AtomicUsize::new(0) }
+    pub(super) fn new(settings: DnsSettings, own_addresses: Vec<IpAddr>) -> Self {
+        Self { settings, own_addresses, node_servers: Mutex::default(), preferred: AtomicUsize::new(0) }
     }
 
     /// Returns the first successful response, or else the last failure response. `None` if no upstream responds.
@@ -63,12 +63,12 @@ impl Upstreams {
         if !self.settings.upstreams.is_empty() {
             return self.settings.upstreams.clone();
         }
-        let mut cached = self.of_node.lock().await;
-        if let Some((_, servers)) = cached.as_ref().filter(|(at, _)| at.elapsed() < RELOAD_AFTER) {
+        let mut cached = self.node_servers.lock().await;
+        if let Some((_, servers)) = cached.as_ref().filter(|(at, _)| at.elapsed() < RESOLV_CONF_TTL) {
             return servers.clone();
         }
-        let own = self.own.clone();
-        let found = tokio::task::spawn_blocking(move || crate::runner::node_resolvers(&own)).await.unwrap_or_default();
+        let own_addresses = self.own_addresses.clone();
+        let found = tokio::task::spawn_blocking(move || crate::runner::node_resolvers(&own_addresses)).await.unwrap_or_default();
         cached.insert((Instant::now(), found.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect())).1.clone()
     }
 }

@@ -1,8 +1,8 @@
 //! The driver `wasm.spin`: a Spin application, run by the node's `spin` in a container like that of `exec`.
 
 use super::{
-    program::{self, Program},
-    text, texts,
+    config_string, config_strings,
+    executable::{self, Executable},
     wasm::listen_address,
 };
 use floe_model::{StringMap, Value};
@@ -13,14 +13,17 @@ use std::collections::BTreeMap;
 /// The driver's name in jobs. The dot keeps it apart from every external driver's name.
 pub(crate) const NAME: &str = "wasm.spin";
 /// The argument that prints the version.
-pub(super) const VERSION: &str = "--version";
+pub(super) const VERSION_ARG: &str = "--version";
 
 /// The node's `spin`.
 ///
 /// # Errors
 /// Why tasks cannot use one.
-pub(super) fn find() -> Result<Program, String> {
-    program::seen(Program::find("spin").ok_or("there is no spin on this node: install it, or put it into the agent's PATH")?, "Spin")
+pub(super) fn find() -> Result<Executable, String> {
+    executable::require_visible(
+        Executable::find("spin").ok_or("there is no spin on this node: install it, or put it into the agent's PATH")?,
+        "Spin",
+    )
 }
 
 /// `spin 3.1.2 (3d37bd8 2025-01-13)`. Unrelated programs are called `spin` too; they print no commit.
@@ -35,22 +38,22 @@ pub(super) fn attributes(output: &str) -> Option<StringMap> {
 /// When the node no longer has Spin, or the port is not allocated.
 pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<(), String> {
     spec.command = find()?.host.to_string_lossy().into_owned();
-    let app = text(config, "app", env).ok_or("config: app is missing")?;
+    let app = config_string(config, "app", env).ok_or("config: app is missing")?;
     // Spin's caches default to the home directory, which tasks do not have. A state directory would collect unrotated copies of the logs.
-    let cache = spec.seen_dirs().local.join(".spin").display().to_string();
+    let cache = spec.visible_dirs().local.join(".spin").display().to_string();
     let args = ["up", "--from", &app, "--cache-dir", &cache, "--state-dir", "", "--disable-cache"];
     spec.args = args.map(str::to_owned).to_vec();
     if let Some(address) = listen_address(config, env)? {
         spec.args.extend(["--listen".to_owned(), address]);
     }
-    spec.args.extend(texts(config, "options", env));
+    spec.args.extend(config_strings(config, "options", env));
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn other_programs_called_spin_are_not_taken_for_it() {
+    fn unrelated_executables_named_spin_are_rejected() {
         let version = |output| super::attributes(output).and_then(|mut found| found.remove("version"));
         assert_eq!(version("spin 3.1.2 (3d37bd8 2025-01-13)\n").as_deref(), Some("3.1.2"));
         assert_eq!([version("spin 0.14\n"), version("Spin Version 6.5.2 -- 6 December 2019\n")], [None, None]);

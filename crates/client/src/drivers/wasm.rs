@@ -3,8 +3,9 @@
 //! The module gets the container's environment and network, and access to the task's directories.
 
 use super::{
-    program::{self, Program},
-    text, texts, wasm_file,
+    config_string, config_strings,
+    executable::{self, Executable},
+    wasm_file,
 };
 use floe_model::{StringMap, Value};
 use floe_runtime::TaskSpec;
@@ -14,26 +15,26 @@ use std::{collections::BTreeMap, path::Path};
 /// The driver's name in jobs.
 pub(crate) const NAME: &str = "wasm";
 /// The argument that prints the version.
-pub(super) const VERSION: &str = "--version";
+pub(super) const VERSION_ARG: &str = "--version";
 /// The executable's name.
 const WASMTIME: &str = "wasmtime";
 /// wasmtime's memory allowance on top of the module's memory, in bytes. It is needed to compile the module.
-const OWN_MEMORY_BYTES: u64 = 128 << 20;
+const MEMORY_OVERHEAD_BYTES: u64 = 128 << 20;
 /// WASI permissions beyond the defaults of `wasmtime run`: reading the environment and using the network.
-const RIGHTS: [&str; 3] = ["inherit-env=y", "inherit-network=y", "allow-ip-name-lookup=y"];
+const WASI_PERMISSIONS: [&str; 3] = ["inherit-env=y", "inherit-network=y", "allow-ip-name-lookup=y"];
 
 /// Locates the host's wasmtime.
 ///
 /// # Errors
 /// Why tasks cannot use wasmtime, and how to fix that.
-pub(super) fn find() -> Result<Program, String> {
-    let program = Program::find(WASMTIME).ok_or("there is no wasmtime on this node: install it, or put it into the agent's PATH")?;
-    program::seen(program, WASMTIME)
+pub(super) fn find() -> Result<Executable, String> {
+    let executable = Executable::find(WASMTIME).ok_or("there is no wasmtime on this node: install it, or put it into the agent's PATH")?;
+    executable::require_visible(executable, WASMTIME)
 }
 
 /// Parses `wasmtime 48.0.8 (a0b1c2d3e 2026-10-29)`.
-pub(super) fn attributes(words: &str) -> Option<StringMap> {
-    let version = words.strip_prefix(WASMTIME)?.split_whitespace().find(|word| word.starts_with(|c: char| c.is_ascii_digit()))?;
+pub(super) fn attributes(output: &str) -> Option<StringMap> {
+    let version = output.strip_prefix(WASMTIME)?.split_whitespace().find(|word| word.starts_with(|c: char| c.is_ascii_digit()))?;
     Some([("version".to_owned(), version.to_owned()), ("serve".to_owned(), "true".to_owned())].into())
 }
 
@@ -43,21 +44,21 @@ pub(super) fn attributes(words: &str) -> Option<StringMap> {
 /// If the node no longer has wasmtime, or the module is unusable.
 pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<(), String> {
     spec.command = find()?.host.to_string_lossy().into_owned();
-    if let Some(module) = text(config, "module", env) {
-        wasm_file::check(spec, &module, text(config, "http_port", env).is_some())?;
+    if let Some(module) = config_string(config, "module", env) {
+        wasm_file::check(spec, &module, config_string(config, "http_port", env).is_some())?;
     }
-    let own = spec.seen_dirs();
-    let own = [own.alloc.as_path(), &own.local, &own.secrets, Path::new("/tmp")];
-    let folders: Vec<&Path> = own.into_iter().chain(spec.volumes.iter().map(|volume| volume.destination.as_path())).collect();
-    let of_module = spec.resources.memory_max_bytes.unwrap_or(spec.resources.memory_bytes);
-    spec.args = arguments(config, env, &folders, of_module)?;
-    spec.resources.memory_max_bytes = Some(of_module.saturating_add(OWN_MEMORY_BYTES));
+    let task_dirs = spec.visible_dirs();
+    let task_dirs = [task_dirs.alloc.as_path(), &task_dirs.local, &task_dirs.secrets, Path::new("/tmp")];
+    let dirs: Vec<&Path> = task_dirs.into_iter().chain(spec.volumes.iter().map(|volume| volume.destination.as_path())).collect();
+    let module_memory = spec.resources.memory_max_bytes.unwrap_or(spec.resources.memory_bytes);
+    spec.args = arguments(config, env, &dirs, module_memory)?;
+    spec.resources.memory_max_bytes = Some(module_memory.saturating_add(MEMORY_OVERHEAD_BYTES));
     Ok(())
 }
 
 /// The listen address for the `http_port` label: all addresses in the task's own network, or the allocated address in the host network.
 pub(super) fn listen_address(config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<Option<String>, String> {
-    let Some(label) = text(config, "http_port", env) else { return Ok(None) };
+    let Some(label) = config_string(config, "http_port", env) else { return Ok(None) };
     let port = env.port(&label).and_then(|port| port.parse().ok());
     let port = port.ok_or_else(|| format!("config: http_port {label:?} is not a port of this allocation"))?;
     let var = |kind: &str| env.lookup(&format!("NOMAD_{kind}_{label}"));
@@ -65,21 +66,21 @@ pub(super) fn listen_address(config: &BTreeMap<String, Value>, env: &TaskEnv) ->
     Ok(Some(host_and_port(host.unwrap_or("0.0.0.0"), port)))
 }
 
-fn arguments(config: &BTreeMap<String, Value>, env: &TaskEnv, folders: &[&Path], memory_bytes: u64) -> Result<Vec<String>, String> {
-    let module = text(config, "module", env).ok_or("config: module is missing")?;
-    let mut all = match listen_address(config, env)? {
+fn arguments(config: &BTreeMap<String, Value>, env: &TaskEnv, dirs: &[&Path], memory_bytes: u64) -> Result<Vec<String>, String> {
+    let module = config_string(config, "module", env).ok_or("config: module is missing")?;
+    let mut args = match listen_address(config, env)? {
         // Without `cli`, a component gets neither its environment nor its directories.
         Some(address) => ["serve", "--addr", &address, "-S", "cli=y"].map(str::to_owned).to_vec(),
         None => vec!["run".to_owned()],
     };
     // The compilation cache would live in the home directory, which tasks do not have.
-    all.extend(["-W", &format!("max-memory-size={memory_bytes}"), "-C", "cache=n"].map(str::to_owned));
-    all.extend(RIGHTS.iter().flat_map(|right| ["-S".to_owned(), (*right).to_owned()]));
-    all.extend(folders.iter().flat_map(|folder| ["--dir".to_owned(), folder.display().to_string()]));
-    all.extend(texts(config, "options", env));
-    all.push(module);
-    all.extend(texts(config, "args", env));
-    Ok(all)
+    args.extend(["-W", &format!("max-memory-size={memory_bytes}"), "-C", "cache=n"].map(str::to_owned));
+    args.extend(WASI_PERMISSIONS.iter().flat_map(|permission| ["-S".to_owned(), (*permission).to_owned()]));
+    args.extend(dirs.iter().flat_map(|dir| ["--dir".to_owned(), dir.display().to_string()]));
+    args.extend(config_strings(config, "options", env));
+    args.push(module);
+    args.extend(config_strings(config, "args", env));
+    Ok(args)
 }
 
 #[cfg(test)]
@@ -89,19 +90,19 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_module_has_its_folders_and_its_arguments() {
+    fn module_gets_its_dirs_and_arguments() {
         let config = serde_json::from_value(json!({ "module": "local/a.wasm", "args": ["-x"], "options": ["-S", "http"] })).unwrap();
-        let all = arguments(&config, &TaskEnv::default(), &[Path::new("/local"), Path::new("/data")], 1 << 20).unwrap().join(" ");
+        let args = arguments(&config, &TaskEnv::default(), &[Path::new("/local"), Path::new("/data")], 1 << 20).unwrap().join(" ");
         assert_eq!(
-            all,
+            args,
             "run -W max-memory-size=1048576 -C cache=n -S inherit-env=y -S inherit-network=y -S allow-ip-name-lookup=y --dir /local --dir /data -S http \
              local/a.wasm -x"
         );
     }
 
     #[test]
-    fn every_wasmtime_tells_its_version() {
-        let version = |words| attributes(words).and_then(|mut found| found.remove("version"));
+    fn old_and_new_version_formats_are_parsed() {
+        let version = |output| attributes(output).and_then(|mut found| found.remove("version"));
         assert_eq!(version("wasmtime 48.0.8 (a0b1c2d3e 2026-10-29)\n").unwrap(), "48.0.8");
         assert_eq!(version("wasmtime-cli 13.0.0\n").unwrap(), "13.0.0");
         assert_eq!(version("command not found"), None);

@@ -29,14 +29,14 @@ pub(super) fn check(spec: &TaskSpec, module: &str, serves: bool) -> Result<(), S
 }
 
 /// Maps a path inside the task to a host directory and the path relative to it.
-fn locate(spec: &TaskSpec, seen: &Path) -> Option<(PathBuf, PathBuf)> {
-    if spec.volumes.iter().any(|volume| seen.starts_with(&volume.destination)) {
+fn locate(spec: &TaskSpec, task_path: &Path) -> Option<(PathBuf, PathBuf)> {
+    if spec.volumes.iter().any(|volume| task_path.starts_with(&volume.destination)) {
         return None;
     }
-    let dirs = spec.seen_dirs();
+    let dirs = spec.visible_dirs();
     let binds = spec.binds.iter().map(|bind| (&bind.source, &bind.destination));
     let mut mounts = binds.chain([(&spec.dirs.local, &dirs.local), (&spec.dirs.alloc, &dirs.alloc)]);
-    mounts.find_map(|(host, inside)| Some((host.clone(), seen.strip_prefix(inside).ok()?.to_owned())))
+    mounts.find_map(|(host, inside)| Some((host.clone(), task_path.strip_prefix(inside).ok()?.to_owned())))
 }
 
 fn problem(mut file: impl Read + Seek, serves: bool) -> io::Result<Option<&'static str>> {
@@ -55,17 +55,17 @@ fn problem(mut file: impl Read + Seek, serves: bool) -> io::Result<Option<&'stat
 
 /// Whether the last section ends where the file does. A section has an ID byte, a LEB128 size and the content.
 fn is_complete(file: &mut (impl Read + Seek)) -> io::Result<bool> {
-    let (end, mut at) = (file.seek(SeekFrom::End(0))?, 8);
+    let (end, mut offset) = (file.seek(SeekFrom::End(0))?, 8);
     for _ in 0..MAX_SECTIONS {
-        if at >= end {
-            return Ok(at == end);
+        if offset >= end {
+            return Ok(offset == end);
         }
         let mut head = Vec::new();
-        file.seek(SeekFrom::Start(at + 1))?;
+        file.seek(SeekFrom::Start(offset + 1))?;
         file.by_ref().take(5).read_to_end(&mut head)?;
         let Some(last) = head.iter().position(|byte| *byte < 0x80) else { return Ok(false) };
         let size = head.iter().take(last + 1).rev().fold(0_u64, |size, byte| (size << 7) | u64::from(byte & 0x7f));
-        at += 2 + last as u64 + size;
+        offset += 2 + last as u64 + size;
     }
     Ok(true)
 }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_mistakes_are_named() {
+    fn common_mistakes_are_reported() {
         let problem = |bytes: &[u8], serves| problem(io::Cursor::new(bytes), serves).unwrap().unwrap_or("valid");
         let component = [b"\0asm\x0d\0\x01\0\0\x81\x01".as_slice(), &[0; 129]].concat();
         assert_eq!(problem(&component, true), "valid");

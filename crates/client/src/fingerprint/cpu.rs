@@ -5,7 +5,7 @@ use floe_runtime::Layout;
 use std::fs;
 
 /// The assumed core frequency if the host reports none.
-const UNKNOWN_MHZ: u64 = 1_000;
+const DEFAULT_MHZ: u64 = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cpu {
@@ -38,8 +38,8 @@ impl Cpu {
 
 /// The cores that tasks can be pinned to: the online ones, or none if the host lacks cpuset support.
 pub(super) fn online() -> Vec<u16> {
-    let confines = Layout::detect().is_ok_and(|layout| layout.confines());
-    let list = fs::read_to_string("/sys/devices/system/cpu/online").ok().filter(|_| confines);
+    let has_cpuset = Layout::detect().is_ok_and(|layout| layout.has_cpuset());
+    let list = fs::read_to_string("/sys/devices/system/cpu/online").ok().filter(|_| has_cpuset);
     list.and_then(|list| parse_core_list(&list).ok()).unwrap_or_default()
 }
 
@@ -59,7 +59,7 @@ fn parse(info: &str, max_khz: &str) -> Cpu {
     let from_info = field("cpu MHz").and_then(|v| v.split('.').next()?.parse::<u64>().ok());
     Cpu {
         cores: cores.max(1),
-        mhz: from_max.or(from_info).filter(|m| *m > 0).unwrap_or(UNKNOWN_MHZ),
+        mhz: from_max.or(from_info).filter(|m| *m > 0).unwrap_or(DEFAULT_MHZ),
         model: field("model name").unwrap_or_else(|| "unknown".to_owned()),
     }
 }
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_sources_are_read_and_neither_is_needed() {
+    fn frequency_comes_from_either_source_or_the_default() {
         let info = "processor\t: 0\nmodel name\t: Some CPU @ 2.00GHz\ncpu MHz\t\t: 2000.123\n\nprocessor\t: 1\ncpu MHz\t\t: 1999.0\n";
         assert_eq!(parse(info, ""), Cpu { cores: 2, mhz: 2000, model: "Some CPU @ 2.00GHz".to_owned() });
         assert_eq!(parse(info, "3500000\n").total_mhz(), 7000);

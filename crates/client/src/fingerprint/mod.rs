@@ -9,7 +9,7 @@ use crate::{config::ClientConfig, disk::quota, packages::Packages, paths::NodePa
 use floe_model::{
     Node, NodeId, StringMap, Timestamp,
     network::NetworkResource,
-    node::{DriverInfo, FETCHES_FIRST, HOST_NAMESPACES, ON_FIRST_RENDER, RUNS_SCRIPTS, WITH_ARTIFACTS},
+    node::{CHANGE_SCRIPT_ATTRIBUTE, DriverInfo, HOST_NAMESPACES, PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS, SCRIPT_ON_FIRST_RENDER},
 };
 use floe_runtime::Problem;
 use std::path::Path;
@@ -27,58 +27,58 @@ pub(crate) const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
 pub(crate) const NIX: &str = "nix";
 
 /// Results of the checks that the caller has already run.
-pub(crate) struct Found<'a> {
+pub(crate) struct HostChecks<'a> {
     /// Missing host prerequisites for running tasks.
     pub(crate) problems: &'a [Problem],
     /// Why bridge networking is unavailable, if it is.
-    pub(crate) no_bridge: Option<&'a str>,
+    pub(crate) bridge_error: Option<&'a str>,
     /// Why container images cannot be run, if they cannot.
-    pub(crate) no_images: Option<&'a str>,
+    pub(crate) images_error: Option<&'a str>,
     /// The node's Nix installation, or why it has none.
     pub(crate) packages: Result<&'a Packages, &'a str>,
     /// The data directory, whose disk allocations use.
-    pub(crate) data: &'a Path,
+    pub(crate) data_dir: &'a Path,
     /// The current time.
     pub(crate) now: Timestamp,
 }
 
 /// Builds the node for registration.
-pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Node {
+pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) -> Node {
     let mut attributes = StringMap::new();
     let mut set = |k: &str, v: String| drop(attributes.insert(k.to_owned(), v));
     let cpu = cpu::read();
-    let disk = system::disk(found.data);
+    let disk = system::disk(checks.data_dir);
     let memory_bytes = system::memory_bytes();
     for (key, value) in cpu.attributes().into_iter().chain(system::attributes()) {
         set(key, value);
     }
     set("memory.totalbytes", memory_bytes.to_string());
-    set("unique.storage.volume", found.data.display().to_string());
+    set("unique.storage.volume", checks.data_dir.display().to_string());
     set("unique.storage.bytestotal", disk.total_bytes.to_string());
     set("unique.storage.bytesfree", disk.free_bytes.to_string());
-    set("storage.quotas", quota::is_enforced(NodePaths::new(found.data).allocs()).to_string());
+    set("storage.quotas", quota::is_enforced(NodePaths::new(checks.data_dir).allocs()).to_string());
     set("nomad.version", config.version.to_owned());
     set("nomad.service_discovery", "true".to_owned());
-    set(FETCHES_FIRST, WITH_ARTIFACTS.to_owned());
+    set(PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS.to_owned());
     set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
-    set(RUNS_SCRIPTS, ON_FIRST_RENDER.to_owned());
+    set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER.to_owned());
     set(HOST_NAMESPACES, config.host_namespaces.to_string());
     let address = network::address(config.advertise_ip);
     set("unique.network.ip-address", address.ip.clone());
     set(floe_api::RPC_ADDRESS_ATTRIBUTE, config.rpc_addr.clone());
     set("nomad.bridge.hairpin_mode", config.network.hairpin.to_string());
-    if let Ok(nix) = found.packages {
+    if let Ok(nix) = checks.packages {
         set("driver.nix.version", nix.version.clone());
     }
     for driver in IMAGE_DRIVERS {
-        set(&floe_model::node::allows_privileged(driver), config.images.privileged.to_string());
-        set(&floe_model::node::allows_host_paths(driver), config.images.host_paths.to_string());
+        set(&floe_model::node::privileged_attribute(driver), config.images.privileged.to_string());
+        set(&floe_model::node::host_paths_attribute(driver), config.images.host_paths.to_string());
     }
     set(floe_model::identity::NODE_ATTRIBUTE, "true".to_owned());
     for store in config.stores.keys() {
-        set(&floe_model::node::reads_store(store.block()), "true".to_owned());
+        set(&floe_model::node::store_attribute(store.block()), "true".to_owned());
     }
-    if found.no_bridge.is_none() {
+    if checks.bridge_error.is_none() {
         set(BRIDGE_ATTRIBUTE, "1".to_owned());
     }
 
@@ -93,7 +93,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, found: &Found<'_>) -> Nod
         cgroup_parent: config.cgroup_parent.clone(),
         ..Node::default()
     };
-    for (name, info) in drivers(config, found) {
+    for (name, info) in drivers(config, checks) {
         if info.detected {
             set(&format!("driver.{name}"), "1".to_owned());
         }
@@ -112,16 +112,16 @@ fn resources(node: &mut Node, config: &ClientConfig, cpu: &cpu::Cpu, memory_byte
     if online.is_empty() && !config.reserve.cores.is_empty() {
         tracing::warn!("client.reserved.cores is not enforced, because this machine has no cgroup controller \"cpuset\"");
     }
-    let has = &mut node.node_resources;
-    has.cpu.reservable_cpu_cores = online.into_iter().filter(|core| !config.reserve.cores.contains(core)).collect();
-    node.attributes.insert("cpu.reservablecores".to_owned(), has.cpu.reservable_cpu_cores.len().to_string());
-    has.cpu.cpu_shares = config.total.cpu_mhz.unwrap_or_else(|| cpu.total_mhz());
-    has.cpu.total_cpu_cores = u16::try_from(cpu.cores).unwrap_or(u16::MAX);
-    has.memory.memory_mb = config.total.memory_mb.unwrap_or_else(|| mebibytes(memory_bytes));
-    has.disk.disk_mb = config.total.disk_mb.unwrap_or_else(|| mebibytes(disk_bytes));
-    has.min_dynamic_port = i64::from(config.total.min_dynamic_port.unwrap_or(floe_model::network::DEFAULT_MIN_DYNAMIC_PORT));
-    has.max_dynamic_port = i64::from(config.total.max_dynamic_port.unwrap_or(floe_model::network::DEFAULT_MAX_DYNAMIC_PORT));
-    has.networks = vec![NetworkResource {
+    let total = &mut node.node_resources;
+    total.cpu.reservable_cpu_cores = online.into_iter().filter(|core| !config.reserve.cores.contains(core)).collect();
+    node.attributes.insert("cpu.reservablecores".to_owned(), total.cpu.reservable_cpu_cores.len().to_string());
+    total.cpu.cpu_shares = config.total.cpu_mhz.unwrap_or_else(|| cpu.total_mhz());
+    total.cpu.total_cpu_cores = u16::try_from(cpu.cores).unwrap_or(u16::MAX);
+    total.memory.memory_mb = config.total.memory_mb.unwrap_or_else(|| mebibytes(memory_bytes));
+    total.disk.disk_mb = config.total.disk_mb.unwrap_or_else(|| mebibytes(disk_bytes));
+    total.min_dynamic_port = i64::from(config.total.min_dynamic_port.unwrap_or(floe_model::network::DEFAULT_MIN_DYNAMIC_PORT));
+    total.max_dynamic_port = i64::from(config.total.max_dynamic_port.unwrap_or(floe_model::network::DEFAULT_MAX_DYNAMIC_PORT));
+    total.networks = vec![NetworkResource {
         mode: "host".to_owned(),
         device: address.device,
         cidr: format!("{}/{}", address.ip, address.prefix_len),
@@ -129,30 +129,30 @@ fn resources(node: &mut Node, config: &ClientConfig, cpu: &cpu::Cpu, memory_byte
         ..NetworkResource::default()
     }];
     let cores_mhz = u64::try_from(node.core_mhz()).unwrap_or(0).saturating_mul(config.reserve.cores.len() as u64);
-    let keeps = &mut node.reserved_resources;
-    keeps.cpu.cpu_shares = config.reserve.cpu_mhz.max(cores_mhz);
-    keeps.memory.memory_mb = config.reserve.memory_mb;
-    keeps.disk.disk_mb = config.reserve.disk_mb;
-    keeps.networks.reserved_host_ports.clone_from(&config.reserve.ports);
+    let reserved = &mut node.reserved_resources;
+    reserved.cpu.cpu_shares = config.reserve.cpu_mhz.max(cores_mhz);
+    reserved.memory.memory_mb = config.reserve.memory_mb;
+    reserved.disk.disk_mb = config.reserve.disk_mb;
+    reserved.networks.reserved_host_ports.clone_from(&config.reserve.ports);
 }
 
-fn drivers(config: &ClientConfig, found: &Found<'_>) -> Vec<(&'static str, DriverInfo)> {
-    let lacks = found.problems.iter().map(|p| format!("{}: {}", p.what, p.how_to_fix)).collect::<Vec<_>>().join("; ");
-    let well = found.problems.is_empty();
-    let info = |detected: bool, healthy: bool, words: &str| DriverInfo {
+fn drivers(config: &ClientConfig, checks: &HostChecks<'_>) -> Vec<(&'static str, DriverInfo)> {
+    let missing = checks.problems.iter().map(|p| format!("{}: {}", p.what, p.how_to_fix)).collect::<Vec<_>>().join("; ");
+    let is_usable = checks.problems.is_empty();
+    let info = |detected: bool, healthy: bool, description: &str| DriverInfo {
         detected,
         healthy,
-        health_description: words.to_owned(),
-        update_time: found.now,
+        health_description: description.to_owned(),
+        update_time: checks.now,
         ..DriverInfo::default()
     };
-    let ready = |detected| info(detected && well, detected && well, if well { "Healthy" } else { &lacks });
+    let ready = |detected| info(detected && is_usable, detected && is_usable, if is_usable { "Healthy" } else { &missing });
     let raw = if config.raw_exec { ready(true) } else { info(false, false, "disabled; set client.raw_exec = true to allow it") };
-    let image = || match found.no_images {
+    let image = || match checks.images_error {
         None => ready(true),
-        Some(why) => info(false, false, why),
+        Some(reason) => info(false, false, reason),
     };
-    let nix = found.packages.map_or_else(|why| info(false, false, why), |_| ready(true));
+    let nix = checks.packages.map_or_else(|reason| info(false, false, reason), |_| ready(true));
     let images = IMAGE_DRIVERS.map(|name| (name, image()));
     images.into_iter().chain([(EXEC, ready(true)), (NIX, nix), (RAW_EXEC, raw)]).collect()
 }
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_has_what_every_machine_has() {
+    fn host_has_the_basic_attributes() {
         let cpu = cpu::read();
         assert!(cpu.cores > 0 && cpu.total_mhz() > 0, "{cpu:?}");
         assert!(system::memory_bytes() > 1 << 20);

@@ -11,10 +11,10 @@ pub(crate) struct Address {
 }
 
 /// Picks the configured address, else that of the default route's interface, else the first non-loopback address, else loopback.
-pub(crate) fn address(wanted: Option<IpAddr>) -> Address {
+pub(crate) fn address(configured: Option<IpAddr>) -> Address {
     let all = interfaces();
     let default = default_interface();
-    let found = match wanted {
+    let found = match configured {
         Some(ip) => all.iter().find(|a| a.ip == ip.to_string()).cloned(),
         None => all
             .iter()
@@ -25,7 +25,7 @@ pub(crate) fn address(wanted: Option<IpAddr>) -> Address {
     };
     found.unwrap_or_else(|| Address {
         device: String::new(),
-        ip: wanted.map_or_else(|| "127.0.0.1".to_owned(), |ip| ip.to_string()),
+        ip: configured.map_or_else(|| "127.0.0.1".to_owned(), |ip| ip.to_string()),
         prefix_len: 32,
     })
 }
@@ -80,8 +80,8 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_the_machine_does_not_have_is_announced_as_it_was_asked_for() {
-        let asked = "192.0.2.77".parse().ok();
-        assert_eq!(address(asked).ip, "192.0.2.77");
+    fn configured_address_is_advertised_even_if_not_local() {
+        let configured = "192.0.2.77".parse().ok();
+        assert_eq!(address(configured).ip, "192.0.2.77");
     }
 }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// How often the system's links are read.
-const PERIOD: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Updates `node` for as long as it is polled. Returns at once on other operating systems.
 pub(crate) async fn follow(node: watch::Sender<Arc<Node>>) {
@@ -14,7 +14,7 @@ pub(crate) async fn follow(node: watch::Sender<Arc<Node>>) {
         return;
     }
     loop {
-        tokio::time::sleep(PERIOD).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let found = tokio::task::spawn_blocking(nixos::attributes).await.unwrap_or_default();
         node.send_if_modified(|node| {
             let known = node.attributes.iter().filter(|(name, _)| name.starts_with(nixos::PREFIX));

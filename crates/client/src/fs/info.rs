@@ -1,6 +1,6 @@
 //! File metadata: directory listings, Go-style mode strings and content type detection.
 
-use super::open::{Place, find, kind};
+use super::open::{ResolvedPath, file_type, resolve};
 use floe_api::node::{AllocFileInfo, MAX_FOLDER_ENTRIES, NodeError};
 use floe_model::Timestamp;
 use nix::{
@@ -20,8 +20,8 @@ const SNIFFED_BYTES: usize = 512;
 /// Lists a directory, sorted by name. Symlinks are not followed.
 pub(super) fn list(root: &Path, path: &str) -> Result<Vec<AllocFileInfo>, NodeError> {
     let failed = |errno| NodeError::Failed(format!("list {path:?}: {errno}"));
-    let folder = find(root, path)?.read_dir(path)?;
-    let mut reader = Dir::from_fd(folder.try_clone().map_err(|e| NodeError::Failed(format!("list {path:?}: {e}")))?).map_err(failed)?;
+    let dir = resolve(root, path)?.open_dir(path)?;
+    let mut reader = Dir::from_fd(dir.try_clone().map_err(|e| NodeError::Failed(format!("list {path:?}: {e}")))?).map_err(failed)?;
     let mut entries = Vec::new();
     for entry in reader.iter() {
         let entry = entry.map_err(failed)?;
@@ -35,8 +35,8 @@ pub(super) fn list(root: &Path, path: &str) -> Result<Vec<AllocFileInfo>, NodeEr
             )));
         }
         // Skip entries that have been removed since.
-        if let Ok(about) = fstatat(folder.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW) {
-            entries.push(describe(name.to_string_lossy().into_owned(), &about));
+        if let Ok(stat) = fstatat(dir.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW) {
+            entries.push(file_info(name.to_string_lossy().into_owned(), &stat));
         }
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -45,45 +45,45 @@ pub(super) fn list(root: &Path, path: &str) -> Result<Vec<AllocFileInfo>, NodeEr
 
 /// The metadata of one file or directory.
 pub(super) fn info(root: &Path, path: &str) -> Result<AllocFileInfo, NodeError> {
-    let place = find(root, path)?;
-    let name = place.path.file_name().map_or_else(|| "/".to_owned(), |name| name.to_string_lossy().into_owned());
-    let content_type = sniff(&place, path)?;
-    Ok(AllocFileInfo { content_type, ..describe(name, &place.about) })
+    let resolved = resolve(root, path)?;
+    let name = resolved.path.file_name().map_or_else(|| "/".to_owned(), |name| name.to_string_lossy().into_owned());
+    let content_type = sniff(&resolved, path)?;
+    Ok(AllocFileInfo { content_type, ..file_info(name, &resolved.stat) })
 }
 
-fn sniff(place: &Place, path: &str) -> Result<String, NodeError> {
-    if !place.is_file() {
+fn sniff(resolved: &ResolvedPath, path: &str) -> Result<String, NodeError> {
+    if !resolved.is_file() {
         return Ok(String::new());
     }
-    let mut first = vec![0; SNIFFED_BYTES];
-    let read = File::from(place.read(path)?).read_at(&mut first, 0).map_err(|e| NodeError::Failed(format!("read {path:?}: {e}")))?;
-    first.truncate(read);
-    Ok(content_type(&first).to_owned())
+    let mut head = vec![0; SNIFFED_BYTES];
+    let read = File::from(resolved.open_file(path)?).read_at(&mut head, 0).map_err(|e| NodeError::Failed(format!("read {path:?}: {e}")))?;
+    head.truncate(read);
+    Ok(content_type(&head).to_owned())
 }
 
 /// Content is text if it is UTF-8, apart from a truncated last character, and has no control characters.
-fn content_type(first: &[u8]) -> &'static str {
-    let valid = match std::str::from_utf8(first) {
+fn content_type(head: &[u8]) -> &'static str {
+    let valid = match std::str::from_utf8(head) {
         Ok(_) => true,
         Err(error) => error.error_len().is_none(),
     };
-    let controls = first.iter().any(|b| b.is_ascii_control() && !matches!(b, b'\t' | b'\n' | b'\r' | 0x0c | 0x1b));
+    let controls = head.iter().any(|b| b.is_ascii_control() && !matches!(b, b'\t' | b'\n' | b'\r' | 0x0c | 0x1b));
     if valid && !controls { "text/plain; charset=utf-8" } else { "application/octet-stream" }
 }
 
-fn describe(name: String, about: &FileStat) -> AllocFileInfo {
+fn file_info(name: String, stat: &FileStat) -> AllocFileInfo {
     AllocFileInfo {
         name,
-        is_dir: kind(about.st_mode) == SFlag::S_IFDIR,
-        size: u64::try_from(about.st_size).unwrap_or(0),
-        file_mode: mode(about.st_mode),
-        mod_time: Timestamp(about.st_mtime.saturating_mul(1_000_000_000).saturating_add(about.st_mtime_nsec)),
+        is_dir: file_type(stat.st_mode) == SFlag::S_IFDIR,
+        size: u64::try_from(stat.st_size).unwrap_or(0),
+        file_mode: format_mode(stat.st_mode),
+        mod_time: Timestamp(stat.st_mtime.saturating_mul(1_000_000_000).saturating_add(stat.st_mtime_nsec)),
         content_type: String::new(),
     }
 }
 
 /// Formats a mode like Go: a letter for the file type and each special bit, or else a dash, then nine permission characters.
-fn mode(bits: u32) -> String {
+fn format_mode(bits: u32) -> String {
     let kinds = [
         (SFlag::S_IFDIR, "d"),
         (SFlag::S_IFLNK, "L"),
@@ -92,7 +92,7 @@ fn mode(bits: u32) -> String {
         (SFlag::S_IFSOCK, "S"),
         (SFlag::S_IFCHR, "Dc"),
     ];
-    let mut text: String = kinds.iter().find(|(k, _)| kind(bits) == *k).map_or("", |(_, letter)| letter).to_owned();
+    let mut text: String = kinds.iter().find(|(k, _)| file_type(bits) == *k).map_or("", |(_, letter)| letter).to_owned();
     let special = [(0o4000, 'u'), (0o2000, 'g'), (0o1000, 't')];
     text.extend(special.iter().filter(|(bit, _)| bits & bit != 0).map(|(_, letter)| letter));
     if text.is_empty() {
@@ -107,19 +107,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_are_written_as_go_does() {
-        assert_eq!(mode(0o100_644), "-rw-r--r--");
-        assert_eq!(mode(0o040_755), "drwxr-xr-x");
-        assert_eq!(mode(0o120_777), "Lrwxrwxrwx");
-        assert_eq!(mode(0o041_777), "dtrwxrwxrwx");
-        assert_eq!(mode(0o104_755), "urwxr-xr-x");
-        assert_eq!(mode(0o010_600), "prw-------");
+    fn modes_are_formatted_like_go() {
+        assert_eq!(format_mode(0o100_644), "-rw-r--r--");
+        assert_eq!(format_mode(0o040_755), "drwxr-xr-x");
+        assert_eq!(format_mode(0o120_777), "Lrwxrwxrwx");
+        assert_eq!(format_mode(0o041_777), "dtrwxrwxrwx");
+        assert_eq!(format_mode(0o104_755), "urwxr-xr-x");
+        assert_eq!(format_mode(0o010_600), "prw-------");
     }
 
     #[test]
-    fn text_is_told_from_bytes() {
+    fn text_is_distinguished_from_binary() {
         assert_eq!(content_type(b"hello\n"), "text/plain; charset=utf-8");
-        assert_eq!(content_type(&[0xc3]), "text/plain; charset=utf-8", "it was cut there");
+        assert_eq!(content_type(&[0xc3]), "text/plain; charset=utf-8", "a truncated character is still text");
         assert_eq!(content_type(&[0x7f, b'E', b'L', b'F', 0]), "application/octet-stream");
         assert_eq!(content_type(&[0xff, b'a']), "application/octet-stream");
     }

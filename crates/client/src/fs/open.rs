@@ -18,27 +18,27 @@ use std::{
 };
 
 /// Task directories that only the task itself may read.
-const SECRET: [&str; 2] = ["secrets", "private"];
+const SECRET_DIRS: [&str; 2] = ["secrets", "private"];
 
 /// A resolved path, held as an `O_PATH` descriptor, which has no effect on the file.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ResolvedPath {
     fd: OwnedFd,
-    pub(super) about: FileStat,
+    pub(super) stat: FileStat,
     /// The path relative to the allocation directory, with symlinks resolved.
     pub(super) path: PathBuf,
 }
 
 /// Extracts the file type from a mode.
-pub(super) fn kind(mode: u32) -> SFlag {
+pub(super) fn file_type(mode: u32) -> SFlag {
     SFlag::from_bits_truncate(mode & SFlag::S_IFMT.bits())
 }
 
 /// Resolves `path` beneath `root`.
-pub(super) fn find(root: &Path, path: &str) -> Result<Place, NodeError> {
-    let relative = relative(path)?;
+pub(super) fn resolve(root: &Path, path: &str) -> Result<ResolvedPath, NodeError> {
+    let relative = normalize(path)?;
     refuse_secrets(&relative, path)?;
-    let failed = |errno| failure(errno, path);
+    let failed = |errno| to_node_error(errno, path);
     let root = open(root, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty()).map_err(failed)?;
     let how =
         OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
@@ -49,32 +49,32 @@ pub(super) fn find(root: &Path, path: &str) -> Result<Place, NodeError> {
             found => break found.map_err(failed)?,
         }
     };
-    let real = inside(&root, &fd).ok_or_else(|| NodeError::NotFound(format!("{path:?} no longer exists")))?;
+    let real = relative_path(&root, &fd).ok_or_else(|| NodeError::NotFound(format!("{path:?} no longer exists")))?;
     // Check again with symlinks resolved.
     refuse_secrets(&real, path)?;
-    let about = fstat(&fd).map_err(failed)?;
-    Ok(Place { fd, about, path: real })
+    let stat = fstat(&fd).map_err(failed)?;
+    Ok(ResolvedPath { fd, stat, path: real })
 }
 
 /// The current path of `fd` relative to `root`, according to the kernel.
-fn inside(root: &OwnedFd, fd: &OwnedFd) -> Option<PathBuf> {
+fn relative_path(root: &OwnedFd, fd: &OwnedFd) -> Option<PathBuf> {
     let name = |fd: &OwnedFd| std::fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd())).ok();
     let (root, real) = (name(root)?, name(fd)?);
-    let inside = real.strip_prefix(root).ok()?;
-    Some(if inside.as_os_str().is_empty() { PathBuf::from(".") } else { inside.to_owned() })
+    let relative_path = real.strip_prefix(root).ok()?;
+    Some(if relative_path.as_os_str().is_empty() { PathBuf::from(".") } else { relative_path.to_owned() })
 }
 
-impl Place {
+impl ResolvedPath {
     pub(super) fn is_dir(&self) -> bool {
-        kind(self.about.st_mode) == SFlag::S_IFDIR
+        file_type(self.stat.st_mode) == SFlag::S_IFDIR
     }
 
     pub(super) fn is_file(&self) -> bool {
-        kind(self.about.st_mode) == SFlag::S_IFREG
+        file_type(self.stat.st_mode) == SFlag::S_IFREG
     }
 
     /// Opens the directory for listing.
-    pub(super) fn read_dir(&self, path: &str) -> Result<OwnedFd, NodeError> {
+    pub(super) fn open_dir(&self, path: &str) -> Result<OwnedFd, NodeError> {
         if !self.is_dir() {
             return Err(NodeError::Invalid(format!("{path:?} is not a directory: ask for the file itself")));
         }
@@ -82,8 +82,8 @@ impl Place {
     }
 
     /// Opens the file for reading.
-    pub(super) fn read(&self, path: &str) -> Result<OwnedFd, NodeError> {
-        match kind(self.about.st_mode) {
+    pub(super) fn open_file(&self, path: &str) -> Result<OwnedFd, NodeError> {
+        match file_type(self.stat.st_mode) {
             SFlag::S_IFREG => self.reopen(OFlag::O_NONBLOCK | OFlag::O_NOCTTY, path),
             SFlag::S_IFDIR => Err(NodeError::Invalid(format!("{path:?} is a directory: list it, or ask for a file in it"))),
             _ => Err(NodeError::Invalid(format!("{path:?} is not a regular file: pipes, sockets and devices are not read"))),
@@ -93,29 +93,29 @@ impl Place {
     /// Reopens through the descriptor, so that the file cannot have been swapped since it was resolved.
     fn reopen(&self, flags: OFlag, path: &str) -> Result<OwnedFd, NodeError> {
         let pinned = format!("/proc/self/fd/{}", self.fd.as_raw_fd());
-        open(pinned.as_str(), OFlag::O_RDONLY | OFlag::O_CLOEXEC | flags, Mode::empty()).map_err(|errno| failure(errno, path))
+        open(pinned.as_str(), OFlag::O_RDONLY | OFlag::O_CLOEXEC | flags, Mode::empty()).map_err(|errno| to_node_error(errno, path))
     }
 }
 
 /// Normalizes the path to a relative one. `..` is rejected rather than resolved, because no request needs it.
-fn relative(path: &str) -> Result<PathBuf, NodeError> {
+fn normalize(path: &str) -> Result<PathBuf, NodeError> {
     if path.len() > MAX_PATH_BYTES {
         return Err(NodeError::Invalid(format!("the path has {} bytes, and {MAX_PATH_BYTES} are allowed", path.len())));
     }
     if path.contains('\0') {
         return Err(NodeError::Invalid("the path contains a NUL byte".to_owned()));
     }
-    let mut relative = PathBuf::new();
+    let mut normalized = PathBuf::new();
     for component in Path::new(path).components() {
         match component {
-            Component::Normal(name) => relative.push(name),
+            Component::Normal(name) => normalized.push(name),
             Component::CurDir | Component::RootDir => {}
             Component::ParentDir | Component::Prefix(_) => {
                 return Err(NodeError::Invalid(format!("path {path:?} contains \"..\": paths must stay inside the allocation directory")));
             }
         }
     }
-    Ok(if relative.as_os_str().is_empty() { PathBuf::from(".") } else { relative })
+    Ok(if normalized.as_os_str().is_empty() { PathBuf::from(".") } else { normalized })
 }
 
 /// Rejects `<task>/secrets` and `<task>/private`. No task is named "alloc", so the shared directory may have subdirectories with these
@@ -123,14 +123,14 @@ fn relative(path: &str) -> Result<PathBuf, NodeError> {
 fn refuse_secrets(relative: &Path, path: &str) -> Result<(), NodeError> {
     let mut names = relative.components().map(Component::as_os_str);
     match (names.next(), names.next()) {
-        (Some(first), Some(second)) if first != "alloc" && SECRET.iter().any(|name| second == *name) => {
+        (Some(first), Some(second)) if first != "alloc" && SECRET_DIRS.iter().any(|name| second == *name) => {
             Err(NodeError::Forbidden(format!("reading {path:?} is prohibited: only the task can read its secrets")))
         }
         _ => Ok(()),
     }
 }
 
-fn failure(errno: Errno, path: &str) -> NodeError {
+fn to_node_error(errno: Errno, path: &str) -> NodeError {
     match errno {
         Errno::ENOENT | Errno::ENOTDIR => NodeError::NotFound(format!("no such file or directory: {path:?}")),
         Errno::EXDEV => NodeError::Forbidden(format!(

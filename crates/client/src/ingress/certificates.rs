@@ -12,7 +12,7 @@ const MAX_UPLOADS: usize = 20;
 /// A renewal is overdue when this fraction of the lifetime is left. It is due at a third.
 const OVERDUE_FRACTION: i64 = 6;
 /// A certificate that expires this soon is checked often.
-const URGENT: Nanos = Nanos::from_mins(5);
+const URGENT_WINDOW: Nanos = Nanos::from_mins(5);
 
 /// The certificates that Caddy should manage, load and order.
 #[derive(Debug, Default)]
@@ -24,12 +24,12 @@ pub(super) struct Plan {
     pub(super) ordered: BTreeSet<String>,
 }
 
-struct Checked {
+struct Inspected {
     pem: IngressCertificate,
     validity: Result<Validity, String>,
 }
 
-impl Checked {
+impl Inspected {
     fn new(pem: IngressCertificate) -> (String, Self) {
         (pem.host.clone(), Self { validity: inspect(&pem.host, &pem.certificate, &pem.key), pem })
     }
@@ -39,7 +39,7 @@ impl Checked {
     }
 
     fn is_same_chain(&self, other: &Self) -> bool {
-        let [a, b] = [self, other].map(|one| one.pem.certificate.bytes().filter(|byte| !byte.is_ascii_whitespace()));
+        let [a, b] = [self, other].map(|certificate| certificate.pem.certificate.bytes().filter(|byte| !byte.is_ascii_whitespace()));
         a.eq(b)
     }
 }
@@ -47,8 +47,8 @@ impl Checked {
 pub(super) struct Certificates {
     /// The configured ACME directory.
     directory: String,
-    shared: BTreeMap<String, Checked>,
-    own: BTreeMap<String, Checked>,
+    shared: BTreeMap<String, Inspected>,
+    own: BTreeMap<String, Inspected>,
 }
 
 impl Certificates {
@@ -66,7 +66,7 @@ impl Certificates {
 
     /// Applies the changes from a server. `hosts` must be sorted.
     pub(super) fn update(&mut self, hosts: &[String], changed: Vec<IngressCertificate>) {
-        self.shared.extend(changed.into_iter().map(Checked::new));
+        self.shared.extend(changed.into_iter().map(Inspected::new));
         self.shared.retain(|host, known| known.pem.version != 0 && hosts.binary_search(host).is_ok());
     }
 
@@ -76,7 +76,7 @@ impl Certificates {
         for pem in stored {
             let pem = IngressCertificate { directory: self.directory.clone(), ..pem };
             let known = before.remove_entry(&pem.host);
-            let new = known.as_ref().is_none_or(|(_, known)| known.pem != pem).then(|| Checked::new(pem));
+            let new = known.as_ref().is_none_or(|(_, known)| known.pem != pem).then(|| Inspected::new(pem));
             // Caddy may be between writing the key and the certificate.
             self.own.extend(new.filter(|(_, new)| new.validity.is_ok()).or(known));
         }
@@ -91,23 +91,23 @@ impl Certificates {
     /// Caddy's certificates that are better than the cluster's. Only the issuer replaces one from another ACME directory; otherwise two
     /// nodes
     /// with different configurations would keep overwriting each other's.
-    pub(super) fn unshared(&self, is_issuer: bool) -> Vec<IngressCertificate> {
-        let is_better = |own: &&Checked| match self.current(&own.pem.host) {
+    pub(super) fn to_upload(&self, is_issuer: bool) -> Vec<IngressCertificate> {
+        let is_better = |own: &&Inspected| match self.current(&own.pem.host) {
             Some(shared) => own.validity.as_ref().is_ok_and(|own| own.not_after > shared.not_after),
-            None => is_issuer || self.lack(&own.pem.host).is_some(),
+            None => is_issuer || self.describe_missing(&own.pem.host).is_some(),
         };
         let better = self.own.values().filter(is_better).take(MAX_UPLOADS);
         better.map(|own| IngressCertificate { version: self.version(&own.pem.host), ..own.pem.clone() }).collect()
     }
 
     /// Caddy's own certificate, unless the cluster has a different one that lasts at least as long.
-    fn best_own(&self, host: &str) -> Option<&Checked> {
-        let is_shared = |own: &Checked| self.shared.get(host).is_some_and(|shared| shared.is_same_chain(own));
+    fn best_own(&self, host: &str) -> Option<&Inspected> {
+        let is_shared = |own: &Inspected| self.shared.get(host).is_some_and(|shared| shared.is_same_chain(own));
         let is_better = |own: &Validity| self.current(host).is_none_or(|shared| own.not_after > shared.not_after);
         self.own.get(host).filter(|own| is_shared(own) || own.validity.as_ref().is_ok_and(is_better))
     }
 
-    fn usable_shared(&self, host: &str) -> Option<&Checked> {
+    fn usable_shared(&self, host: &str) -> Option<&Inspected> {
         self.shared.get(host).filter(|shared| shared.validity.is_ok())
     }
 
@@ -122,7 +122,7 @@ impl Certificates {
                 plan.own.push(own.pair());
                 continue;
             }
-            plan.lists.loaded.extend(self.usable_shared(host).map(Checked::pair));
+            plan.lists.loaded.extend(self.usable_shared(host).map(Inspected::pair));
             if may_order(host) && self.current(host).is_none_or(|validity| validity.renew_at() <= now) {
                 plan.lists.managed.push(host.clone());
                 plan.ordered.insert(host.clone());
@@ -138,7 +138,7 @@ impl Certificates {
     /// A warning if the host's certificate is overdue for renewal or not valid yet.
     pub(super) fn overdue(&self, host: &str, now: Timestamp) -> Option<String> {
         let Validity { not_before, not_after } = self.served(host)?;
-        if now.plus(URGENT) < not_before {
+        if now.plus(URGENT_WINDOW) < not_before {
             return Some(format!("{host} is not valid before {not_before}"));
         }
         let is_overdue = not_after.since(now).0 <= not_after.since(not_before).0 / OVERDUE_FRACTION;
@@ -147,13 +147,13 @@ impl Certificates {
 
     /// Whether the host's certificate is about to expire.
     pub(super) fn is_urgent(&self, host: &str, now: Timestamp) -> bool {
-        self.served(host).is_some_and(|validity| (now..now.plus(URGENT)).contains(&validity.not_after))
+        self.served(host).is_some_and(|validity| (now..now.plus(URGENT_WINDOW)).contains(&validity.not_after))
     }
 
     /// If the cluster has no usable certificate for the host, returns the host name with the reason, if any.
-    pub(super) fn lack(&self, host: &str) -> Option<String> {
+    pub(super) fn describe_missing(&self, host: &str) -> Option<String> {
         match self.shared.get(host) {
-            Some(known) => known.validity.as_ref().err().map(|why| format!("{host} ({why})")),
+            Some(known) => known.validity.as_ref().err().map(|reason| format!("{host} ({reason})")),
             None => Some(host.to_owned()),
         }
     }
@@ -164,14 +164,15 @@ mod tests {
     use super::*;
 
     /// A certificate that is valid for 300 ns from `from`.
-    fn made(directory: &str, from: i64) -> BTreeMap<String, Checked> {
+    fn valid_from(directory: &str, from: i64) -> BTreeMap<String, Inspected> {
         let pem = IngressCertificate {
             host: "a".to_owned(),
             certificate: from.to_string(),
             directory: directory.to_owned(),
             ..IngressCertificate::default()
         };
-        [("a".to_owned(), Checked { pem, validity: Ok(Validity { not_before: Timestamp(from), not_after: Timestamp(from + 300) }) })].into()
+        [("a".to_owned(), Inspected { pem, validity: Ok(Validity { not_before: Timestamp(from), not_after: Timestamp(from + 300) }) })]
+            .into()
     }
 
     #[test]
@@ -180,26 +181,26 @@ mod tests {
         // Expected: whether the issuer and another node manage it, the chain that they load, and how many certificates the issuer uploads.
         for (case, shared, own, managed, loaded, uploads) in [
             ("missing", none(), none(), [true, false], "", 0),
-            ("just obtained", none(), made("ca", 900), [true, true], "", 1),
-            ("obtained here", made("ca", 900), made("ca", 900), [true, true], "", 0),
-            ("replaced by another node", made("ca", 900), made("ca", 0), [false, false], "900", 0),
-            ("due", made("ca", 800), none(), [true, false], "800", 0),
-            ("renewed", made("ca", 800), made("ca", 1_000), [true, true], "", 1),
-            ("from a staging directory", made("staging", 990), none(), [true, false], "990", 0),
-            ("replacing a staging one", made("staging", 990), made("ca", 900), [true, true], "", 1),
-            ("the operator's", made("", 990), made("ca", 900), [false, false], "990", 0),
+            ("just obtained", none(), valid_from("ca", 900), [true, true], "", 1),
+            ("obtained here", valid_from("ca", 900), valid_from("ca", 900), [true, true], "", 0),
+            ("replaced by another node", valid_from("ca", 900), valid_from("ca", 0), [false, false], "900", 0),
+            ("due", valid_from("ca", 800), none(), [true, false], "800", 0),
+            ("renewed", valid_from("ca", 800), valid_from("ca", 1_000), [true, true], "", 1),
+            ("from a staging directory", valid_from("staging", 990), none(), [true, false], "990", 0),
+            ("replacing a staging one", valid_from("staging", 990), valid_from("ca", 900), [true, true], "", 1),
+            ("the operator's", valid_from("", 990), valid_from("ca", 900), [false, false], "990", 0),
         ] {
             let certificates = Certificates { directory: "ca".to_owned(), shared, own };
             let plans = [true, false].map(|is_issuer| certificates.plan(&["a".to_owned()], |_| is_issuer, Timestamp(1_000)).lists);
             assert_eq!(plans.each_ref().map(|lists| !lists.managed.is_empty()), managed, "{case}");
             assert_eq!(plans.map(|lists| lists.loaded.into_iter().map(|pair| pair.0).collect::<String>()), [loaded; 2], "{case}");
-            assert_eq!(certificates.unshared(true).len(), uploads, "{case}");
+            assert_eq!(certificates.to_upload(true).len(), uploads, "{case}");
         }
     }
 
     #[test]
     fn the_last_sixth_of_a_lifetime_is_reported() {
-        let certificates = Certificates { directory: "ca".to_owned(), shared: made("ca", 900), own: BTreeMap::new() };
+        let certificates = Certificates { directory: "ca".to_owned(), shared: valid_from("ca", 900), own: BTreeMap::new() };
         let verb = |now| certificates.overdue("a", Timestamp(now)).and_then(|text| text.split(' ').nth(1).map(str::to_owned));
         assert_eq!([1_149, 1_150, 1_201].map(|now| verb(now).unwrap_or_default()), ["", "expires", "expired"]);
     }

@@ -42,7 +42,7 @@ impl Loader {
         let mut has_dns_provider = false;
         if let Some(name) = settings.dns_provider.get("name") {
             // A provider that exists complains about its missing settings instead.
-            if proxy.convert(&format!("{{\n\tacme_dns {name}\n}}\n")).await?.is_err_and(|why| why.contains("module not registered")) {
+            if proxy.convert(&format!("{{\n\tacme_dns {name}\n}}\n")).await?.is_err_and(|reason| reason.contains("module not registered")) {
                 warnings.push(format!("Caddy lacks the DNS provider {name:?}; run a build with the module dns.providers.{name}"));
             } else if self.is_provider_refused {
                 warnings
@@ -64,9 +64,9 @@ impl Loader {
             reset_cache(proxy, &inputs, &plan).await?;
         }
         let mut outcome = proxy.load(caddy::config(&inputs, &plan.lists)).await?;
-        if let Some(why) = outcome.as_ref().err().filter(|why| inputs.features.has_dns_provider && why.contains("DNS provider")) {
+        if let Some(reason) = outcome.as_ref().err().filter(|reason| inputs.features.has_dns_provider && reason.contains("DNS provider")) {
             // The reason may quote a token, so it does not become a node attribute.
-            tracing::warn!("Caddy refused client.ingress.dns_provider: {why}");
+            tracing::warn!("Caddy refused client.ingress.dns_provider: {reason}");
             (self.is_provider_refused, inputs.features.has_dns_provider) = (true, false);
             outcome = proxy.reload(caddy::config(&inputs, &plan.lists)).await?;
         }
@@ -81,8 +81,8 @@ impl Loader {
     }
 }
 
-fn refused(why: String) -> String {
-    format!("Caddy refused its configuration: {why}")
+fn refused(reason: String) -> String {
+    format!("Caddy refused its configuration: {reason}")
 }
 
 /// A change to a host name that is being served, such as a new password, does not wait.

@@ -41,7 +41,7 @@ fn config_id(config: &Value) -> String {
 }
 
 /// Opens `path` beneath `root`. Returns the handle and a path to it that is valid while the handle is open.
-fn find(root: &Path, path: impl AsRef<Path>) -> io::Result<(File, PathBuf)> {
+fn resolve(root: &Path, path: impl AsRef<Path>) -> io::Result<(File, PathBuf)> {
     let how =
         OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
     let handle = File::from(openat2(File::open(root)?, path.as_ref(), how)?);
@@ -50,13 +50,13 @@ fn find(root: &Path, path: impl AsRef<Path>) -> io::Result<(File, PathBuf)> {
 }
 
 fn read(root: &Path, path: PathBuf) -> Option<String> {
-    let (_handle, name) = find(root, path).ok().filter(|(handle, _)| handle.metadata().is_ok_and(|about| about.is_file()))?;
+    let (_handle, name) = resolve(root, path).ok().filter(|(handle, _)| handle.metadata().is_ok_and(|metadata| metadata.is_file()))?;
     io::read_to_string(File::open(name).ok()?.take(MAX_BYTES.into())).ok()
 }
 
 /// Whether a Caddy runs in this directory.
 pub(crate) async fn is_running(directory: &Path) -> bool {
-    let Ok((_handle, socket)) = find(directory, ADMIN_SOCKET) else { return false };
+    let Ok((_handle, socket)) = resolve(directory, ADMIN_SOCKET) else { return false };
     UnixStream::connect(socket).await.is_ok()
 }
 
@@ -73,17 +73,17 @@ impl Proxy {
 
     /// The certificates that Caddy has obtained for these hosts. It keeps them in `certificates/ISSUER/HOST/`.
     pub(super) async fn stored_certificates(&self, hosts: Vec<String>) -> Vec<IngressCertificate> {
-        let (root, all) = (self.directory.clone(), Path::new(&self.storage).join("certificates"));
+        let (root, base) = (self.directory.clone(), Path::new(&self.storage).join("certificates"));
         let scan = move || {
-            let (_handle, name) = find(&root, &all).ok()?;
-            let issuers: Vec<_> = fs::read_dir(name).ok()?.flatten().map(|entry| all.join(entry.file_name())).collect();
-            let of_host = |host: String| {
+            let (_handle, name) = resolve(&root, &base).ok()?;
+            let issuers: Vec<_> = fs::read_dir(name).ok()?.flatten().map(|entry| base.join(entry.file_name())).collect();
+            let read_host = |host: String| {
                 let name = host.replace('*', "wildcard_");
                 let file = |issuer: &Path, extension| read(&root, issuer.join(&name).join(format!("{name}.{extension}")));
                 let (certificate, key) = issuers.iter().find_map(|issuer| file(issuer, "crt").zip(file(issuer, "key")))?;
                 Some(IngressCertificate { host, certificate, key, ..IngressCertificate::default() })
             };
-            Some(hosts.into_iter().filter_map(of_host).collect())
+            Some(hosts.into_iter().filter_map(read_host).collect())
         };
         tokio::task::spawn_blocking(scan).await.ok().flatten().unwrap_or_default()
     }
@@ -100,17 +100,17 @@ impl Proxy {
 
     /// Whether Caddy's configuration came from [`Self::load`] or [`Self::reload`], with this storage.
     pub(super) async fn has_own_lists(&self) -> Result<bool, String> {
-        self.has(&self.lists_id()).await
+        self.has_id(&self.lists_id()).await
     }
 
     /// Whether an object of Caddy's configuration has this `@id`.
-    async fn has(&self, id: &str) -> Result<bool, String> {
+    async fn has_id(&self, id: &str) -> Result<bool, String> {
         Ok(self.call(Request::get(format!("/id/{id}")), String::new()).await?.is_ok())
     }
 
     /// Loads the configuration unless it is already active.
     pub(super) async fn load(&self, config: Value) -> Reply {
-        if self.has(&config_id(&config)).await? { Ok(Ok(())) } else { self.reload(config).await }
+        if self.has_id(&config_id(&config)).await? { Ok(Ok(())) } else { self.reload(config).await }
     }
 
     /// Loads the configuration even if it is already active. After a rejected configuration, renewals resume only with such a reload.
@@ -129,7 +129,7 @@ impl Proxy {
 
     async fn call(&self, request: Builder, body: String) -> Reply {
         let exchange = async {
-            let (_handle, socket) = find(&self.directory, ADMIN_SOCKET)?;
+            let (_handle, socket) = resolve(&self.directory, ADMIN_SOCKET)?;
             let (mut sender, connection) =
                 http1::handshake(TokioIo::new(UnixStream::connect(socket).await?)).await.map_err(io::Error::other)?;
             tokio::spawn(connection);

@@ -17,9 +17,9 @@ pub struct HostNetworks {
     /// Whether ports that name no host network are mapped on all addresses.
     pub binds_wildcard: bool,
     /// Whether the configuration explicitly sets `bind_wildcard_default_host_network`.
-    pub is_wildcard_chosen: bool,
+    pub is_wildcard_explicit: bool,
     /// Whether the configuration explicitly sets the default address.
-    pub is_address_chosen: bool,
+    pub is_address_explicit: bool,
 }
 
 /// Selects one address of the node: an IPv4 address, unless a CIDR is IPv6.
@@ -47,12 +47,12 @@ pub enum HostInterface {
 impl HostNetwork {
     /// The first matching address; loopback and link-local addresses come last.
     pub(super) fn find<'a>(&self, addresses: &'a [Address], bridge: &str) -> Option<&'a Address> {
-        let wanted = match &self.interface {
+        let device_name = match &self.interface {
             HostInterface::Any => None,
             HostInterface::DefaultRoute => Some(network::default_interface()?),
             HostInterface::Named(name) => Some(name.clone()),
         };
-        let on_interface = addresses.iter().filter(|a| wanted.as_ref().map_or(a.device != bridge, |name| a.device == *name));
+        let on_interface = addresses.iter().filter(|a| device_name.as_ref().map_or(a.device != bridge, |name| a.device == *name));
         let parsed = on_interface.filter_map(|a| Some((a, a.ip.parse::<IpAddr>().ok()?)));
         let matching = parsed.filter(|(_, ip)| (self.cidrs.is_empty() && ip.is_ipv4()) || self.cidrs.iter().any(|cidr| cidr.contains(*ip)));
         matching.min_by_key(|(_, ip)| (ip.is_loopback(), matches!(ip, IpAddr::V4(ip) if ip.is_link_local()))).map(|(address, _)| address)
@@ -88,11 +88,11 @@ impl HostNetworks {
                 node.attributes.remove(&address_attribute(&info.name));
             }
         }
-        self.note_exposure(node);
+        self.report_exposure(node);
     }
 
     /// Warns if defaults put ports on a public address while the cluster has a private network. An explicit setting is taken as intended.
-    fn note_exposure(&self, node: &mut Node) {
+    fn report_exposure(&self, node: &mut Node) {
         let Some(address) = host_network::private_address(node).and_then(|_| self.public_address_by_default(node)) else {
             node.attributes.remove(EXPOSED_ADDRESS);
             return;
@@ -103,10 +103,10 @@ impl HostNetworks {
     }
 
     fn public_address_by_default(&self, node: &Node) -> Option<String> {
-        if !self.is_address_chosen && host_network::has_public_default(node) {
+        if !self.is_address_explicit && host_network::has_public_default(node) {
             return host_network::address(node, "").map(str::to_owned);
         }
-        let mapped = if self.binds_wildcard && !self.is_wildcard_chosen { network::interfaces() } else { Vec::new() };
+        let mapped = if self.binds_wildcard && !self.is_wildcard_explicit { network::interfaces() } else { Vec::new() };
         mapped.into_iter().map(|address| address.ip).find(|ip| host_network::is_public(ip))
     }
 }

@@ -12,7 +12,7 @@ pub(crate) use attach::{attach, status, zone};
 pub use host_networks::{HostInterface, HostNetwork, HostNetworks};
 pub(crate) use port_maps::{port_maps, restrict_wildcards};
 
-use crate::{config::ClientConfig, fingerprint::network::default_interface, keeper::Registry, runner::Shared};
+use crate::{alloc_table::Registry, config::ClientConfig, fingerprint::network::default_interface, runner::Shared};
 use floe_model::{Node, container_network::TASK_BRIDGE, host_network::NETWORK_PROBLEMS};
 use floe_network::{AttachRequest, Network};
 use host_networks::Resolved;
@@ -20,14 +20,14 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// The time between checks, which bounds the outage after a firewall reload.
-const PERIOD: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Addresses are read only on every nth check, because listing them takes time for each allocation's link.
 const CHECKS_PER_ADDRESS_SCAN: u64 = 5;
 
 /// Writes the host networks and any problems into a node that is about to register. `bridge_error` says why `network` is missing.
-pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>, no_bridge: Option<&str>, node: &mut Node) {
+pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>, bridge_error: Option<&str>, node: &mut Node) {
     config.host_networks.write_into(&config.host_networks.resolve(&config.network.bridge), node);
-    let mut problems = no_bridge.map(|why| format!("{why}; restart the agent after fixing this")).unwrap_or_default();
+    let mut problems = bridge_error.map(|reason| format!("{reason}; restart the agent after fixing this")).unwrap_or_default();
     if let Some(network) = network {
         if let Ok(networks) = cni::scan(config).await {
             networks.write_into(node);
@@ -42,7 +42,7 @@ pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>
 
 /// Runs until `stop`.
 pub(crate) async fn monitor(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
-    let orphans = cni::release_orphans(&shared, |id| registry.get(id).is_some_and(|entry| !entry.runner.has_ended()));
+    let orphans = cni::release_orphans(&shared, |id| registry.get(id).is_some_and(|entry| !entry.runner.is_finished()));
     stop.run_until_cancelled(futures::future::join(orphans, run(&shared, &registry))).await;
 }
 
@@ -75,7 +75,7 @@ async fn run(shared: &Arc<Shared>, registry: &Registry) {
                 shared.node.send_modify(|node| set_problems(Arc::make_mut(node), problems));
             }
         }
-        tokio::time::sleep(PERIOD).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -109,9 +109,9 @@ async fn republish(network: &Network, registry: &Registry, node: &Node) -> Resul
         let moved = match port_maps(&entry.alloc, node) {
             Ok(ports) if ports == attachment.ports => continue,
             Ok(ports) => network.republish(AttachRequest { id: attachment.id, ports }).await.map_err(|e| floe_errors::chain(&e)),
-            Err(why) => Err(why),
+            Err(reason) => Err(reason),
         };
-        outcome = outcome.and(moved.map_err(|why| format!("allocation {} keeps its previous port maps: {why}", entry.alloc.id)));
+        outcome = outcome.and(moved.map_err(|reason| format!("allocation {} keeps its previous port maps: {reason}", entry.alloc.id)));
     }
     outcome
 }

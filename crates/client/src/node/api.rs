@@ -1,7 +1,9 @@
 //! The client's implementation of [`NodeApi`], which the HTTP and RPC layers call.
 
 use super::{Client, Inner};
-use crate::{clock, connect, disk, exec, forward, fs, gc, keeper::Entry, logs, metadata, metrics, runner::RunnerHandle, usage, volumes};
+use crate::{
+    alloc_table::Entry, clock, connect, disk, exec, forward, fs, gc, logs, metadata, metrics, runner::RunnerHandle, usage, volumes,
+};
 use floe_api::{
     NodeApi,
     node::{
@@ -18,7 +20,7 @@ use futures::{
 use std::{collections::BTreeMap, time::Duration};
 
 /// How long a request waits for an allocation's cleanup before failing because the allocation has not ended.
-const TIDIES_WITHIN: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeApi for Client {
     fn node_id(&self) -> NodeId {
@@ -35,16 +37,16 @@ impl NodeApi for Client {
 
     fn samples(&self) -> Vec<Sample> {
         let Inner { shared, registry, started, .. } = &*self.inner;
-        let mut samples = metrics::of_client(&shared.node(), registry, &shared.reporter, clock::now().since(*started));
+        let mut samples = metrics::client_samples(&shared.node(), registry, &shared.reporter, clock::now().since(*started));
         samples.extend(shared.forwarders.status().into_iter().flat_map(forward::samples));
         samples
     }
 
     fn usage_samples(&self, is_visible: &dyn Fn(&floe_model::Namespace) -> bool) -> BoxFuture<'static, Vec<Sample>> {
-        let is_wanted = |entry: &&Entry| !entry.runner.has_ended() && is_visible(&entry.alloc.namespace);
+        let is_wanted = |entry: &&Entry| !entry.runner.is_finished() && is_visible(&entry.alloc.namespace);
         let entries = self.inner.registry.read().values().filter(is_wanted).cloned().collect();
         let shared = &self.inner.shared;
-        Box::pin(metrics::measure(self.inner.looks.clone(), shared.paths.clone(), shared.node(), entries))
+        Box::pin(metrics::measure(self.inner.sampler.clone(), shared.paths.clone(), shared.node(), entries))
     }
 
     fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>> {
@@ -59,10 +61,10 @@ impl NodeApi for Client {
 
     fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, DiskError>> {
         let paths = self.inner.shared.paths.clone();
-        let entry = self.inner.registry.holder_of_data(&alloc, &paths);
+        let entry = self.inner.registry.data_holder(&alloc, &paths);
         Box::pin(async move {
             match entry {
-                Some(entry) => disk::send(entry.alloc.clone(), entry.runner.has_ended(), &paths),
+                Some(entry) => disk::send(entry.alloc.clone(), entry.runner.is_finished(), &paths),
                 None => Err(DiskError::UnknownAlloc(alloc)),
             }
         })
@@ -75,26 +77,26 @@ impl NodeApi for Client {
         service: String,
         input: ByteStream,
     ) -> BoxFuture<'static, Result<ByteStream, NodeError>> {
-        let (shared, entry) = (self.inner.shared.clone(), self.inner.registry.get(&alloc).filter(|entry| !entry.runner.has_ended()));
+        let (shared, entry) = (self.inner.shared.clone(), self.inner.registry.get(&alloc).filter(|entry| !entry.runner.is_finished()));
         Box::pin(
             async move { connect::accept(&shared, caller, &entry.ok_or(NodeError::UnknownAlloc(alloc))?.alloc, &service, input).await },
         )
     }
 
-    fn package(&self, wanted: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, NodeError>> {
+    fn package(&self, file: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, NodeError>> {
         let shared = self.inner.shared.clone();
         Box::pin(async move {
             match &shared.packages {
-                Ok(packages) => packages.give(wanted, &shared.node().id).await,
-                Err(why) => Err(NodeError::NotFound(why.clone())),
+                Ok(packages) => packages.serve(file, &shared.node().id).await,
+                Err(reason) => Err(NodeError::NotFound(reason.clone())),
             }
         })
     }
 
     fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>> {
         let entry = self.inner.registry.get(&request.alloc);
-        if let Some(why) = entry.as_ref().and_then(|entry| self.inner.shared.collected.explain(entry, &self.inner.shared.paths)) {
-            return Box::pin(ready(Err(LogError::Collected(why))));
+        if let Some(reason) = entry.as_ref().and_then(|entry| self.inner.shared.collected.explain(entry, &self.inner.shared.paths)) {
+            return Box::pin(ready(Err(LogError::Collected(reason))));
         }
         let paths = self.inner.shared.paths.alloc(&request.alloc);
         Box::pin(async move {
@@ -105,33 +107,33 @@ impl NodeApi for Client {
         })
     }
 
-    fn list_files(&self, folder: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>> {
-        match self.files_of(&folder.alloc) {
-            Ok((_, root)) => Box::pin(fs::list(self.inner.readers.clone(), root, folder.path)),
+    fn list_files(&self, dir: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>> {
+        match self.alloc_dir(&dir.alloc) {
+            Ok((_, root)) => Box::pin(fs::list(self.inner.readers.clone(), root, dir.path)),
             Err(error) => Box::pin(ready(Err(error))),
         }
     }
 
     fn file_info(&self, file: FilePath) -> BoxFuture<'static, Result<AllocFileInfo, NodeError>> {
-        match self.files_of(&file.alloc) {
+        match self.alloc_dir(&file.alloc) {
             Ok((_, root)) => Box::pin(fs::info(self.inner.readers.clone(), root, file.path)),
             Err(error) => Box::pin(ready(Err(error))),
         }
     }
 
     fn read_file(&self, read: FileRead) -> BoxFuture<'static, Result<BoxStream<'static, Result<FilePiece, NodeError>>, NodeError>> {
-        match self.files_of(&read.file.alloc) {
+        match self.alloc_dir(&read.file.alloc) {
             Ok((runner, root)) => Box::pin(fs::read(self.inner.readers.clone(), root, runner, read)),
             Err(error) => Box::pin(ready(Err(error))),
         }
     }
 
     fn alloc_usage(&self, alloc: AllocId) -> BoxFuture<'static, Result<AllocResourceUsage, NodeError>> {
-        let (entry, looks, shared) = (self.inner.registry.get(&alloc), self.inner.looks.clone(), self.inner.shared.clone());
+        let (entry, sampler, shared) = (self.inner.registry.get(&alloc), self.inner.sampler.clone(), self.inner.shared.clone());
         Box::pin(async move {
             let Some(entry) = entry else { return Err(NodeError::UnknownAlloc(alloc)) };
-            let usage = looks.of_alloc(alloc, entry.runner.processes().await, shared.node()).await?;
-            Ok(usage::devices::of_tasks(shared.nvidia.clone(), entry.alloc, usage).await)
+            let usage = sampler.alloc_usage(alloc, entry.runner.processes().await, shared.node()).await?;
+            Ok(usage::devices::add_task_stats(shared.nvidia.clone(), entry.alloc, usage).await)
         })
     }
 
@@ -157,19 +159,19 @@ impl NodeApi for Client {
         Box::pin(async move {
             if let Some(entry) = only.as_ref().and_then(|only| registry.get(only)) {
                 // The servers learn that its tasks have exited shortly before its resources are released.
-                let _ = tokio::time::timeout(TIDIES_WITHIN, entry.runner.tidied()).await;
+                let _ = tokio::time::timeout(CLEANUP_TIMEOUT, entry.runner.wait_for_cleanup()).await;
             }
-            forward::finish(&shared.forwarders, &registry, only.as_ref()).await;
-            let alone = shared.folders.lock().await;
-            shared.collected.note(&registry, &shared.paths, only.as_ref(), "that was requested through the API");
-            let gone = gc::collect(registry, shared.paths.clone(), only).await;
-            drop(alone);
-            gone
+            forward::flush(&shared.forwarders, &registry, only.as_ref()).await;
+            let dirs_guard = shared.dirs_lock.lock().await;
+            shared.collected.record(&registry, &shared.paths, only.as_ref(), "that was requested through the API");
+            let removed = gc::collect(registry, shared.paths.clone(), only).await;
+            drop(dirs_guard);
+            removed
         })
     }
 
     fn make_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<MadeHostVolume, NodeError>> {
-        Box::pin(volumes::make(self.inner.shared.volume_maker.clone(), volume))
+        Box::pin(volumes::create(self.inner.shared.volume_maker.clone(), volume))
     }
 
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>> {
@@ -181,16 +183,16 @@ impl NodeApi for Client {
         Box::pin(async move { shared.csi.serve(call).await })
     }
 
-    fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {
-        Box::pin(metadata::say(self.inner.shared.clone(), more))
+    fn metadata(&self, updates: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {
+        Box::pin(metadata::update(self.inner.shared.clone(), updates))
     }
 
     fn host_usage(&self) -> BoxFuture<'static, Result<HostStats, NodeError>> {
-        let (shared, looks) = (self.inner.shared.clone(), self.inner.looks.clone());
+        let (shared, sampler) = (self.inner.shared.clone(), self.inner.sampler.clone());
         Box::pin(async move {
-            let usage = looks.of_host(shared.paths.clone(), shared.node()).await?;
+            let usage = sampler.host_usage(shared.paths.clone(), shared.node()).await?;
             let log_forwarders = shared.forwarders.status().into_iter().map(forward::stats).collect();
-            let devices = usage::devices::of_node(shared.nvidia.clone(), &shared.node()).await;
+            let devices = usage::devices::node_stats(shared.nvidia.clone(), &shared.node()).await;
             Ok(HostStats { log_forwarders, devices, ..usage })
         })
     }
@@ -198,10 +200,10 @@ impl NodeApi for Client {
 
 impl Client {
     /// The runner and the directory of an allocation on this node.
-    fn files_of(&self, id: &AllocId) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
+    fn alloc_dir(&self, id: &AllocId) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
         let entry = self.inner.registry.get(id).ok_or_else(|| NodeError::UnknownAlloc(id.clone()))?;
-        if let Some(why) = self.inner.shared.collected.explain(&entry, &self.inner.shared.paths) {
-            return Err(NodeError::NotFound(format!("no such file or directory: {why}")));
+        if let Some(reason) = self.inner.shared.collected.explain(&entry, &self.inner.shared.paths) {
+            return Err(NodeError::NotFound(format!("no such file or directory: {reason}")));
         }
         Ok((entry.runner, self.inner.shared.paths.alloc(id).root))
     }

@@ -1,7 +1,7 @@
 //! GC roots for the store paths behind a task's view of the host. On NixOS a container keeps the generation that was current when it started,
 //! and would lose its programs and CA bundle to the first garbage collection after a switch.
 
-use super::{PackageError, Packages, answer_of, blocking};
+use super::{PackageError, Packages, blocking, run_nix};
 use std::{
     collections::BTreeSet,
     fs,
@@ -16,8 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Packages {
     /// Adds GC roots for the store paths that these host paths resolve to, until `owner` is released. Nix is not called if there are none.
-    pub(crate) async fn keep_host_paths(&self, user: &str, host_paths: Vec<PathBuf>) -> Result<(), PackageError> {
-        let (store, dir) = (PathBuf::from(&self.store), self.folder.join(user));
+    pub(crate) async fn add_host_roots(&self, owner: &str, host_paths: Vec<PathBuf>) -> Result<(), PackageError> {
+        let (store, dir) = (PathBuf::from(&self.store), self.dir.join(owner));
         let root = dir.join("host");
         let paths = blocking(move || {
             let paths: BTreeSet<PathBuf> = host_paths.iter().filter_map(|path| store_path(&store, path)).collect();
@@ -31,9 +31,9 @@ impl Packages {
         if paths.is_empty() {
             return Ok(());
         }
-        let mut command = Command::new(self.programs.join("nix-store"));
+        let mut command = Command::new(self.bin_dir.join("nix-store"));
         command.args(["--option", "substitute", "false", "--realise", "--add-root"]).arg(root).args(paths);
-        let added = tokio::time::timeout(TIMEOUT, answer_of(command, |_| {})).await;
+        let added = tokio::time::timeout(TIMEOUT, run_nix(command, |_| {})).await;
         added.map_err(|elapsed| PackageError::Io { what: "run nix-store".to_owned(), source: elapsed.into() })?.map(drop)
     }
 }

@@ -12,16 +12,16 @@
 mod cache;
 mod error;
 mod evaluation;
-mod give;
 mod host_roots;
 mod names;
+mod serve;
 
 pub(crate) use error::PackageError;
-pub(crate) use names::named_in;
+pub(crate) use names::find_store_paths;
 
 use crate::{
     crash,
-    program::{self, Terms},
+    subprocess::{self, RunOptions},
 };
 use cache::Cache;
 use evaluation::Evaluation;
@@ -41,30 +41,30 @@ use tokio::{
 };
 
 /// Maximum number of concurrent flake evaluations, each of which may need gigabytes of memory. The others wait.
-const FLAKES_AT_ONCE: usize = 3;
+const MAX_CONCURRENT_EVALS: usize = 3;
 /// Timeout for querying Nix's version and store directory.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Where the installer puts Nix on systems other than NixOS. Used if Nix is not in PATH.
 const DEFAULT_PROFILE: &str = "/nix/var/nix/profiles/default/bin";
 /// The output limit fits the maximum number of store paths at the maximum name length. On SIGTERM, Nix stops its child processes and
 /// releases its locks.
-const TERMS: Terms = Terms { answer_bytes: 1 << 20, end_by: Signal::SIGTERM };
+const RUN_OPTIONS: RunOptions = RunOptions { max_stdout_bytes: 1 << 20, kill_signal: Signal::SIGTERM };
 /// The path of the CA bundle within a package.
-const CERTIFICATES: &str = "etc/ssl/certs/ca-bundle.crt";
+const CA_BUNDLE: &str = "etc/ssl/certs/ca-bundle.crt";
 
 /// The node's Nix installation.
 #[derive(Debug)]
 pub(crate) struct Packages {
     /// The directory with the Nix executables.
-    programs: PathBuf,
+    bin_dir: PathBuf,
     pub(crate) version: String,
     /// The store directory.
     pub(crate) store: String,
-    folder: PathBuf,
+    dir: PathBuf,
     /// The URL of the binary cache that serves the other nodes' stores.
-    others: String,
+    peer_cache: String,
     cache: Arc<Cache>,
-    turns: Semaphore,
+    evaluations: Semaphore,
     archives: Arc<Semaphore>,
     /// Limits concurrent store path lookups.
     lookups: Semaphore,
@@ -72,15 +72,15 @@ pub(crate) struct Packages {
 
 /// The packages that a task requests.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct PackageRequest {
     /// The requesting task's key, unique on this node.
-    pub(crate) user: String,
+    pub(crate) owner: String,
     /// Store paths and installables whose executables the task can run by name. On a name conflict, the first wins.
     pub(crate) packages: Vec<String>,
     /// Additional store paths.
     pub(crate) named: BTreeSet<String>,
     /// The timeout for fetching everything.
-    pub(crate) deadline: Duration,
+    pub(crate) timeout: Duration,
     /// When its job was submitted. Unpinned flakes are revalidated once for each submission.
     pub(crate) submit_time: i64,
 }
@@ -110,83 +110,88 @@ impl Packages {
     ///
     /// # Errors
     /// Why Nix is unavailable, and how to fix that.
-    pub(crate) async fn open(folder: PathBuf, users: BTreeSet<String>, others: String) -> Result<Self, String> {
-        let own = folder.clone();
-        let programs = blocking(move || {
-            keep_only(&own, &users);
-            Ok((find(), Arc::new(Cache::open(&own))))
+    pub(crate) async fn open(dir: PathBuf, owners: BTreeSet<String>, peer_cache: String) -> Result<Self, String> {
+        let owned_dir = dir.clone();
+        let bin_dir = blocking(move || {
+            remove_stale(&owned_dir, &owners);
+            Ok((find_nix(), Arc::new(Cache::open(&owned_dir))))
         });
-        let (programs, cache) = programs.await.map_err(|e| e.to_string())?;
-        let programs = programs.ok_or("there is no nix on this node: install it, or put it into the agent's PATH")?;
-        let mut ask = Command::new(programs.join("nix-instantiate"));
+        let (bin_dir, cache) = bin_dir.await.map_err(|e| e.to_string())?;
+        let bin_dir = bin_dir.ok_or("there is no nix on this node: install it, or put it into the agent's PATH")?;
+        let mut query = Command::new(bin_dir.join("nix-instantiate"));
         // Use a dummy store, because the daemon may not be up yet.
-        ask.args(["--store", "dummy://", "--eval", "--strict", "-E", "[ builtins.nixVersion builtins.storeDir ]"]);
-        let answer = tokio::time::timeout(ANSWERS_WITHIN, answer_of(ask, |_| {})).await;
-        let answer = answer.unwrap_or(Err(PackageError::TooLate(ANSWERS_WITHIN)));
-        let answer = answer.map_err(|e| format!("this node's nix does not work: {}", floe_errors::chain(&e)))?;
-        match answer.split('"').collect::<Vec<_>>().as_slice() {
+        query.args(["--store", "dummy://", "--eval", "--strict", "-E", "[ builtins.nixVersion builtins.storeDir ]"]);
+        let output = tokio::time::timeout(VERSION_TIMEOUT, run_nix(query, |_| {})).await;
+        let output = output.unwrap_or(Err(PackageError::Timeout(VERSION_TIMEOUT)));
+        let output = output.map_err(|e| format!("this node's nix does not work: {}", floe_errors::chain(&e)))?;
+        match output.split('"').collect::<Vec<_>>().as_slice() {
             [_, version, _, store, _] => {
                 let (version, store) = ((*version).to_owned(), (*store).to_owned());
-                let (turns, archives) = (Semaphore::new(FLAKES_AT_ONCE), Arc::new(Semaphore::new(give::ARCHIVES_AT_ONCE)));
-                let lookups = Semaphore::new(give::LOOKUPS_AT_ONCE);
-                Ok(Self { programs, version, store, folder, others, cache, turns, archives, lookups })
+                let (evaluations, archives) =
+                    (Semaphore::new(MAX_CONCURRENT_EVALS), Arc::new(Semaphore::new(serve::MAX_CONCURRENT_ARCHIVES)));
+                let lookups = Semaphore::new(serve::MAX_CONCURRENT_LOOKUPS);
+                Ok(Self { bin_dir, version, store, dir, peer_cache, cache, evaluations, archives, lookups })
             }
-            _ => Err(format!("this node's nix returned {answer:?} instead of its store directory")),
+            _ => Err(format!("this node's nix returned {output:?} instead of its store directory")),
         }
     }
 
     /// Fetches a task's packages unless they are already prepared. Nix's log lines are published to `progress`.
-    pub(crate) async fn bring(&self, wanted: &Wanted, news: &watch::Sender<Option<String>>) -> Result<Closure, PackageError> {
-        let (folder, same) = (self.folder.join(&wanted.user), wanted.clone());
-        if let Some(closure) = blocking(move || Ok(recorded(&folder, &same))).await? {
+    pub(crate) async fn prepare(
+        &self,
+        request: &PackageRequest,
+        progress: &watch::Sender<Option<String>>,
+    ) -> Result<Closure, PackageError> {
+        let (dir, owned_request) = (self.dir.join(&request.owner), request.clone());
+        if let Some(closure) = blocking(move || Ok(recorded_closure(&dir, &owned_request))).await? {
             return Ok(closure);
         }
-        let fetched = tokio::time::timeout(wanted.deadline, self.fetch(wanted, news)).await;
-        fetched.unwrap_or(Err(PackageError::TooLate(wanted.deadline)))
+        let fetched = tokio::time::timeout(request.timeout, self.fetch(request, progress)).await;
+        fetched.unwrap_or(Err(PackageError::Timeout(request.timeout)))
     }
 
     /// Releases a finished task's GC roots, so that Nix may collect whatever no other task uses.
-    pub(crate) fn release(&self, user: &str) {
-        forget(&self.folder.join(user));
+    pub(crate) fn release(&self, owner: &str) {
+        remove_task_dir(&self.dir.join(owner));
     }
 
-    async fn fetch(&self, wanted: &Wanted, news: &watch::Sender<Option<String>>) -> Result<Closure, PackageError> {
-        let tell = |line: &str| drop(news.send_replace(Some(line.to_owned())));
-        let folder = self.folder.join(&wanted.user);
-        let own = folder.clone();
+    async fn fetch(&self, request: &PackageRequest, progress: &watch::Sender<Option<String>>) -> Result<Closure, PackageError> {
+        let report = |line: &str| drop(progress.send_replace(Some(line.to_owned())));
+        let dir = self.dir.join(&request.owner);
+        let owned_dir = dir.clone();
         blocking(move || {
-            forget(&own);
-            let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&own);
-            made.map_err(|source| PackageError::Io { what: format!("make {}", own.display()), source })
+            remove_task_dir(&owned_dir);
+            let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&owned_dir);
+            created.map_err(|source| PackageError::Io { what: format!("make {}", owned_dir.display()), source })
         })
         .await?;
         let mut packages = Vec::new();
-        for package in &wanted.packages {
+        for package in &request.packages {
             if package.starts_with('/') {
                 packages.push(package.clone());
             } else {
-                tell("reading the flake");
-                packages.extend(self.evaluate(package, wanted, tell).await?);
+                report("reading the flake");
+                packages.extend(self.evaluate(package, request, report).await?);
             }
         }
-        let paths: BTreeSet<&String> = packages.iter().chain(&wanted.named).collect();
-        let mut realise = Command::new(self.programs.join("nix-store"));
+        let paths: BTreeSet<&String> = packages.iter().chain(&request.named).collect();
+        let mut realise = Command::new(self.bin_dir.join("nix-store"));
         // Do not cache narinfo results: a cache may have gained a path since the last lookup, and a node that had it may be gone.
         realise.args(["--option", "narinfo-cache-negative-ttl", "0", "--option", "narinfo-cache-positive-ttl", "0"]);
-        realise.args(["--option", "extra-substituters", &self.others]);
-        realise.args(["--realise", "--add-root"]).arg(folder.join("root")).args(&paths);
-        answer_of(realise, tell).await?;
+        realise.args(["--option", "extra-substituters", &self.peer_cache]);
+        realise.args(["--realise", "--add-root"]).arg(dir.join("root")).args(&paths);
+        run_nix(realise, report).await?;
         crash::point("start: packages have their roots");
-        let mut query = Command::new(self.programs.join("nix-store"));
+        let mut query = Command::new(self.bin_dir.join("nix-store"));
         query.args(["--query", "--requisites"]).args(&paths);
-        let needed: BTreeSet<String> = lines(&answer_of(query, |_| {}).await?).collect();
-        if needed.len() > floe_runtime::MAX_STORE_PATHS {
-            return Err(PackageError::TooMany(floe_runtime::MAX_STORE_PATHS));
+        let requisites: BTreeSet<String> = lines(&run_nix(query, |_| {}).await?).collect();
+        if requisites.len() > floe_runtime::MAX_STORE_PATHS {
+            return Err(PackageError::TooManyPaths(floe_runtime::MAX_STORE_PATHS));
         }
-        let wanted = wanted.clone();
+        let request = request.clone();
         blocking(move || {
-            put_together(&folder, &packages, &wanted, needed)
-                .map_err(|source| PackageError::Io { what: format!("assemble the packages in {}", folder.display()), source })
+            assemble(&dir, &packages, &request, requisites)
+                .map_err(|source| PackageError::Io { what: format!("assemble the packages in {}", dir.display()), source })
         })
         .await
     }
@@ -194,25 +199,25 @@ impl Packages {
     /// Builds a flake's package and returns its store paths. A flake can read any file on the evaluating host, so evaluation runs as
     /// `nobody`. The
     /// daemon builds whatever no cache has.
-    async fn evaluate(&self, package: &str, wanted: &Wanted, tell: impl Fn(&str)) -> Result<Vec<String>, PackageError> {
+    async fn evaluate(&self, package: &str, request: &PackageRequest, report: impl Fn(&str)) -> Result<Vec<String>, PackageError> {
         // The semaphore is never closed.
-        let _turn = self.turns.acquire().await;
+        let _permit = self.evaluations.acquire().await;
         let cache = self.cache.clone();
         let cache =
             blocking(move || cache.get().map_err(|source| PackageError::Io { what: "create the flake cache".to_owned(), source })).await?;
-        let evaluation = Evaluation::begin(&self.folder.join(&wanted.user)).await?;
-        let mut build = evaluation.command(&self.programs.join("nix"));
+        let evaluation = Evaluation::start(&self.dir.join(&request.owner)).await?;
+        let mut build = evaluation.command(&self.bin_dir.join("nix"));
         build.env("XDG_CACHE_HOME", &cache.path);
         // Push a flake, then run the job: that must deploy what was pushed, however recent the last download is.
-        let submission = (package.to_owned(), wanted.submit_time);
+        let submission = (package.to_owned(), request.submit_time);
         if !cache.evaluated().contains(&submission) {
             build.args(["--option", "tarball-ttl", "0"]);
         }
         // The evaluation cache would also remember failures, such as a download that timed out.
         build.args(["--option", "eval-cache", "false"]);
         build.args(["--extra-experimental-features", "nix-command", "build", "--no-link", "--json", "--", package]);
-        let built = answer_of(build, tell).await;
-        evaluation.end().await;
+        let built = run_nix(build, report).await;
+        evaluation.finish().await;
         if built.is_ok() {
             cache.evaluated().insert(submission);
         }
@@ -238,14 +243,14 @@ fn outputs(json: &str) -> serde_json::Result<Vec<String>> {
 }
 
 /// Runs a Nix command and returns its stdout. Each line of its stderr is passed to `report`.
-async fn answer_of(command: Command, tell: impl Fn(&str)) -> Result<String, PackageError> {
+async fn run_nix(command: Command, report: impl Fn(&str)) -> Result<String, PackageError> {
     let name = command.as_std().get_program().display().to_string();
-    let ended = program::run(command, TERMS, tell).await;
-    let ended = ended.map_err(|source| PackageError::Io { what: format!("run {name}"), source })?;
-    match ended.answer {
-        None => Err(PackageError::TooMany(floe_runtime::MAX_STORE_PATHS)),
-        Some(answer) if ended.is_well => Ok(answer),
-        Some(_) => Err(PackageError::of(&ended.said)),
+    let finished = subprocess::run(command, RUN_OPTIONS, report).await;
+    let finished = finished.map_err(|source| PackageError::Io { what: format!("run {name}"), source })?;
+    match finished.stdout {
+        None => Err(PackageError::TooManyPaths(floe_runtime::MAX_STORE_PATHS)),
+        Some(output) if finished.success => Ok(output),
+        Some(_) => Err(PackageError::from_stderr(&finished.stderr)),
     }
 }
 
@@ -255,31 +260,31 @@ fn lines(text: &str) -> impl Iterator<Item = String> {
 
 /// Runs blocking disk I/O off the async worker threads.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, PackageError> + Send + 'static) -> Result<T, PackageError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|e| Err(PackageError::Io { what: "prepare packages".to_owned(), source: io::Error::other(e) }))
+    let result = tokio::task::spawn_blocking(work).await;
+    result.unwrap_or_else(|e| Err(PackageError::Io { what: "prepare packages".to_owned(), source: io::Error::other(e) }))
 }
 
 /// Locates the directory with the Nix executables.
-fn find() -> Option<PathBuf> {
+fn find_nix() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).chain([DEFAULT_PROFILE.into()]).find(|dir| dir.is_absolute() && dir.join("nix-store").is_file())
 }
 
 /// The task's recorded closure, if it matches the request and all its paths still exist.
-fn recorded(folder: &Path, wanted: &Wanted) -> Option<Closure> {
-    let record: Record = floe_model::msgpack::from_slice(&fs::read(folder.join("record")).ok()?).ok()?;
-    let same = record.packages == wanted.packages && record.named == wanted.named;
-    (same && record.closure.paths.iter().all(|path| path.symlink_metadata().is_ok())).then_some(record.closure)
+fn recorded_closure(dir: &Path, request: &PackageRequest) -> Option<Closure> {
+    let record: Record = floe_model::msgpack::from_slice(&fs::read(dir.join("record")).ok()?).ok()?;
+    let is_same = record.packages == request.packages && record.named == request.named;
+    (is_same && record.closure.paths.iter().all(|path| path.symlink_metadata().is_ok())).then_some(record.closure)
 }
 
-fn put_together(folder: &Path, packages: &[String], wanted: &Wanted, needed: BTreeSet<String>) -> io::Result<Closure> {
-    let programs = folder.join("bin");
+fn assemble(dir: &Path, packages: &[String], request: &PackageRequest, requisites: BTreeSet<String>) -> io::Result<Closure> {
+    let programs = dir.join("bin");
     fs::create_dir(&programs)?;
     // Set the mode explicitly, regardless of the umask.
     fs::set_permissions(&programs, fs::Permissions::from_mode(0o755))?;
     for package in packages.iter().map(Path::new) {
         let bin = package.join("bin");
-        let Some(found) = in_store(package, "bin").filter(|found| found.is_dir()) else { continue };
+        let Some(found) = resolve_in_store(package, "bin").filter(|found| found.is_dir()) else { continue };
         for entry in fs::read_dir(found)? {
             let name = entry?.file_name();
             match symlink(bin.join(&name), programs.join(&name)) {
@@ -288,36 +293,36 @@ fn put_together(folder: &Path, packages: &[String], wanted: &Wanted, needed: BTr
             }
         }
     }
-    let paths: Vec<PathBuf> = needed.into_iter().map(PathBuf::from).collect();
-    let certificates = paths.iter().find_map(|path| in_store(path, CERTIFICATES));
+    let paths: Vec<PathBuf> = requisites.into_iter().map(PathBuf::from).collect();
+    let certificates = paths.iter().find_map(|path| resolve_in_store(path, CA_BUNDLE));
     let closure = Closure { paths, programs, certificates };
-    let record = Record { packages: wanted.packages.clone(), named: wanted.named.clone(), closure: closure.clone() };
-    let new = folder.join("record.new");
+    let record = Record { packages: request.packages.clone(), named: request.named.clone(), closure: closure.clone() };
+    let new = dir.join("record.new");
     fs::write(&new, rmp_serde::to_vec(&record).map_err(io::Error::other)?)?;
-    fs::rename(&new, folder.join("record"))?;
+    fs::rename(&new, dir.join("record"))?;
     Ok(closure)
 }
 
 /// Resolves a path within a package. Packages may contain symlinks, which must not lead the agent outside the store.
-fn in_store(package: &Path, inside: &str) -> Option<PathBuf> {
-    let (found, store) = (package.join(inside).canonicalize().ok()?, package.parent()?.canonicalize().ok()?);
+fn resolve_in_store(package: &Path, relative: &str) -> Option<PathBuf> {
+    let (found, store) = (package.join(relative).canonicalize().ok()?, package.parent()?.canonicalize().ok()?);
     found.starts_with(store).then_some(found)
 }
 
-fn keep_only(folder: &Path, users: &BTreeSet<String>) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        if !entry.file_name().to_str().is_some_and(|name| users.contains(name)) {
-            forget(&entry.path());
+fn remove_stale(dir: &Path, owners: &BTreeSet<String>) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        if !entry.file_name().to_str().is_some_and(|name| owners.contains(name)) {
+            remove_task_dir(&entry.path());
         }
     }
 }
 
 /// Removes a task's directory. Nix notices by itself that the GC roots are gone.
-fn forget(folder: &Path) {
-    Evaluation::forget(folder);
-    match fs::remove_dir_all(folder) {
+fn remove_task_dir(dir: &Path) {
+    Evaluation::clean_up(dir);
+    match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(path = %folder.display(), %error, "failed to release a task's packages; retrying when the agent restarts");
+            tracing::warn!(path = %dir.display(), %error, "failed to release a task's packages; retrying when the agent restarts");
         }
         _ => {}
     }

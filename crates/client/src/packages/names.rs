@@ -3,28 +3,28 @@
 /// The length of the digest that starts a store path's name.
 const DIGEST_CHARS: usize = 32;
 /// The letters that Nix's base-32 alphabet omits, so that digests do not spell words.
-const NO_DIGEST: &str = "eotu";
+const OMITTED_LETTERS: &str = "eotu";
 
 /// The paths in `store` that appear anywhere in `text`. For `/nix/store/<digest>-hello/bin/hello`, that is `/nix/store/<digest>-hello`.
-pub(crate) fn named_in<'t>(store: &str, text: &'t str) -> impl Iterator<Item = &'t str> {
-    let before = store.len() + 1;
-    text.match_indices(store).filter_map(move |(at, _)| {
-        let rest = text.get(at..)?;
-        let name = rest.get(before..).filter(|_| rest.as_bytes().get(store.len()) == Some(&b'/'))?;
-        let length = name.bytes().position(|b| !is_of_a_name(b)).unwrap_or(name.len());
+pub(crate) fn find_store_paths<'t>(store: &str, text: &'t str) -> impl Iterator<Item = &'t str> {
+    let prefix_len = store.len() + 1;
+    text.match_indices(store).filter_map(move |(start, _)| {
+        let rest = text.get(start..)?;
+        let name = rest.get(prefix_len..).filter(|_| rest.as_bytes().get(store.len()) == Some(&b'/'))?;
+        let length = name.bytes().position(|b| !is_name_byte(b)).unwrap_or(name.len());
         // A trailing dot may be sentence punctuation in a configuration file.
         let name = name.get(..length)?.trim_end_matches('.');
-        is_name(name).then(|| rest.get(..before + name.len())).flatten()
+        is_name(name).then(|| rest.get(..prefix_len + name.len())).flatten()
     })
 }
 
-fn is_of_a_name(byte: u8) -> bool {
+fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"+-._?=".contains(&byte)
 }
 
 /// Whether this is a valid store path name. Derivations are excluded: they are build recipes, not something to run.
 fn is_name(name: &str) -> bool {
-    let is_digest = |c: char| (c.is_ascii_lowercase() || c.is_ascii_digit()) && !NO_DIGEST.contains(c);
+    let is_digest = |c: char| (c.is_ascii_lowercase() || c.is_ascii_digit()) && !OMITTED_LETTERS.contains(c);
     name.split_once('-').is_some_and(|(digest, rest)| {
         digest.len() == DIGEST_CHARS && digest.chars().all(is_digest) && !rest.is_empty() && !rest.ends_with(".drv")
     })
@@ -36,23 +36,23 @@ mod tests {
 
     const HELLO: &str = "/nix/store/x6ibccl4li5bqnzzgc0b0197rlrrfsp5-hello-2.12";
 
-    fn found(text: &str) -> Vec<&str> {
-        named_in("/nix/store", text).collect()
+    fn paths_in(text: &str) -> Vec<&str> {
+        find_store_paths("/nix/store", text).collect()
     }
 
     #[test]
-    fn paths_are_found_wherever_they_stand() {
-        assert_eq!(found(HELLO), [HELLO]);
-        assert_eq!(found(&format!("{HELLO}/bin/hello")), [HELLO]);
-        assert_eq!(found(&format!("PATH={HELLO}/bin:{HELLO}/sbin; # of {HELLO}.")), [HELLO; 3]);
-        assert_eq!(found(&format!("ä{HELLO}ä")), [HELLO]);
+    fn paths_are_found_anywhere_in_text() {
+        assert_eq!(paths_in(HELLO), [HELLO]);
+        assert_eq!(paths_in(&format!("{HELLO}/bin/hello")), [HELLO]);
+        assert_eq!(paths_in(&format!("PATH={HELLO}/bin:{HELLO}/sbin; # of {HELLO}.")), [HELLO; 3]);
+        assert_eq!(paths_in(&format!("ä{HELLO}ä")), [HELLO]);
     }
 
     #[test]
-    fn what_only_looks_like_one_is_none() {
+    fn malformed_paths_are_ignored() {
         let digest = "x6ibccl4li5bqnzzgc0b0197rlrrfsp5";
         for text in ["", "/nix/store", "/nix/store/", "/nix/store/hello", "/nix/storeä", "/nix/store/ä"] {
-            assert_eq!(found(text), [""; 0], "{text}");
+            assert_eq!(paths_in(text), [""; 0], "{text}");
         }
         for name in [
             digest.to_owned(),
@@ -62,8 +62,8 @@ mod tests {
             format!("{}-x", digest.replace('x', "e")),
             format!("{digest}0-x"),
         ] {
-            assert_eq!(found(&format!("/nix/store/{name}")), [""; 0], "{name}");
+            assert_eq!(paths_in(&format!("/nix/store/{name}")), [""; 0], "{name}");
         }
-        assert_eq!(found(&format!("/nix/store2/{digest}-x")), [""; 0]);
+        assert_eq!(paths_in(&format!("/nix/store2/{digest}-x")), [""; 0]);
     }
 }

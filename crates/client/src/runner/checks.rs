@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The minimum interval and timeout, so that a job that got past validation cannot cause a busy loop.
-const SHORTEST: Nanos = Nanos::from_secs(1);
+const MIN_DURATION: Nanos = Nanos::from_secs(1);
 
 /// The running checks, by ID. Dropping an entry stops its probe.
 #[derive(Default)]
@@ -26,12 +26,12 @@ pub(super) struct Probes(BTreeMap<String, (Arc<Check>, DropGuard)>);
 
 impl Runner {
     /// Starts the checks that should be running, and stops the others.
-    pub(super) fn follow_checks(&mut self) {
-        let wanted = self.machine.checks_to_make();
+    pub(super) fn sync_checks(&mut self) {
+        let wanted = self.machine.active_checks();
         self.probes.0.retain(|_, (check, _)| wanted.contains(check));
         for check in wanted.into_iter().filter(|c| !self.probes.0.contains_key(&c.id)).collect::<Vec<_>>() {
             let token = CancellationToken::new();
-            let work = repeat(check.clone(), self.target(&check), self.events.clone());
+            let work = run_probe(check.clone(), self.target(&check), self.events.clone());
             tokio::spawn(token.clone().run_until_cancelled_owned(work));
             self.probes.0.insert(check.id.clone(), (check, token.drop_guard()));
         }
@@ -39,26 +39,26 @@ impl Runner {
 
     fn target(&self, check: &Check) -> Result<Target, String> {
         if check.check.check_type != "script" {
-            if let (Some(port), Some(attachment)) = (inside(&self.alloc, check), &self.attachment) {
-                return Ok(Target::Inside { netns: attachment.netns.clone(), port });
+            if let (Some(port), Some(attachment)) = (loopback_port(&self.alloc, check), &self.attachment) {
+                return Ok(Target::Loopback { netns: attachment.netns.clone(), port });
             }
-            return address(&self.alloc_as_seen(), &self.shared.node(), check);
+            return address(&self.alloc_with_network(), &self.shared.node(), check);
         }
         let process = check.task.as_ref().and_then(|task| self.running.get(task)).ok_or("the check's task is not running")?;
         Ok(Target::Task { process: process.clone(), exe: self.shared.config.exe.clone() })
     }
 
     /// The allocation with its local network status, which the servers may not know yet.
-    pub(super) fn alloc_as_seen(&self) -> Allocation {
+    pub(super) fn alloc_with_network(&self) -> Allocation {
         let mut alloc = (*self.alloc).clone();
         alloc.network_status = self.network_status().or(alloc.network_status);
         alloc
     }
 
     /// Handles a check result. Results of checks that have since been stopped are ignored.
-    pub(super) fn checked(&mut self, check: String, result: CheckResult) {
+    pub(super) fn handle_check_result(&mut self, check: String, result: CheckResult) {
         if self.probes.0.contains_key(&check) {
-            self.tell(Input::Checked { check, result });
+            self.dispatch(Input::Checked { check, result });
         }
     }
 
@@ -89,27 +89,29 @@ impl RunnerHandle {
     /// The latest results of the checks. A terminal allocation has none.
     pub(crate) async fn checks(&self) -> AllocChecks {
         let (reply, response) = oneshot::channel();
-        send(&self.events, Event::AskChecks(reply)).await;
+        send(&self.events, Event::GetChecks(reply)).await;
         response.await.unwrap_or_default()
     }
 }
 
 /// The port on the allocation's loopback for a check of a `connect` service, which may listen nowhere else.
-fn inside(alloc: &Allocation, check: &Check) -> Option<u16> {
+fn loopback_port(alloc: &Allocation, check: &Check) -> Option<u16> {
     let Check { service, check, .. } = check;
     if check.port_label.is_empty() || check.port_label == service.port_label {
         return connect::target_port(alloc, &service.name);
     }
-    connect::inside_port(alloc, &check.port_label).filter(|port| connect::private_ports(alloc).contains(port))
+    connect::inner_port(alloc, &check.port_label).filter(|port| connect::private_ports(alloc).contains(port))
 }
 
 /// The address to check: the service's endpoint, with the check's own port and address mode if it sets them.
 fn address(alloc: &Allocation, node: &Node, check: &Check) -> Result<Target, String> {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group)).ok_or("the allocation has no group")?;
     let mut service: Service = check.service.clone();
-    for (own, of_service) in [(&check.check.port_label, &mut service.port_label), (&check.check.address_mode, &mut service.address_mode)] {
-        if !own.is_empty() {
-            of_service.clone_from(own);
+    for (check_field, service_field) in
+        [(&check.check.port_label, &mut service.port_label), (&check.check.address_mode, &mut service.address_mode)]
+    {
+        if !check_field.is_empty() {
+            service_field.clone_from(check_field);
         }
     }
     let (host, port) = endpoint(alloc, node, group, &service);
@@ -120,8 +122,8 @@ fn address(alloc: &Allocation, node: &Node, check: &Check) -> Result<Target, Str
     Ok(Target::Address { host, port })
 }
 
-async fn repeat(check: Arc<Check>, target: Result<Target, String>, events: mpsc::Sender<Event>) {
-    let [interval, timeout] = [check.check.interval, check.check.timeout].map(|span| span.max(SHORTEST).to_std());
+async fn run_probe(check: Arc<Check>, target: Result<Target, String>, events: mpsc::Sender<Event>) {
+    let [interval, timeout] = [check.check.interval, check.check.timeout].map(|span| span.max(MIN_DURATION).to_std());
     let mut probe = Probe::new(check.clone(), target, timeout);
     loop {
         send(&events, Event::Checked(check.id.clone(), probe.run().await)).await;

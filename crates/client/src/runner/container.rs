@@ -3,8 +3,8 @@
 use crate::container_policy::JOURNAL_SOCKET;
 use floe_model::{
     Node, StringMap, Task, Value,
-    container::{SecurityOption, capabilities::Request, logging::Logging, needs, setting, strings},
-    validate::mount_place,
+    container::{SecurityOption, capabilities::Request, logging::Logging, requirements, setting, strings},
+    validate::mount_path,
 };
 use floe_runtime::{Driver, JournalSpec, TaskSpec};
 use floe_tasks::env::TaskEnv;
@@ -21,15 +21,15 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, node: &Node
         return Ok(());
     }
     let attribute = |name: &str| node.attributes.get(name).map(String::as_str);
-    if let Some((_, what)) = needs::attributes(task).into_iter().find(|(name, _)| attribute(name) != Some("true")) {
-        return Err(format!("config: this node lacks {what}"));
+    if let Some((_, feature)) = requirements::required_attributes(task).into_iter().find(|(name, _)| attribute(name) != Some("true")) {
+        return Err(format!("config: this node lacks {feature}"));
     }
     let (add, mut dropped) = (list("cap_add"), list("cap_drop"));
     // Only image tasks have capabilities by default.
     if spec.driver == Driver::Exec && !add.iter().any(|name| name.eq_ignore_ascii_case("all")) {
         dropped.push("ALL".to_owned());
     }
-    let (allowed, key) = needs::allow_caps(&task.driver);
+    let (allowed, key) = requirements::allow_caps(&task.driver);
     let request = Request::new(&add, &dropped, spec.host_namespaces.user);
     if let Some(name) = request.denied(attribute(allowed)).filter(|_| !spec.is_privileged()) {
         return Err(format!("config: cap_add: {key} does not allow {name:?} on this node"));
@@ -37,7 +37,7 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, node: &Node
     let grant = request.grant(attribute(allowed));
     (spec.capabilities, spec.host_namespaces.user) = (grant.names, grant.host_users);
     let bidirectional = task.volume_mounts.iter().filter(|mount| mount.propagation_mode == "bidirectional");
-    spec.options.shared_mounts.extend(bidirectional.filter_map(|mount| mount_place(&env.substitute(&mount.destination)).ok()));
+    spec.options.shared_mounts.extend(bidirectional.filter_map(|mount| mount_path(&env.substitute(&mount.destination)).ok()));
     if spec.driver == Driver::Image { image_options(spec, task, env) } else { Ok(()) }
 }
 
@@ -58,7 +58,7 @@ fn image_options(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), 
         resources.memory_bytes = resources.memory_bytes.min(bytes);
     }
     match Logging::of(task) {
-        Some(Logging::Files { max_files: Some(most), .. }) => spec.logs.max_files = spec.logs.max_files.min(most),
+        Some(Logging::Files { max_files: Some(max), .. }) => spec.logs.max_files = spec.logs.max_files.min(max),
         Some(Logging::Journal(options)) => spec.options.journal = Some(journal(&options, spec, task, env)),
         Some(Logging::Discard) => spec.logs.disabled = true,
         Some(Logging::Files { .. }) | None => {}
@@ -69,7 +69,7 @@ fn image_options(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), 
 /// The `max-size` of the task's `logging` block, but at least 64 KiB.
 pub(super) fn max_log_bytes(task: &Task) -> u64 {
     match Logging::of(task) {
-        Some(Logging::Files { max_bytes: Some(most), .. }) => most.max(64 << 10),
+        Some(Logging::Files { max_bytes: Some(max), .. }) => max.max(64 << 10),
         _ => u64::MAX,
     }
 }

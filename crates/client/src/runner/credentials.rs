@@ -8,12 +8,12 @@ mod storage;
 
 use super::{
     Event, Shared,
-    followers::News,
     launch::{LaunchError, blocking},
     send, spec,
-    templates::Turn,
+    templates::WritePermit,
+    watchers::TemplateEvent,
 };
-use crate::values::Reading;
+use crate::values::Subscription;
 use floe_model::{Allocation, Task, task::ChangeMode};
 use floe_tasks::env::{Injected, TaskEnv};
 use renewer::{Renewer, Tokens};
@@ -30,12 +30,12 @@ pub(super) struct Credentials {
     applied: Tokens,
     current: watch::Receiver<Tokens>,
     /// Keeps the leases of `secret` blocks renewed.
-    secrets: Reading,
+    secrets: Subscription,
     _renewing: DropGuard,
 }
 
 /// The permit to write the task's files, and the runner's inbox.
-type Context<'a> = (&'a Turn, &'a mpsc::Sender<Event>);
+type Context<'a> = (&'a WritePermit, &'a mpsc::Sender<Event>);
 
 impl Credentials {
     /// Waits for the task's tokens and secrets before it starts. Returns `None` at once if it needs none.
@@ -72,20 +72,20 @@ impl Credentials {
         let (task, applied, stop) = (renewer.task.clone(), renewer.tokens(), CancellationToken::new());
         let (sender, current) = watch::channel(applied.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(renewer.run(sender)));
-        let secrets = shared.values.reading(alloc, &task.name);
+        let secrets = shared.values.subscribe(alloc, &task.name);
         Credentials { task, events: events.clone(), applied, current, secrets, _renewing: stop.drop_guard() }
     }
 
     /// Restarts or signals the running task when a token is replaced.
-    pub(super) async fn follow(&mut self) {
+    pub(super) async fn watch_tokens(&mut self) {
         while self.current.changed().await.is_ok() {
             let current = self.current.borrow_and_update().clone();
-            let Reaction { restart, signals, replaced } = Reaction::to(&self.task, &self.applied, &current);
+            let Reaction { restart, signals, replaced } = Reaction::new(&self.task, &self.applied, &current);
             self.applied = current;
             if restart || !signals.is_empty() {
                 let (reason, done) = (format!("new token: {}", replaced.join(", ")), CancellationToken::new().drop_guard());
-                let news = News::Changed { restart, reads_services: false, signals, scripts: Vec::new(), reason, done };
-                send(&self.events, Event::Templates(self.task.name.clone(), news)).await;
+                let event = TemplateEvent::Changed { restart, reads_services: false, signals, scripts: Vec::new(), reason, done };
+                send(&self.events, Event::Templates(self.task.name.clone(), event)).await;
             }
         }
     }
@@ -96,14 +96,14 @@ async fn open(
     shared: &Arc<Shared>,
     alloc: &Allocation,
     task: &str,
-    (turn, events): Context<'_>,
+    (permit, events): Context<'_>,
 ) -> Result<Option<(Renewer, Storage, TaskEnv)>, LaunchError> {
     let declared = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)?.task(task));
     let Some(declared) = declared.filter(|task| task.needs_credentials()) else { return Ok(None) };
-    let (owner, turn) = (alloc.clone(), turn.clone());
+    let (owner, permit) = (alloc.clone(), permit.clone());
     let mount = move |shared: &Shared, task: &str| {
-        let outline = spec::outline(shared, &owner, task)?;
-        Ok((Storage::mount(shared, &owner, &outline, turn)?, outline.env))
+        let resolved = spec::resolve(shared, &owner, task)?;
+        Ok((Storage::mount(shared, &owner, &resolved, permit)?, resolved.env))
     };
     let (storage, env) = blocking(mount, shared, task).await?;
     Ok(Some((Renewer::load(shared, alloc, declared, storage.clone(), events).await?, storage, env)))
@@ -119,7 +119,7 @@ struct Reaction {
 }
 
 impl Reaction {
-    fn to(task: &Task, before: &Tokens, now: &Tokens) -> Reaction {
+    fn new(task: &Task, before: &Tokens, now: &Tokens) -> Reaction {
         let mut reaction = Reaction::default();
         for identity in task.exposed_identities().filter(|i| before.identities.get(&i.name) != now.identities.get(&i.name)) {
             reaction.add(format!("identity {:?}", identity.name), &identity.change_mode, &identity.change_signal);
@@ -130,12 +130,12 @@ impl Reaction {
         reaction
     }
 
-    fn add(&mut self, what: String, mode: &str, signal: &str) {
+    fn add(&mut self, name: String, mode: &str, signal: &str) {
         match mode {
             "restart" => self.restart = true,
             "signal" => _ = self.signals.insert(signal.to_owned()),
             _ => return,
         }
-        self.replaced.push(what);
+        self.replaced.push(name);
     }
 }

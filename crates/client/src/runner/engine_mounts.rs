@@ -3,7 +3,7 @@
 use floe_model::{
     Task, Value,
     bind_mount::BindMount,
-    container::{blocks, is_name, needs, setting, strings},
+    container::{blocks, is_valid_name, requirements, setting, strings},
 };
 use floe_runtime::{Bind, TaskSpec};
 use floe_tasks::env::TaskEnv;
@@ -15,7 +15,7 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
         let mount = BindMount::parse(&text)?;
         if BindMount::is_shared(&text) {
             spec.options.shared_mounts.push(mount.destination.into());
-        } else if setting(task, "volume_driver").is_some() && is_name(&mount.source) {
+        } else if setting(task, "volume_driver").is_some() && is_valid_name(&mount.source) {
             spec.binds.retain(|bind| bind.destination != Path::new(&mount.destination));
             add_volume(spec, mount, volumes_dir, true)?;
         }
@@ -23,7 +23,7 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
     for block in ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks) {
         let text = |key: &str| env.interpolate(block.get(key).and_then(Value::as_str).unwrap_or_default());
         let is_on = |block: &Value, key: &str| block.get(key) == Some(&Value::Bool(true));
-        if needs::is_volume(block) {
+        if requirements::is_volume(block) {
             let mount = BindMount {
                 source: text("source"),
                 destination: text("target"),
@@ -32,7 +32,7 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
             };
             let no_copy = block.get("volume_options").into_iter().flat_map(blocks).any(|options| is_on(options, "no_copy"));
             add_volume(spec, mount, volumes_dir, !no_copy)?;
-        } else if needs::propagation(block).ends_with("shared") {
+        } else if requirements::propagation(block).ends_with("shared") {
             spec.options.shared_mounts.push(text("target").into());
         }
     }
@@ -43,7 +43,7 @@ fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: b
     let source = match &spec.image {
         // An anonymous volume lives as long as the writable layer.
         Some(image) if mount.source.is_empty() => image.scratch.join(format!("anonymous{}", spec.binds.len())),
-        _ if is_name(&mount.source) => volumes_dir.join(&mount.source),
+        _ if is_valid_name(&mount.source) => volumes_dir.join(&mount.source),
         _ => return Err(format!("config: mount: {:?} is not a volume name; use letters, digits, '_', '.' and '-'", mount.source)),
     };
     let destination = PathBuf::from(mount.destination);

@@ -11,45 +11,48 @@ fn config(value: Value) -> Result<Config, String> {
 
 #[test]
 fn fields_are_read() {
-    let found = config(json!({
+    let parsed = config(json!({
         "image": "x", "command": "", "args": ["a"], "entrypoint": ["e"], "work_dir": "w", "readonly_rootfs": true, "shm_size": "1g",
         "ulimit": [{ "nofile": "1:2" }], "sysctl": { "net.core.somaxconn": "5" }, "auth": [{ "username": "u", "password": "p" }],
         "image_pull_timeout": "90s", "force_pull": true, "tmpfs": null,
     }))
     .unwrap();
-    assert_eq!((found.run.command, found.run.args, found.run.entrypoint), (None, Some(vec!["a".to_owned()]), Some(vec!["e".to_owned()])));
-    assert_eq!((found.shm_bytes, found.pull_timeout, found.force_pull), (Some(1 << 30), Some(Duration::from_secs(90)), true));
-    assert_eq!(found.credentials, Some(Credentials { username: "u".to_owned(), password: "p".to_owned() }));
-    assert_eq!(found.confinement.ulimits.len(), 1);
-    for (bad, why) in [
+    assert_eq!(
+        (parsed.run.command, parsed.run.args, parsed.run.entrypoint),
+        (None, Some(vec!["a".to_owned()]), Some(vec!["e".to_owned()]))
+    );
+    assert_eq!((parsed.shm_bytes, parsed.pull_timeout, parsed.force_pull), (Some(1 << 30), Some(Duration::from_secs(90)), true));
+    assert_eq!(parsed.credentials, Some(Credentials { username: "u".to_owned(), password: "p".to_owned() }));
+    assert_eq!(parsed.confinement.ulimits.len(), 1);
+    for (bad, expected) in [
         (json!({ "shm_size": "64x" }), "config: shm_size: it must be"),
         (json!({ "image_pull_timeout": "soon" }), "config: image_pull_timeout: "),
         (json!({ "auth": { "token": "x" } }), "not supported yet: token"),
         (json!({ "socket": "x" }), "config: socket: not supported yet"),
     ] {
-        assert!(config(bad).unwrap_err().contains(why), "{why}");
+        assert!(config(bad).unwrap_err().contains(expected), "{expected}");
     }
     assert_eq!(config(json!({ "auth": [] })).unwrap().credentials, None);
-    let of = |server: &str| {
-        let found = config(json!({ "image": "example.com/x", "auth": { "server_address": server } })).unwrap();
-        found.pull(&"a".into(), "t").map(|pull| pull.source.to_string())
+    let pull_from = |server: &str| {
+        let parsed = config(json!({ "image": "example.com/x", "auth": { "server_address": server } })).unwrap();
+        parsed.pull(&"a".into(), "t").map(|pull| pull.source.to_string())
     };
-    assert!(of("example.com").is_ok() && of("https://example.com/v1/").is_ok());
-    assert!(of("other.com").unwrap_err().contains("the image's registry is \"example.com\""));
+    assert!(pull_from("example.com").is_ok() && pull_from("https://example.com/v1/").is_ok());
+    assert!(pull_from("other.com").unwrap_err().contains("the image's registry is \"example.com\""));
 }
 
 #[test]
 fn sizes_have_units_of_1024() {
-    let of = |text: &str| size(&json!(text));
+    let parse = |text: &str| size(&json!(text));
     assert_eq!(
-        (of("5"), of("5b"), of("5k"), of("5 M"), of("5gb"), size(&json!(7))),
+        (parse("5"), parse("5b"), parse("5k"), parse("5 M"), parse("5gb"), size(&json!(7))),
         (Some(5), Some(5), Some(5 << 10), None, Some(5 << 30), Some(7))
     );
-    assert_eq!((of(""), of("m"), of("5mm"), of("99999999999g"), size(&json!(-1))), (None, None, None, None, None));
+    assert_eq!((parse(""), parse("m"), parse("5mm"), parse("99999999999g"), size(&json!(-1))), (None, None, None, None, None));
 }
 
 #[test]
-fn the_path_is_the_images_unless_the_job_has_one() {
+fn path_comes_from_the_image_unless_the_job_sets_it() {
     let image = ImageConfig {
         env: [("PATH", "/image"), ("A", "image")].map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
         ..ImageConfig::default()
@@ -67,7 +70,7 @@ fn the_path_is_the_images_unless_the_job_has_one() {
 }
 
 #[test]
-fn small_languages_of_other_engines() {
+fn tmpfs_hosts_and_stop_signal_follow_docker_syntax() {
     assert_eq!(tmpfs("/x").unwrap(), Tmpfs { destination: "/x".into(), bytes: None, mode: 0o1777 });
     assert_eq!(tmpfs("/x:size=2m,mode=700").unwrap(), Tmpfs { destination: "/x".into(), bytes: Some(2 << 20), mode: 0o700 });
     assert!(tmpfs("/x:exec").unwrap_err().contains("\"exec\"") && tmpfs("/x:size=0").is_err() && tmpfs("/x:mode=7777").is_err());
@@ -83,32 +86,32 @@ fn small_languages_of_other_engines() {
 }
 
 #[test]
-fn volumes_are_below_the_tasks_own_folders() {
+fn volumes_stay_inside_the_task_directories() {
     let paths = NodePaths::new(Path::new("/d"));
     let alloc = Allocation { id: "a".to_owned().into(), ..Allocation::default() };
-    let of = |text: &str, host_paths| {
+    let volume = |text: &str, host_paths| {
         let config = Config { volumes: vec![text.to_owned()], ..Config::default() };
         config.binds(&paths, &alloc, "t", host_paths).map(|mut b| b.remove(0))
     };
-    let local = of("local/x/y:/in:ro", false).unwrap();
+    let local = volume("local/x/y:/in:ro", false).unwrap();
     assert_eq!((local.source.clone(), local.below.clone(), local.read_only), ("x/y".into(), Some("/d/alloc/a/t/local".into()), true));
-    assert_eq!(of("local/x/y:/in:Z,ro", false).unwrap(), local);
-    assert_eq!(of("./alloc/data:/in", false).unwrap().below, Some("/d/alloc/a/alloc".into()));
-    assert_eq!(of("/srv:/in", true).unwrap().below, None);
-    assert!(of("/srv:/in", false).unwrap_err().contains("client.images.host_paths"));
-    let of_mount = |source: &str, host_paths| {
+    assert_eq!(volume("local/x/y:/in:Z,ro", false).unwrap(), local);
+    assert_eq!(volume("./alloc/data:/in", false).unwrap().below, Some("/d/alloc/a/alloc".into()));
+    assert_eq!(volume("/srv:/in", true).unwrap().below, None);
+    assert!(volume("/srv:/in", false).unwrap_err().contains("client.images.host_paths"));
+    let mount_block = |source: &str, host_paths| {
         let mount = BindMount::parse(&format!("{source}:/in:ro")).unwrap();
-        let config = Config { mounts: vec![Mounted::Bind(mount)], ..Config::default() };
+        let config = Config { mounts: vec![MountBlock::Bind(mount)], ..Config::default() };
         config.binds(&paths, &alloc, "t", host_paths).map(|mut b| b.remove(0))
     };
-    assert_eq!(of_mount("local/x/y", false).unwrap(), local, "said in other words");
-    assert!(of_mount("/srv", false).unwrap_err().starts_with("config: mount: /srv is a path of the host"));
-    assert_eq!(of("./conf/x:/in", false).unwrap().below, Some("/d/alloc/a/t".into()));
-    let host = of("/srv:/in:ro,rslave,noexec", true).unwrap();
-    assert!(host.read_only && host.follows_node && host.no_exec && host.create && !of_mount("/srv", true).unwrap().create);
+    assert_eq!(mount_block("local/x/y", false).unwrap(), local, "the same bind as a mount block");
+    assert!(mount_block("/srv", false).unwrap_err().starts_with("config: mount: /srv is a path of the host"));
+    assert_eq!(volume("./conf/x:/in", false).unwrap().below, Some("/d/alloc/a/t".into()));
+    let host = volume("/srv:/in:ro,rslave,noexec", true).unwrap();
+    assert!(host.read_only && host.follows_node && host.no_exec && host.create && !mount_block("/srv", true).unwrap().create);
     for bad in
         ["../x:/in", "x/../private:/in", "./image:/in", ":/in", "x:/in:rshared", "local", "local/x:in", "local/x:/in:q", "private/x:/in"]
     {
-        assert!(of(bad, true).is_err(), "{bad}");
+        assert!(volume(bad, true).is_err(), "{bad}");
     }
 }

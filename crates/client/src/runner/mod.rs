@@ -3,25 +3,23 @@
 //! Slow work (networks, processes, disks) runs in spawned tasks that send their results back as events, so a runner always responds to a
 //! stop. It finishes when only the allocation's directories are left.
 
-mod act;
-mod ahead;
 mod artifacts;
 mod checks;
-mod confine;
+mod confinement;
 mod container;
+mod control;
 mod credentials;
+mod dirs;
+mod dns_files;
 mod engine_mounts;
-mod folders;
-mod followers;
 mod image;
 mod image_archive;
 mod launch;
 mod limits;
-mod login;
 mod mounts;
-mod names;
 mod packages;
 mod payload;
+mod prefetch;
 mod prepare;
 mod render;
 mod rolling;
@@ -30,6 +28,8 @@ mod services;
 mod spec;
 mod stopping;
 mod templates;
+mod user_env;
+mod watchers;
 
 use crate::{
     clock,
@@ -44,7 +44,7 @@ use crate::{
     report::Reporter,
     secrets,
     values::Values,
-    volumes::{Maker, Offered},
+    volumes::{Provisioner, VolumeSet},
 };
 use checks::Probes;
 use floe_api::node::{ActError, ActRequest};
@@ -54,15 +54,15 @@ use floe_model::alloc::AllocUpdate;
 use floe_model::{AllocId, Allocation, Nanos, Node, Timestamp, alloc::AllocNetworkStatus, endpoint::readdressed};
 use floe_network::{Attachment, Network};
 use floe_runtime::{Signal, TaskProcess};
-use floe_tasks::{AllocMachine, CheckResult, Exit, Input, Recovered, Step};
-use followers::{Followers, News};
-use launch::Records;
+use floe_tasks::{Action, AllocMachine, CheckResult, Exit, Input, Recovered};
+use launch::Flush;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use watchers::{TemplateEvent, Watchers};
 
 /// The capacity of a runner's inbox. Senders wait when it is full.
-const WAITING: usize = 64;
+const INBOX_CAPACITY: usize = 64;
 
 /// State shared by all runners on a node.
 pub(crate) struct Shared {
@@ -70,9 +70,9 @@ pub(crate) struct Shared {
     /// The node as it is registered with the servers. It changes with fingerprints and configuration reloads.
     pub(crate) node: watch::Sender<Arc<Node>>,
     /// The host volumes that this node offers.
-    pub(crate) host_volumes: watch::Sender<Arc<Offered>>,
+    pub(crate) host_volumes: watch::Sender<Arc<VolumeSet>>,
     /// Creates dynamic host volumes.
-    pub(crate) volume_maker: Arc<Maker>,
+    pub(crate) volume_maker: Arc<Provisioner>,
     pub(crate) paths: NodePaths,
     pub(crate) db: Db,
     /// `None` when this machine cannot connect allocations to a bridge.
@@ -85,11 +85,11 @@ pub(crate) struct Shared {
     /// The Nix package store, or why it is unavailable.
     pub(crate) packages: Result<Packages, String>,
     /// Artifacts prefetched for tasks that have not started yet.
-    pub(crate) fetched: Fetched,
+    pub(crate) prefetched: Prefetched,
     /// The data that templates read.
     pub(crate) values: Values,
     /// Held while allocation directories are moved or removed, so that a removal never continues inside a moved directory.
-    pub(crate) folders: Mutex<()>,
+    pub(crate) dirs_lock: Mutex<()>,
     /// The log forwarders.
     pub(crate) forwarders: Forwarders,
     /// NVIDIA GPU state.
@@ -97,7 +97,7 @@ pub(crate) struct Shared {
     /// The tasks' core assignments.
     pub(crate) cores: Cores,
     /// Why directories of allocations were garbage-collected.
-    pub(crate) collected: crate::disk_monitor::Collected,
+    pub(crate) collected: crate::disk_monitor::GcReasons,
     /// The process that the tasks' shims are forked from.
     pub(crate) zygote: floe_runtime::Zygote,
     /// CSI plugins and their volumes.
@@ -133,19 +133,19 @@ pub(crate) enum Event {
     /// Stop the allocation, for this reason.
     Stop(String),
     /// No server has been reachable for this long, the allocation's `stop_on_client_after`.
-    CutOff(Nanos),
+    Disconnected(Nanos),
     /// The allocation exceeds its disk limit.
     DiskExceeded(Excess),
     /// The node's disk is nearly full, and this allocation is furthest over its reservation.
     DiskPressure(Excess),
     /// Images, packages and artifacts have been prefetched.
-    Fetched,
+    Prefetched,
     /// Prefetching for a task failed, and will be retried.
-    NotFetched {
+    PrefetchFailed {
         task: String,
         error: String,
         /// Whether an artifact download failed, rather than an image or package.
-        downloads: bool,
+        is_artifact: bool,
     },
     /// Preparation succeeded, with the network attachment and an optional message for the task events.
     Prepared(Option<Attachment>, Option<String>),
@@ -153,14 +153,14 @@ pub(crate) enum Event {
     /// A service could not be registered in Consul.
     RegistrationFailed(String),
     /// A setup message for the events of all tasks.
-    Noted(String),
+    SetupMessage(String),
     /// A driver's progress message about a starting task.
-    Told(String, String),
+    DriverMessage(String, String),
     /// An event from a task's templates.
-    Templates(String, News),
+    Templates(String, TemplateEvent),
     Started(String, Arc<TaskProcess>, Timestamp),
     /// The task started at this time and exited before the runner could attach to it.
-    Ran(String, Timestamp, Exit),
+    ExitedEarly(String, Timestamp, Exit),
     StartFailed {
         task: String,
         error: String,
@@ -173,15 +173,15 @@ pub(crate) enum Event {
         error: String,
         fatal: bool,
     },
-    Ended(String, Exit),
+    Exited(String, Exit),
     /// The result of the check with this ID.
     Checked(String, CheckResult),
     /// The API wants the latest results of the checks.
-    AskChecks(oneshot::Sender<floe_api::node::AllocChecks>),
+    GetChecks(oneshot::Sender<floe_api::node::AllocChecks>),
     /// A request to restart or signal running tasks.
     Act(ActRequest, oneshot::Sender<Result<(), ActError>>),
     /// A request for the processes of the running tasks.
-    Ask(oneshot::Sender<BTreeMap<String, Arc<TaskProcess>>>),
+    GetProcesses(oneshot::Sender<BTreeMap<String, Arc<TaskProcess>>>),
     Cleaned,
 }
 
@@ -190,9 +190,9 @@ pub(crate) enum Event {
 pub(crate) struct RunnerHandle {
     pub(crate) events: mpsc::Sender<Event>,
     /// True once the runner has finished.
-    pub(crate) ended: watch::Receiver<bool>,
+    pub(crate) finished: watch::Receiver<bool>,
     /// True once the tasks have exited and cleanup has started.
-    tidies: watch::Receiver<bool>,
+    cleaning_up: watch::Receiver<bool>,
 }
 
 pub(crate) struct Runner {
@@ -212,18 +212,18 @@ pub(crate) struct Runner {
     services: services::ServiceEnv,
     /// By task: cancelled when its process exits, which a restart request waits for.
     awaited_exits: BTreeMap<String, CancellationToken>,
-    followers: Followers,
+    watchers: Watchers,
     /// Whether the allocation is currently healthy.
-    well: watch::Sender<bool>,
+    healthy: watch::Sender<bool>,
     /// Held while the allocation has a rolling change slot.
-    turn: Option<DropGuard>,
+    rolling_slot: Option<DropGuard>,
     wake: Option<Timestamp>,
     events: mpsc::Sender<Event>,
     inbox: mpsc::Receiver<Event>,
-    ended: watch::Sender<bool>,
-    tidies: watch::Sender<bool>,
+    finished: watch::Sender<bool>,
+    cleaning_up: watch::Sender<bool>,
     /// The allocations that must finish first, because this one needs their ports or data.
-    waits_for: Vec<watch::Receiver<bool>>,
+    blockers: Vec<watch::Receiver<bool>>,
     /// The allocations that this one replaces, newest first. Empty after an agent restart, when it already has their data.
     ancestors: Vec<AllocId>,
     /// Set during preparation. Cancels the wait for other allocations.
@@ -233,20 +233,20 @@ pub(crate) struct Runner {
 }
 
 /// An allocation's state as recovered after an agent restart.
-pub(crate) struct Found {
+pub(crate) struct RecoveredAlloc {
     pub(crate) recovered: BTreeMap<String, Recovered>,
     pub(crate) running: BTreeMap<String, Arc<TaskProcess>>,
     pub(crate) attachment: Option<Attachment>,
     pub(crate) saved: Option<AllocUpdate>,
-    pub(crate) rendered: BTreeMap<String, Record>,
+    pub(crate) rendered: BTreeMap<String, RenderRecord>,
 }
 
 impl Runner {
     fn build(shared: Arc<Shared>, alloc: Arc<Allocation>, machine: AllocMachine) -> (Self, RunnerHandle) {
-        let (events, inbox) = mpsc::channel(WAITING);
-        let (ended, ended_rx) = watch::channel(false);
-        let (tidies, tidies_rx) = watch::channel(false);
-        let handle = RunnerHandle { events: events.clone(), ended: ended_rx, tidies: tidies_rx };
+        let (events, inbox) = mpsc::channel(INBOX_CAPACITY);
+        let (finished, finished_rx) = watch::channel(false);
+        let (cleaning_up, cleaning_up_rx) = watch::channel(false);
+        let handle = RunnerHandle { events: events.clone(), finished: finished_rx, cleaning_up: cleaning_up_rx };
         let alloc = readdressed(&alloc, &shared.node()).map_or(alloc, Arc::new);
         let runner = Runner {
             shared,
@@ -261,15 +261,15 @@ impl Runner {
             probes: Probes::default(),
             services: services::ServiceEnv::default(),
             awaited_exits: BTreeMap::new(),
-            followers: Followers::default(),
-            well: watch::Sender::new(false),
-            turn: None,
+            watchers: Watchers::default(),
+            healthy: watch::Sender::new(false),
+            rolling_slot: None,
             wake: None,
             events,
             inbox,
-            ended,
-            tidies,
-            waits_for: Vec::new(),
+            finished,
+            cleaning_up,
+            blockers: Vec::new(),
             ancestors: Vec::new(),
             preparing: None,
             clean_up_due: false,
@@ -281,65 +281,65 @@ impl Runner {
     pub(crate) fn start(
         shared: Arc<Shared>,
         alloc: Arc<Allocation>,
-        waits_for: Vec<watch::Receiver<bool>>,
+        blockers: Vec<watch::Receiver<bool>>,
         ancestors: Vec<AllocId>,
     ) -> RunnerHandle {
-        let machine = AllocMachine::new(&limits::within(&alloc, shared.config.max_kill_timeout), clock::now());
+        let machine = AllocMachine::new(&limits::cap_kill_timeouts(&alloc, shared.config.max_kill_timeout), clock::now());
         let (mut runner, handle) = Self::build(shared, alloc, machine);
-        runner.waits_for = waits_for;
+        runner.blockers = blockers;
         runner.ancestors = ancestors;
         tokio::spawn(runner.run(Vec::new()));
         handle
     }
 
     /// Resumes an allocation that a previous agent ran.
-    pub(crate) fn resume(shared: Arc<Shared>, alloc: Arc<Allocation>, found: Found) -> RunnerHandle {
-        let AllocUpdate { task_states: saved, checks, .. } = found.saved.unwrap_or_default();
-        let allowed = limits::within(&alloc, shared.config.max_kill_timeout);
-        let (machine, steps) = AllocMachine::recover(&allowed, &saved, found.recovered, clock::now(), jitter());
+    pub(crate) fn resume(shared: Arc<Shared>, alloc: Arc<Allocation>, state: RecoveredAlloc) -> RunnerHandle {
+        let AllocUpdate { task_states: saved, checks, .. } = state.saved.unwrap_or_default();
+        let limited = limits::cap_kill_timeouts(&alloc, shared.config.max_kill_timeout);
+        let (machine, actions) = AllocMachine::recover(&limited, &saved, state.recovered, clock::now(), jitter());
         let (mut runner, handle) = Self::build(shared, alloc.clone(), machine);
-        runner.attach(found.attachment);
-        let had_turn = rolling::had_turn(&found.rendered);
-        runner.followers = Followers::of(found.rendered);
-        for (task, process) in found.running {
-            let own = alloc.allocated_resources.tasks.get(&task).map(|held| held.cpu.reserved_cores.clone());
-            runner.shared.cores.found(&alloc.id, &task, own.unwrap_or_default(), process.clone());
+        runner.attach(state.attachment);
+        let had_slot = rolling::had_slot(&state.rendered);
+        runner.watchers = Watchers::restore(state.rendered);
+        for (task, process) in state.running {
+            let reserved = alloc.allocated_resources.tasks.get(&task).map(|resources| resources.cpu.reserved_cores.clone());
+            runner.shared.cores.restore(&alloc.id, &task, reserved.unwrap_or_default(), process.clone());
             runner.shared.cores.restrict(&alloc, &task);
-            runner.watch(task.clone(), process);
-            runner.follow(task);
+            runner.watch_exit(task.clone(), process);
+            runner.resume_watcher(task);
         }
         runner.interpolate_services();
         runner.machine.restore_checks(&checks);
         // The change that it applied may have stopped its tasks, while the servers still consider it healthy.
-        if had_turn || runner.running.is_empty() {
-            runner.keep_turn();
+        if had_slot || runner.running.is_empty() {
+            runner.hold_slot();
         }
-        tokio::spawn(runner.run(steps));
+        tokio::spawn(runner.run(actions));
         handle
     }
 
-    async fn run(mut self, steps: Vec<Step>) {
+    async fn run(mut self, actions: Vec<Action>) {
         let mut node = self.shared.node.subscribe();
         self.interpolate_services();
-        self.act(steps);
+        self.execute(actions);
         self.report();
         if self.machine.is_preparing() {
             self.prepare();
         }
-        while !self.machine.is_gone() {
-            let wake = futures::future::OptionFuture::from(self.wake.map(|moment| tokio::time::sleep_until(clock::instant(moment))));
+        while !self.machine.is_finished() {
+            let wake = futures::future::OptionFuture::from(self.wake.map(|at| tokio::time::sleep_until(clock::instant(at))));
             tokio::select! {
                 // The runner holds a sender itself, so the channel never closes.
-                Some(event) = self.inbox.recv() => self.hear(event),
+                Some(event) = self.inbox.recv() => self.handle_event(event),
                 Ok(()) = node.changed() => self.node_changed(),
                 Some(()) = wake => {
                     self.wake = None;
-                    self.tell(Input::Tick);
+                    self.dispatch(Input::Tick);
                 }
             }
         }
         crash::point("stop: over");
-        self.ended.send_replace(true);
+        self.finished.send_replace(true);
         if floe_model::disconnect::group_of(&self.alloc).is_some_and(floe_model::TaskGroup::has_csi_volumes) {
             self.shared.csi.allocation_ended();
         }
@@ -354,31 +354,31 @@ impl Runner {
         if self.interpolate_services() {
             self.report();
         }
-        self.follow_checks();
+        self.sync_checks();
     }
 
-    fn hear(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Updated(alloc) => {
                 let alloc = readdressed(&alloc, &self.shared.node()).map_or(alloc, Arc::new);
                 if crate::disk::has_limit(&alloc) != crate::disk::has_limit(&self.alloc) {
                     let (root, owner) = (self.shared.paths.alloc(&alloc.id).root, alloc.clone());
-                    tokio::task::spawn_blocking(move || crate::disk::quota::limit(&root, &owner));
+                    tokio::task::spawn_blocking(move || crate::disk::quota::set_limit(&root, &owner));
                 }
                 self.alloc = alloc.clone();
                 // A persisted allocation counts as prepared. If preparation persists the older version, the servers send this update again.
                 if self.preparing.is_none() {
-                    self.shared.db.write_soon(vec![Change::Allocation(alloc.clone())]);
+                    self.shared.db.write_deferred(vec![Change::Allocation(alloc.clone())]);
                 }
-                let allowed = Box::new(limits::within(&alloc, self.shared.config.max_kill_timeout));
-                let steps = self.machine.handle(Input::Updated(allowed), clock::now(), jitter());
+                let limited = Box::new(limits::cap_kill_timeouts(&alloc, self.shared.config.max_kill_timeout));
+                let actions = self.machine.handle(Input::Updated(limited), clock::now(), jitter());
                 self.interpolate_services();
-                self.act(steps);
+                self.execute(actions);
                 self.report();
             }
             Event::SkipShutdownDelay => {
-                self.stopping.hurry.cancel();
-                self.tell(Input::SkipShutdownDelay);
+                self.stopping.skip_delay.cancel();
+                self.dispatch(Input::SkipShutdownDelay);
             }
             Event::Deregistered => self.stopping.is_deregistered = true,
             Event::Stop(reason) => {
@@ -386,103 +386,103 @@ impl Runner {
                     preparing.cancel();
                 }
                 crash::point("stop: heard");
-                self.tell(Input::Stop { reason });
+                self.dispatch(Input::Stop { reason });
             }
-            Event::CutOff(after) => {
+            Event::Disconnected(after) => {
                 if let Some(preparing) = &self.preparing {
                     preparing.cancel();
                 }
-                self.tell(Input::CutOff { after });
+                self.dispatch(Input::Disconnected { after });
             }
-            Event::DiskExceeded(Excess { used_mb, size_mb }) => self.tell(Input::DiskExceeded { used_mb, size_mb }),
-            Event::DiskPressure(Excess { used_mb, size_mb }) => self.tell(Input::DiskPressure { used_mb, size_mb }),
-            Event::Fetched => self.tell(Input::Fetched),
-            Event::NotFetched { task, error, downloads } => self.tell(Input::NotFetched { task, error, downloads }),
-            Event::Prepared(attachment, told) => {
-                told.into_iter().for_each(|words| self.tell(Input::Noted(words)));
+            Event::DiskExceeded(Excess { used_mb, size_mb }) => self.dispatch(Input::DiskExceeded { used_mb, size_mb }),
+            Event::DiskPressure(Excess { used_mb, size_mb }) => self.dispatch(Input::DiskPressure { used_mb, size_mb }),
+            Event::Prefetched => self.dispatch(Input::Prefetched),
+            Event::PrefetchFailed { task, error, is_artifact } => self.dispatch(Input::PrefetchFailed { task, error, is_artifact }),
+            Event::Prepared(attachment, note) => {
+                note.into_iter().for_each(|text| self.dispatch(Input::SetupMessage(text)));
                 self.attach(attachment);
                 crash::point("start: prepared");
                 self.prepared(Input::Prepared);
             }
-            Event::RegistrationFailed(message) => self.tell(Input::RegistrationFailed(message)),
-            Event::Noted(message) => self.tell(Input::Noted(message)),
-            Event::Told(task, message) => self.tell(Input::Told { task, message }),
-            Event::Templates(task, news) => self.hear_of_templates(task, news),
+            Event::RegistrationFailed(message) => self.dispatch(Input::RegistrationFailed(message)),
+            Event::SetupMessage(message) => self.dispatch(Input::SetupMessage(message)),
+            Event::DriverMessage(task, message) => self.dispatch(Input::DriverMessage { task, message }),
+            Event::Templates(task, news) => self.handle_template_event(task, news),
             Event::PrepareFailed(error) => {
                 self.prepared(Input::PrepareFailed(error));
                 // Persist it: its successor follows the chain through it to find the earlier data.
-                self.shared.db.write_soon(vec![Change::Allocation(self.alloc.clone())]);
+                self.shared.db.write_deferred(vec![Change::Allocation(self.alloc.clone())]);
             }
             Event::Started(task, process, at) => {
-                self.watch(task.clone(), process);
+                self.watch_exit(task.clone(), process);
                 self.reload_service_env(&task);
                 crash::point("start: the task runs");
-                self.tell(Input::Started { task, at });
+                self.dispatch(Input::Started { task, at });
                 crash::point("start: that is told");
             }
-            Event::Ran(task, at, exit) => {
-                self.tell(Input::Started { task: task.clone(), at });
-                self.tell(Input::Exited { task, exit });
+            Event::ExitedEarly(task, at, exit) => {
+                self.dispatch(Input::Started { task: task.clone(), at });
+                self.dispatch(Input::Exited { task, exit });
             }
-            Event::StartFailed { task, error, fatal } => self.tell(Input::StartFailed { task, error, fatal }),
-            Event::Downloading(task) => self.tell(Input::Downloading { task }),
-            Event::DownloadFailed { task, error, fatal } => self.tell(Input::DownloadFailed { task, error, fatal }),
-            Event::Ended(task, exit) => {
+            Event::StartFailed { task, error, fatal } => self.dispatch(Input::StartFailed { task, error, fatal }),
+            Event::Downloading(task) => self.dispatch(Input::Downloading { task }),
+            Event::DownloadFailed { task, error, fatal } => self.dispatch(Input::DownloadFailed { task, error, fatal }),
+            Event::Exited(task, exit) => {
                 self.running.remove(&task);
                 self.stopping.delays.remove(&task);
                 self.awaited_exits.remove(&task).iter().for_each(CancellationToken::cancel);
-                self.followers.end(&task);
-                if self.shared.cores.leave(&self.alloc.id, &task) {
+                self.watchers.stop(&task);
+                if self.shared.cores.remove(&self.alloc.id, &task) {
                     let shared = self.shared.clone();
-                    tokio::task::spawn_blocking(move || shared.cores.spread());
+                    tokio::task::spawn_blocking(move || shared.cores.rebalance());
                 }
                 crash::point("stop: the end is heard");
-                self.tell(Input::Exited { task, exit });
+                self.dispatch(Input::Exited { task, exit });
                 crash::point("stop: the end is told");
             }
-            Event::Checked(check, result) => self.checked(check, result),
-            Event::AskChecks(reply) => drop(reply.send(self.check_results())),
-            Event::Act(request, reply) => self.act_on(request, reply),
+            Event::Checked(check, result) => self.handle_check_result(check, result),
+            Event::GetChecks(reply) => drop(reply.send(self.check_results())),
+            Event::Act(request, reply) => self.handle_request(request, reply),
             // The caller may have stopped waiting.
-            Event::Ask(reply) => drop(reply.send(self.running.clone())),
+            Event::GetProcesses(reply) => drop(reply.send(self.running.clone())),
             Event::Cleaned => {
                 crash::point("stop: tidied up");
-                self.tell(Input::Cleaned);
+                self.dispatch(Input::Cleaned);
             }
         }
     }
 
     /// Handles the result of preparation.
-    fn prepared(&mut self, how: Input) {
+    fn prepared(&mut self, result: Input) {
         self.preparing = None;
-        self.tell(how);
+        self.dispatch(result);
         if std::mem::take(&mut self.clean_up_due) {
             self.clean_up();
         }
     }
 
-    fn tell(&mut self, input: Input) {
-        let steps = self.machine.handle(input, clock::now(), jitter());
-        self.act(steps);
+    fn dispatch(&mut self, input: Input) {
+        let actions = self.machine.handle(input, clock::now(), jitter());
+        self.execute(actions);
     }
 
-    fn act(&mut self, steps: Vec<Step>) {
+    fn execute(&mut self, actions: Vec<Action>) {
         // Report first, so that the saved state does not lag behind the actions.
-        if steps.contains(&Step::Report) {
+        if actions.contains(&Action::Report) {
             self.report();
         }
-        self.follow_checks();
-        self.well.send_replace(self.machine.is_well());
-        for step in steps {
-            match step {
-                Step::Start(task) => self.launch(task, Records::MayLag),
-                Step::StartAfterAll(task) => self.launch(task, Records::AreWritten),
-                Step::Signal(task) => self.signal(&task),
-                Step::Kill(task) => self.kill(&task),
-                Step::CleanUp if self.preparing.is_some() => self.clean_up_due = true,
-                Step::CleanUp => self.clean_up(),
-                Step::Report => {}
-                Step::WakeAt(moment) => self.wake = Some(self.wake.map_or(moment, |w| w.min(moment))),
+        self.sync_checks();
+        self.healthy.send_replace(self.machine.is_healthy());
+        for action in actions {
+            match action {
+                Action::Start(task) => self.launch(task, Flush::NotNeeded),
+                Action::StartPoststop(task) => self.launch(task, Flush::BeforeStart),
+                Action::Signal(task) => self.signal(&task),
+                Action::Kill(task) => self.kill(&task),
+                Action::CleanUp if self.preparing.is_some() => self.clean_up_due = true,
+                Action::CleanUp => self.clean_up(),
+                Action::Report => {}
+                Action::WakeAt(at) => self.wake = Some(self.wake.map_or(at, |w| w.min(at))),
             }
         }
     }
@@ -494,7 +494,7 @@ impl Runner {
         self.dns_client = Some(self.shared.dns.add_client(address, &self.alloc.namespace));
         self.upstreams = None;
         match attachment.as_ref().map(|attachment| crate::connect::listen(&self.shared, &self.alloc, &attachment.netns)) {
-            Some(Err(why)) => self.tell(Input::Noted(why)),
+            Some(Err(reason)) => self.dispatch(Input::SetupMessage(reason)),
             opened => self.upstreams = opened.and_then(Result::ok),
         }
         self.attachment = attachment;
@@ -519,7 +519,7 @@ impl Runner {
             service_values: self.services.values.clone(),
             checks: self.machine.check_states(),
         };
-        self.shared.db.write_soon(vec![Change::Status(report.clone())]);
+        self.shared.db.write_deferred(vec![Change::Status(report.clone())]);
         self.shared.reporter.report(report);
     }
 
@@ -528,7 +528,7 @@ impl Runner {
         let (shared, id, events) = (self.shared.clone(), self.alloc.id.clone(), self.events.clone());
         let tasks = task_names(&self.alloc);
         (self.attachment, self.dns_client, self.upstreams) = (None, None, None);
-        self.tidies.send_replace(true);
+        self.cleaning_up.send_replace(true);
         tokio::spawn(async move {
             crash::point("stop: before it is tidied up");
             crate::networking::cni::detach(&shared, &id).await;
@@ -551,12 +551,12 @@ impl Runner {
             crash::point("stop: packages are given back");
             artifacts::release(&shared, &id, &tasks).await;
             crash::point("stop: what it ran is released");
-            secrets::forget_all(&shared.paths, vec![id.clone()]).await;
+            secrets::unmount_many(&shared.paths, vec![id.clone()]).await;
             crash::point("stop: secrets are gone");
             if let Ok(Err(error)) = destroyed {
                 tracing::warn!(alloc = %id, error = %floe_errors::chain(&error), "failed to remove a task's records");
             }
-            if let Err(error) = shared.db.write(vec![Change::NoNetwork(id.clone())]).await {
+            if let Err(error) = shared.db.write(vec![Change::RemoveNetwork(id.clone())]).await {
                 tracing::error!(alloc = %id, %error, "failed to write the client state");
             }
             crash::point("stop: that is remembered");
@@ -573,7 +573,7 @@ pub(crate) fn task_names(alloc: &Allocation) -> Vec<String> {
 }
 
 /// Converts a runtime exit status for the state machine.
-pub(crate) fn exit_of(status: &floe_runtime::ExitStatus) -> Exit {
+pub(crate) fn to_exit(status: &floe_runtime::ExitStatus) -> Exit {
     let at = i64::try_from(status.finished_at_ns).ok().filter(|n| *n > 0).map_or_else(clock::now, Timestamp);
     // The shell convention.
     let code = if status.signal == 0 { status.exit_code } else { 128 + status.signal };
@@ -593,35 +593,35 @@ async fn send(events: &mpsc::Sender<Event>, event: Event) {
 
 impl RunnerHandle {
     /// A handle for an allocation that has already finished, of which only directories are left.
-    pub(crate) fn ended_already() -> Self {
+    pub(crate) fn already_finished() -> Self {
         let (events, _) = mpsc::channel(1);
-        let (_, ended) = watch::channel(true);
-        RunnerHandle { events, tidies: ended.clone(), ended }
+        let (_, finished) = watch::channel(true);
+        RunnerHandle { events, cleaning_up: finished.clone(), finished }
     }
     /// Waits for the runner to finish if its cleanup has started. Otherwise returns at once.
-    pub(crate) async fn tidied(&self) {
-        let mut ended = self.ended.clone();
-        if *self.tidies.borrow() {
+    pub(crate) async fn wait_for_cleanup(&self) {
+        let mut finished = self.finished.clone();
+        if *self.cleaning_up.borrow() {
             // A closed channel also means that it has finished.
-            let _ = ended.wait_for(|e| *e).await;
+            let _ = finished.wait_for(|e| *e).await;
         }
     }
     /// A handle that counts as running until the returned sender publishes `true`.
     #[cfg(test)]
     pub(crate) fn for_tests() -> (watch::Sender<bool>, Self) {
         let (events, _) = mpsc::channel(1);
-        let (ends, ended) = watch::channel(false);
-        (ends, RunnerHandle { events, tidies: ended.clone(), ended })
+        let (finish_tx, finished) = watch::channel(false);
+        (finish_tx, RunnerHandle { events, cleaning_up: finished.clone(), finished })
     }
     /// Whether the runner has finished.
-    pub(crate) fn has_ended(&self) -> bool {
-        *self.ended.borrow()
+    pub(crate) fn is_finished(&self) -> bool {
+        *self.finished.borrow()
     }
     /// The processes of the running tasks; empty for a finished allocation.
     pub(crate) async fn processes(&self) -> BTreeMap<String, Arc<TaskProcess>> {
-        let (reply, answer) = oneshot::channel();
-        send(&self.events, Event::Ask(reply)).await;
-        answer.await.unwrap_or_default()
+        let (reply, response) = oneshot::channel();
+        send(&self.events, Event::GetProcesses(reply)).await;
+        response.await.unwrap_or_default()
     }
     /// Asks the runner to stop. Does nothing if it has finished.
     pub(crate) async fn stop(&self, reason: String) {
@@ -634,24 +634,24 @@ pub(crate) fn attachment_id(id: &AllocId) -> &str {
     id.as_str()
 }
 
-pub(crate) use artifacts::Fetched;
+pub(crate) use artifacts::Prefetched;
+pub(crate) use dns_files::node_resolvers;
 pub(crate) use image::labels;
 pub(crate) use image::remove_scratch;
-pub(crate) use names::node_resolvers;
 pub(crate) use prepare::reconnect;
-pub(crate) use render::Record;
+pub(crate) use render::RenderRecord;
 pub(crate) use spec::{default_kill_signal, max_log_file_bytes};
 
 impl Runner {
     /// Spawns a task that waits for the process to exit.
-    fn watch(&mut self, task: String, process: Arc<TaskProcess>) {
+    fn watch_exit(&mut self, task: String, process: Arc<TaskProcess>) {
         self.running.insert(task.clone(), process.clone());
         let events = self.events.clone();
         let (shared, alloc) = (self.shared.clone(), self.alloc.clone());
         tokio::spawn(async move {
             let exit = crate::csi::supervise(&shared, &alloc, &task, &process, &events, launch::wait(process.clone())).await;
             let exit = crate::drivers::wasm_error::explain(exit, &alloc, &task, shared.paths.alloc(&alloc.id)).await;
-            send(&events, Event::Ended(task, exit)).await;
+            send(&events, Event::Exited(task, exit)).await;
         });
     }
 }

@@ -1,7 +1,7 @@
 //! Writes the payload of a dispatched job for the tasks that have a `dispatch_payload` block.
 
 use crate::{
-    files::{Attributes, write_below},
+    files::{Attributes, write_beneath},
     paths::{NodePaths, file_name},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -26,7 +26,7 @@ fn write(paths: &NodePaths, alloc: &Allocation) -> io::Result<()> {
         let Some(config) = task.dispatch_payload.as_ref().filter(|config| !config.file.is_empty()) else { continue };
         let local = paths.alloc(&alloc.id).root.join(file_name(&task.name)).join("local");
         let attributes = Attributes { mode: 0o644, uid: None, gid: None };
-        write_below(&local, config.file.trim_start_matches('/'), &payload, attributes).map_err(io::Error::other)?;
+        write_beneath(&local, config.file.trim_start_matches('/'), &payload, attributes).map_err(io::Error::other)?;
     }
     Ok(())
 }

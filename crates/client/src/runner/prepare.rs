@@ -1,6 +1,6 @@
 //! Prepares an allocation before its first task starts: directories, network and persisted state.
 
-use super::{Event, Runner, Shared, ahead, send, task_names};
+use super::{Event, Runner, Shared, prefetch, send, task_names};
 use crate::networking::attach;
 use crate::{crash, db::Change, disk, paths::NodePaths};
 use floe_model::{AllocId, Allocation, container_network::namespace_mode, network::NetworkMode};
@@ -17,26 +17,26 @@ impl Runner {
     /// Spawns the preparation, which reports its result as an event.
     pub(super) fn prepare(&mut self) {
         let (shared, alloc, events) = (self.shared.clone(), self.alloc.clone(), self.events.clone());
-        let (waits_for, ancestors) = (std::mem::take(&mut self.waits_for), std::mem::take(&mut self.ancestors));
+        let (blockers, ancestors) = (std::mem::take(&mut self.blockers), std::mem::take(&mut self.ancestors));
         let stopped = CancellationToken::new();
         self.preparing = Some(stopped.clone());
         tokio::spawn(async move {
-            let turn = async {
-                ahead::fetch(&shared, &alloc, &events).await?;
-                for mut ended in waits_for {
+            let ready = async {
+                prefetch::fetch(&shared, &alloc, &events).await?;
+                for mut finished in blockers {
                     // A closed channel also means that the blocker has finished.
-                    let _ = ended.wait_for(|e| *e).await;
+                    let _ = finished.wait_for(|e| *e).await;
                 }
                 Ok(())
             };
-            let turn = stopped.run_until_cancelled(turn).await;
+            let ready = stopped.run_until_cancelled(ready).await;
             crash::point("start: its turn has come");
-            let result = match turn {
+            let result = match ready {
                 Some(Ok(())) => prepare(&shared, &alloc, &ancestors, &stopped).await,
-                Some(Err(why)) => Err(why),
+                Some(Err(reason)) => Err(reason),
                 None => Err("it was stopped while waiting to start".to_owned()),
             };
-            send(&events, result.map_or_else(Event::PrepareFailed, |(attachment, told)| Event::Prepared(attachment, told))).await;
+            send(&events, result.map_or_else(Event::PrepareFailed, |(attachment, note)| Event::Prepared(attachment, note))).await;
         });
     }
 }
@@ -64,20 +64,22 @@ async fn prepare(
     ancestors: &[AllocId],
     stopped: &CancellationToken,
 ) -> Result<(Option<Attachment>, Option<String>), String> {
-    let giver = disk::giver(&shared.paths, alloc, ancestors);
-    let (paths, owner, from) = (shared.paths.clone(), alloc.clone(), giver.clone());
-    let folders = tokio::task::spawn_blocking(move || make_folders(&paths, &owner, from.as_ref()));
+    let data_source = disk::data_source(&shared.paths, alloc, ancestors);
+    let (paths, owner, from) = (shared.paths.clone(), alloc.clone(), data_source.clone());
+    let dirs = tokio::task::spawn_blocking(move || create_dirs(&paths, &owner, from.as_ref()));
     let attachment = attach(shared, alloc).await?;
     crash::point("start: the network is made");
-    let made = folders.await.map_err(|e| e.to_string()).and_then(|r| r.map_err(|e| floe_errors::chain(&e)));
+    let created = dirs.await.map_err(|e| e.to_string()).and_then(|r| r.map_err(|e| floe_errors::chain(&e)));
     let mut changes = vec![Change::Allocation(alloc.clone())];
     if let Some(attachment) = &attachment {
         changes.push(Change::Network(alloc.id.clone(), attachment.clone()));
     }
     crash::point("start: the folders are made");
-    let inherited = match (made, giver) {
-        (Ok(()), Some(giver)) => inherit(shared, alloc, giver, stopped).await.inspect(|_| disk::has_come(&shared.paths.alloc(&alloc.id))),
-        (made, _) => made.map(|()| None),
+    let inherited = match (created, data_source) {
+        (Ok(()), Some(data_source)) => {
+            inherit(shared, alloc, data_source, stopped).await.inspect(|_| disk::clear_data_pending(&shared.paths.alloc(&alloc.id)))
+        }
+        (created, _) => created.map(|()| None),
     };
     crash::point("start: data is taken over");
     let inherited = match inherited {
@@ -85,10 +87,10 @@ async fn prepare(
         failed => failed,
     };
     let (root, owner) = (shared.paths.alloc(&alloc.id).root, alloc.clone());
-    drop(tokio::task::spawn_blocking(move || disk::quota::limit(&root, &owner)).await);
+    drop(tokio::task::spawn_blocking(move || disk::quota::set_limit(&root, &owner)).await);
     // The network is persisted atomically with the allocation: after a crash before that, neither is known and both are recreated.
     let saved = match inherited {
-        Ok(told) => shared.db.write(changes).await.map(|()| told).map_err(|e| e.to_string()),
+        Ok(note) => shared.db.write(changes).await.map(|()| note).map_err(|e| e.to_string()),
         Err(error) => Err(error),
     };
     crash::point("start: remembered");
@@ -99,7 +101,7 @@ async fn prepare(
             tracing::warn!(alloc = %alloc.id, error = %floe_errors::chain(&error), "failed to release an unused network");
         }
     }
-    saved.map(|told| (attachment, told))
+    saved.map(|note| (attachment, note))
 }
 
 /// Takes over the finished previous allocation's data, and returns a message about the outcome. If the data is unavailable, the allocation
@@ -114,50 +116,52 @@ async fn inherit(
     stopped: &CancellationToken,
 ) -> Result<Option<String>, String> {
     let (from, to, owner) = (shared.paths.alloc(&previous), shared.paths.alloc(&alloc.id), alloc.clone());
-    let alone = shared.folders.lock().await;
+    let dirs_guard = shared.dirs_lock.lock().await;
     if disk::has_data(&from) {
         let moved = tokio::task::spawn_blocking(move || {
-            let inherited = disk::take_over(&from, &to, &owner);
-            disk::quota::hand_over(&from.root);
-            inherited.words(previous.as_str())
+            let inherited = disk::inherit_data(&from, &to, &owner);
+            disk::quota::release_project(&from.root);
+            inherited.message(previous.as_str())
         });
         return Ok(moved.await.unwrap_or_else(|error| Some(format!("Failed to inherit the previous allocation's data: {error}"))));
     }
-    drop(alone);
-    if !disk::wants_to_travel(alloc) {
+    drop(dirs_guard);
+    if !disk::should_migrate(alloc) {
         return Ok(Some(format!("Starting with an empty disk: the data of allocation {previous} is not on this node")));
     }
     match stopped.run_until_cancelled(disk::fetch(&shared.link, &to, alloc)).await {
-        Some(Ok(inherited)) => Ok(inherited.words(&format!("{previous} from another node"))),
-        Some(Err(why)) => Ok(Some(format!("Starting with an empty disk: failed to migrate the data of allocation {previous}: {why}"))),
+        Some(Ok(inherited)) => Ok(inherited.message(&format!("{previous} from another node"))),
+        Some(Err(reason)) => {
+            Ok(Some(format!("Starting with an empty disk: failed to migrate the data of allocation {previous}: {reason}")))
+        }
         None => Err("it was stopped before the previous allocation's data arrived".to_owned()),
     }
 }
 
 /// Creates an allocation's directories. Existing ones keep their contents.
-fn make_folders(paths: &NodePaths, alloc: &Allocation, giver: Option<&AllocId>) -> std::io::Result<()> {
-    let make = |path: &Path, mode: u32| -> std::io::Result<()> {
+fn create_dirs(paths: &NodePaths, alloc: &Allocation, data_source: Option<&AllocId>) -> std::io::Result<()> {
+    let create = |path: &Path, mode: u32| -> std::io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         // Set the mode explicitly, regardless of the umask.
         fs::set_permissions(path, fs::Permissions::from_mode(mode))
     };
     let root = paths.alloc(&alloc.id).root;
     let is_new = !root.join("alloc").exists();
-    make(&root, 0o700)?;
-    disk::quota::begin(paths, alloc, giver);
-    if is_new && giver.is_some() {
-        disk::awaits_data(&paths.alloc(&alloc.id))?;
+    create(&root, 0o700)?;
+    disk::quota::assign_project(paths, alloc, data_source);
+    if is_new && data_source.is_some() {
+        disk::mark_data_pending(&paths.alloc(&alloc.id))?;
     }
     let shared = root.join("alloc");
-    make(&shared, 0o755)?;
-    make(&shared.join("data"), 0o777)?;
-    make(&shared.join("tmp"), 0o777)?;
-    make(&shared.join("logs"), 0o755)?;
+    create(&shared, 0o755)?;
+    create(&shared.join("data"), 0o777)?;
+    create(&shared.join("tmp"), 0o777)?;
+    create(&shared.join("logs"), 0o755)?;
     for task in task_names(alloc) {
-        let own = root.join(crate::paths::file_name(&task));
-        make(&own, 0o755)?;
-        for (folder, mode) in [("local", 0o755), ("secrets", 0o700), ("private", 0o700), ("tmp", 0o755)] {
-            make(&own.join(folder), mode)?;
+        let task_dir = root.join(crate::paths::file_name(&task));
+        create(&task_dir, 0o755)?;
+        for (dir, mode) in [("local", 0o755), ("secrets", 0o700), ("private", 0o700), ("tmp", 0o755)] {
+            create(&task_dir.join(dir), mode)?;
         }
     }
     Ok(())
@@ -169,11 +173,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_closed_to_others() {
+    fn alloc_dir_is_private() {
         let dir = tempfile::tempdir().unwrap();
         let (paths, alloc) = (NodePaths::new(dir.path()), Allocation { id: "a".into(), ..Allocation::default() });
-        make_folders(&paths, &alloc, None).unwrap();
-        make_folders(&paths, &alloc, None).unwrap();
+        create_dirs(&paths, &alloc, None).unwrap();
+        create_dirs(&paths, &alloc, None).unwrap();
         let root = paths.alloc(&alloc.id).root;
         let mode = |p: &str| fs::metadata(root.join(p)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(""), mode("alloc/data"), mode("alloc/logs")), (0o700, 0o777, 0o755));

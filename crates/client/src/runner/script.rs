@@ -7,7 +7,7 @@ use std::{path::Path, sync::Arc};
 
 /// The outcome of a script.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct ScriptOutcome {
     /// A description for the task's events.
     pub(super) message: String,
     /// `None` on success. Otherwise, whether the failure also fails the task.
@@ -15,16 +15,16 @@ pub(crate) struct Ended {
 }
 
 /// Runs a script until it exits or times out.
-pub(super) async fn run(process: &Arc<TaskProcess>, script: &ChangeScript, exe: &Path) -> Ended {
-    let within = script.timeout.unwrap_or(DEFAULT_SCRIPT_TIMEOUT);
+pub(super) async fn run(process: &Arc<TaskProcess>, script: &ChangeScript, exe: &Path) -> ScriptOutcome {
+    let timeout = script.timeout.unwrap_or(DEFAULT_SCRIPT_TIMEOUT);
     // Arguments may hold secrets.
     let name = &script.command;
     let command = [std::slice::from_ref(name), &script.args].concat();
-    let (message, is_well) = match exec::alone(process.clone(), command, exe.to_owned(), within.to_std()).await {
+    let (message, succeeded) = match exec::run_with_timeout(process.clone(), command, exe.to_owned(), timeout.to_std()).await {
         Ok((Some(0), _)) => (format!("change_script {name:?} succeeded"), true),
-        Ok((Some(code), said)) => (format!("change_script {name:?} ended with exit code {code}{said}"), false),
-        Ok((None, said)) => (format!("change_script {name:?} took longer than its timeout of {within} and was killed{said}"), false),
-        Err(why) => (format!("change_script {name:?} was not run: {why}"), false),
+        Ok((Some(code), output)) => (format!("change_script {name:?} ended with exit code {code}{output}"), false),
+        Ok((None, output)) => (format!("change_script {name:?} took longer than its timeout of {timeout} and was killed{output}"), false),
+        Err(reason) => (format!("change_script {name:?} was not run: {reason}"), false),
     };
-    Ended { message, failed: (!is_well).then(|| script.fail_on_error == Some(true)) }
+    ScriptOutcome { message, failed: (!succeeded).then(|| script.fail_on_error == Some(true)) }
 }

@@ -1,6 +1,6 @@
 //! Interpolates an allocation's services and checks, for the checks that run here and the registrations that the servers derive.
 
-use super::{Runner, Shared, folders::Folders, spec};
+use super::{Runner, Shared, dirs::Dirs, spec};
 use floe_model::{
     Allocation, StringMap, Task,
     service::{Service, ServiceValues},
@@ -26,7 +26,7 @@ pub(super) struct ServiceEnv {
 impl Runner {
     /// Interpolates services and checks again. Returns whether the servers need a new report.
     pub(super) fn interpolate_services(&mut self) -> bool {
-        let alloc = self.alloc_as_seen();
+        let alloc = self.alloc_with_network();
         let Some((job, group)) = alloc.job.as_deref().and_then(|job| Some((job, job.group(&alloc.task_group)?))) else { return false };
         let has_variables = |services: &[Service]| services.iter().any(Service::has_variables);
         if !has_variables(&group.services) && !group.tasks.iter().any(|task| has_variables(&task.services)) {
@@ -39,11 +39,11 @@ impl Runner {
         let mut values = ServiceValues::from([(String::new(), interpolate(&mut expanded.services, &env, &mut budget))]);
         for task in expanded.tasks.iter_mut().filter(|task| has_variables(&task.services)) {
             // A task that cannot be resolved fails to start, and reports why.
-            let Ok(spec::Outline { mut env, seen, .. }) = spec::outline(&self.shared, &alloc, &task.name) else { continue };
+            let Ok(spec::ResolvedTask { mut env, task_view, .. }) = spec::resolve(&self.shared, &alloc, &task.name) else { continue };
             if self.running.contains_key(&task.name) {
                 let paths = self.shared.paths.alloc(&alloc.id);
-                let folders = Folders { own: paths.task(&task.name), root: paths.root, seen };
-                let vars = self.services.from_templates.entry(task.name.clone()).or_insert_with(|| read_env_files(task, &env, &folders));
+                let dirs = Dirs { task_dir: paths.task(&task.name), root: paths.root, task_view };
+                let vars = self.services.from_templates.entry(task.name.clone()).or_insert_with(|| read_env_files(task, &env, &dirs));
                 env.extend(vars.clone());
             }
             values.insert(task.name.clone(), interpolate(&mut task.services, &env, &mut budget));
@@ -82,10 +82,10 @@ pub(super) fn check_names(shared: &Shared, alloc: &Allocation, task: &Task, env:
 }
 
 /// Reads the rendered files, so that a restarted agent has the same values even while the servers are unreachable.
-fn read_env_files(task: &Task, env: &TaskEnv, folders: &Folders) -> StringMap {
+fn read_env_files(task: &Task, env: &TaskEnv, dirs: &Dirs) -> StringMap {
     let mut vars = StringMap::new();
     for template in task.templates.iter().filter(|template| template.envvars == Some(true)) {
-        let text = folders.read(&env.substitute(&template.dest_path), floe_template::MAX_FILE_BYTES).ok().flatten();
+        let text = dirs.read(&env.substitute(&template.dest_path), floe_template::MAX_FILE_BYTES).ok().flatten();
         match text.and_then(|text| floe_template::parse_env_file(&text).ok()) {
             Some(parsed) => vars.extend(parsed),
             None => {

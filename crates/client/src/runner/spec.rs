@@ -2,10 +2,10 @@
 
 use super::{
     Shared,
-    confine::Confinement,
-    folders::Folders,
-    names::{self, Network},
-    render::Stencil,
+    confinement::Confinement,
+    dirs::Dirs,
+    dns_files::{self, Network},
+    render::Renderer,
 };
 use crate::{
     drivers::{external::interpolate, java, qemu, spin, wasm},
@@ -48,7 +48,7 @@ pub(super) struct Draft {
     pub(super) spec: TaskSpec,
     pub(super) env: TaskEnv,
     pub(super) task: Task,
-    pub(super) stencil: Stencil,
+    pub(super) renderer: Renderer,
     /// The task API listens until this is dropped.
     pub(super) api_socket: Option<tokio_util::sync::DropGuard>,
     /// The task's DNS settings, which override its group's.
@@ -62,20 +62,20 @@ pub(super) struct Draft {
 }
 
 /// A task with its driver and environment resolved. Building it creates nothing on the node.
-pub(super) struct Outline<'a> {
+pub(super) struct ResolvedTask<'a> {
     spec: TaskSpec,
     pub(super) env: TaskEnv,
     pub(super) task: &'a Task,
     group: &'a TaskGroup,
-    pub(super) seen: Paths,
+    pub(super) task_view: Paths,
 }
 
 /// Resolves a task without its tokens and secrets.
-pub(super) fn outline<'a>(shared: &Shared, alloc: &'a Allocation, name: &str) -> Result<Outline<'a>, String> {
-    outline_with(shared, alloc, name, Injected::default())
+pub(super) fn resolve<'a>(shared: &Shared, alloc: &'a Allocation, name: &str) -> Result<ResolvedTask<'a>, String> {
+    resolve_with(shared, alloc, name, Injected::default())
 }
 
-fn outline_with<'a>(shared: &Shared, alloc: &'a Allocation, name: &str, injected: Injected) -> Result<Outline<'a>, String> {
+fn resolve_with<'a>(shared: &Shared, alloc: &'a Allocation, name: &str, injected: Injected) -> Result<ResolvedTask<'a>, String> {
     let job = alloc.job.as_deref().ok_or("the allocation came without its job")?;
     let group = job.group(&alloc.task_group).ok_or("the job has no such group any more")?;
     let task = group.task(name).ok_or("the group has no such task any more")?;
@@ -88,36 +88,37 @@ fn outline_with<'a>(shared: &Shared, alloc: &'a Allocation, name: &str, injected
         other => return Err(format!("this node has no driver {other:?} any more")),
     };
     let paths = shared.paths.alloc(&alloc.id);
-    let own = paths.task(name);
-    let dirs = TaskDirs { alloc: paths.shared(), local: own.join("local"), secrets: own.join("secrets"), tmp: own.join("tmp") };
+    let task_dir = paths.task(name);
+    let dirs =
+        TaskDirs { alloc: paths.shared(), local: task_dir.join("local"), secrets: task_dir.join("secrets"), tmp: task_dir.join("tmp") };
     let mut spec = TaskSpec::new(shim_id(&alloc.id, name), driver, "", dirs, logs(task, paths.logs()));
     spec.external = external(shared, &task.driver).map(|driver| ExternalTask { driver: driver.clone(), config: BTreeMap::new() });
     if task.driver == EXEC && !shared.config.host_view.is_empty() {
         let view = shared.config.host_view.iter().map(|(host, container)| ViewEntry { host: host.clone(), container: container.clone() });
         spec.host_view = view.collect();
     }
-    let seen = spec.seen_dirs();
+    let task_view = spec.visible_dirs();
     let text = |p: PathBuf| p.to_string_lossy().into_owned();
-    let seen = Paths { alloc: text(seen.alloc), local: text(seen.local), secrets: text(seen.secrets) };
-    let search = match driver {
+    let task_view = Paths { alloc: text(task_view.alloc), local: text(task_view.local), secrets: text(task_view.secrets) };
+    let search_path = match driver {
         Driver::Exec if task.driver != NIX => format!("{EXEC_PATH}:{NIXOS_PATH}"),
         Driver::Exec | Driver::Image => EXEC_PATH.to_owned(),
         Driver::RawExec | Driver::External => std::env::var("PATH").unwrap_or_else(|_| EXEC_PATH.to_owned()),
     };
     let node = shared.node();
-    let source = Source { node: &node, alloc, job, group, task, region: &shared.config.region, path: &search };
-    Ok(Outline { env: TaskEnv::with_injected(source, &seen, injected), spec, task, group, seen })
+    let source = Source { node: &node, alloc, job, group, task, region: &shared.config.region, path: &search_path };
+    Ok(ResolvedTask { env: TaskEnv::with_injected(source, &task_view, injected), spec, task, group, task_view })
 }
 
 /// Builds as much of the task's spec as is known before its image is pulled.
 pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Option<PathBuf>, injected: Injected) -> Result<Draft, String> {
-    let Outline { mut spec, env, task, group, seen } = outline_with(shared, alloc, name, injected)?;
+    let ResolvedTask { mut spec, env, task, group, task_view } = resolve_with(shared, alloc, name, injected)?;
     let paths = shared.paths.alloc(&alloc.id);
-    let own = paths.task(name);
+    let task_dir = paths.task(name);
     // The mount does not survive a reboot.
-    let secrets_are_new = secrets::make(&shared.paths, &own.join("secrets"), task)?;
+    let secrets_were_reset = secrets::mount(&shared.paths, &task_dir.join("secrets"), task)?;
     spec.allocs_mount = Some(shared.paths.allocs().to_owned());
-    spec.volumes = volumes::of_task(&shared.host_volumes.borrow().clone(), alloc, (group, task), &env)?;
+    spec.volumes = volumes::task_volumes(&shared.host_volumes.borrow().clone(), alloc, (group, task), &env)?;
     spec.resources = limits(shared, alloc, task);
     // In a host-mode group, only some containers may be in the allocation's namespace.
     let is_isolated = floe_model::container_network::is_isolated(group, task);
@@ -135,7 +136,7 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
     spec.user = Some(task.user.clone()).filter(|u| !u.is_empty());
     spec.kill_signal = named_signal(task).unwrap_or_else(default_kill_signal);
     // Most tasks never use the socket, so they start without it if they have to.
-    let api_socket = crate::task_api::listen(&own.join("secrets"), shared.config.task_api.clone())
+    let api_socket = crate::task_api::listen(&task_dir.join("secrets"), shared.config.task_api.clone())
         .inspect_err(|error| tracing::warn!(alloc = %alloc.id, task = name, %error, "failed to create the task API socket"))
         .ok();
     let has_vault_token = task.vault_login().is_some();
@@ -145,8 +146,8 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
         .iter()
         .map(|(store, settings)| (*store, settings.readable_prefixes(*store, &alloc.namespace, &alloc.submitted_job_id())))
         .collect();
-    let folders = Folders { root: paths.root, own, seen };
-    let stencil = Stencil { env: env.clone(), templates: task.templates.clone(), folders, secrets_are_new, has_vault_token, stores };
+    let dirs = Dirs { root: paths.root, task_dir, task_view };
+    let renderer = Renderer { env: env.clone(), templates: task.templates.clone(), dirs, secrets_were_reset, has_vault_token, stores };
     let address = if netns.is_some() { alloc.network_status.as_ref().map(|n| n.address.clone()) } else { Some(node_address(shared)) };
     let address = address.filter(|address| !address.is_empty()).unwrap_or_else(|| "127.0.0.1".to_owned());
     let is_bridged = floe_model::container_network::namespace_mode(group) == floe_model::network::NetworkMode::Bridge;
@@ -159,7 +160,7 @@ pub(super) fn draft(shared: &Shared, alloc: &Allocation, name: &str, netns: Opti
         group.networks.resize_with(1, Default::default);
         group.networks.iter_mut().for_each(|network| network.dns = network.dns.take().or_else(|| Some(dns.clone())));
     }
-    Ok(Draft { spec, env, task: task.clone(), stencil, api_socket, dns: None, resolver, address, group, netns })
+    Ok(Draft { spec, env, task: task.clone(), renderer, api_socket, dns: None, resolver, address, group, netns })
 }
 
 impl Draft {
@@ -168,38 +169,38 @@ impl Draft {
         configure(&mut self.spec, &self.task, &self.env)?;
         self.spec.env.clone_from(self.env.vars());
         if [EXEC, RAW_EXEC, java::NAME].contains(&self.task.driver.as_str()) {
-            super::login::add_variables(&mut self.spec);
+            super::user_env::add_variables(&mut self.spec);
         }
-        Ok(self.connected())
+        Ok(self.with_network())
     }
 
     /// Completes the spec with the group's network namespace, host name, DNS settings and hosts file.
-    pub(super) fn connected(self) -> TaskSpec {
+    pub(super) fn with_network(self) -> TaskSpec {
         let Draft { mut spec, env, group, netns, dns, resolver, address, .. } = self;
-        let network = if netns.is_some() { Network::Own } else { Network::OfNode };
+        let network = if netns.is_some() { Network::Isolated } else { Network::Host };
         spec.netns = netns;
-        if spec.driver == Driver::RawExec || (spec.driver == Driver::External && network == Network::OfNode) {
+        if spec.driver == Driver::RawExec || (spec.driver == Driver::External && network == Network::Host) {
             return spec;
         }
         let hostname = group.network().map(|n| env.substitute(&n.hostname)).filter(|name| !name.is_empty());
         spec.hostname = spec.hostname.or(hostname);
-        let mut of_group = group.network().and_then(|network| network.dns.clone());
-        for value in of_group.iter_mut().flat_map(|dns| [&mut dns.servers, &mut dns.searches, &mut dns.options]).flatten() {
+        let mut group_dns = group.network().and_then(|network| network.dns.clone());
+        for value in group_dns.iter_mut().flat_map(|dns| [&mut dns.servers, &mut dns.searches, &mut dns.options]).flatten() {
             *value = env.substitute(value);
         }
-        let mut dns = dns.or(of_group).or_else(|| (network == Network::Own || resolver.is_some()).then(DnsConfig::default));
+        let mut dns = dns.or(group_dns).or_else(|| (network == Network::Isolated || resolver.is_some()).then(DnsConfig::default));
         if let (Some(dns), Some(resolver)) = (&mut dns, resolver) {
-            resolver.write_into(&mut dns.servers);
+            resolver.apply_to(&mut dns.servers);
         }
-        spec.resolv_conf = dns.map(|dns| names::resolv_conf(&dns, network));
+        spec.resolv_conf = dns.map(|dns| dns_files::resolv_conf(&dns, network));
         if spec.hostname.is_none() && !spec.host_namespaces.uts {
-            spec.resolv_conf.iter_mut().for_each(names::prevent_implied_search);
+            spec.resolv_conf.iter_mut().for_each(dns_files::prevent_implied_search);
         }
         let aliases =
             group.tasks.iter().flat_map(|task| floe_model::container::strings(task, "network_aliases")).map(|name| env.interpolate(name));
-        let aliases = aliases.filter(|name| network == Network::Own && floe_model::container::is_name(name));
-        let further: String = spec.hosts.take().into_iter().chain(aliases.map(|name| format!("{address} {name}\n"))).collect();
-        spec.hosts = names::hosts(network, (&address, &spec.seen_hostname()), &further);
+        let aliases = aliases.filter(|name| network == Network::Isolated && floe_model::container::is_valid_name(name));
+        let extra: String = spec.hosts.take().into_iter().chain(aliases.map(|name| format!("{address} {name}\n"))).collect();
+        spec.hosts = dns_files::hosts(network, (&address, &spec.container_hostname()), &extra);
         spec
     }
 }
@@ -237,8 +238,8 @@ fn logs(task: &Task, dir: PathBuf) -> LogSpec {
 
 /// Applies the driver's `config` block.
 fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), String> {
-    if let Some(task_of_driver) = &mut spec.external {
-        task_of_driver.config = task.config.iter().map(|(key, value)| (key.clone(), interpolate(value, env))).collect();
+    if let Some(external_task) = &mut spec.external {
+        external_task.config = task.config.iter().map(|(key, value)| (key.clone(), interpolate(value, env))).collect();
         return Ok(());
     }
 
@@ -270,20 +271,20 @@ fn configure(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), Stri
 fn limits(shared: &Shared, alloc: &Allocation, task: &Task) -> Resources {
     let none = BTreeMap::new();
     let tasks = if alloc.allocated_resources.tasks.is_empty() { &none } else { &alloc.allocated_resources.tasks };
-    let held = tasks.get(&task.name).cloned().unwrap_or_default();
+    let allocated = tasks.get(&task.name).cloned().unwrap_or_default();
     let mebibytes = |n: i64| u64::try_from(n).unwrap_or(0).saturating_mul(MIB);
-    let reserved = mebibytes(held.memory.memory_mb).max(MIB);
-    let max = match held.memory.memory_max_mb {
+    let reserved = mebibytes(allocated.memory.memory_mb).max(MIB);
+    let max = match allocated.memory.memory_max_mb {
         // All of the node's memory.
         -1 => Some(mebibytes(shared.node().node_resources.memory.memory_mb).max(reserved)),
         n if mebibytes(n) > reserved => Some(mebibytes(n)),
         _ => None,
     };
     Resources {
-        cpu_shares: u64::try_from(held.cpu.cpu_shares).unwrap_or(0).max(1),
+        cpu_shares: u64::try_from(allocated.cpu.cpu_shares).unwrap_or(0).max(1),
         memory_bytes: reserved,
         memory_max_bytes: max,
-        cpus: held.cpu.reserved_cores,
+        cpus: allocated.cpu.reserved_cores,
         ..Resources::default()
     }
 }

@@ -8,7 +8,7 @@ use floe_model::{
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL},
     service::{
         Service,
-        connect::{inside_port, target_port},
+        connect::{inner_port, target_port},
     },
 };
 use floe_runtime::TaskProcess;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How long the signal waits for the stop to be persisted.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long open connections may delay the signal. Pooled ones never close by themselves.
 const MAX_DRAIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(50);
@@ -34,7 +34,7 @@ pub(super) struct Stopping {
     /// The servers stopped the allocation.
     pub(super) is_deregistered: bool,
     /// Cancelled by `-no-shutdown-delay`.
-    pub(super) hurry: CancellationToken,
+    pub(super) skip_delay: CancellationToken,
     /// By task, until its process exits.
     pub(super) delays: BTreeMap<String, Delay>,
 }
@@ -46,9 +46,9 @@ impl Runner {
             return;
         };
         let named = spec::kill_signal(&self.alloc, task);
-        let (guest, delay) = (self.guest(task), self.drain(task, &process));
+        let (vm_dir, delay) = (self.vm_control_dir(task), self.drain(task, &process));
         let send = move || {
-            match guest.as_deref().map(qemu::power_down) {
+            match vm_dir.as_deref().map(qemu::power_down) {
                 Some(Ok(())) => return,
                 // The guest may still be booting, or hang. Fall back to signalling the VM.
                 Some(Err(error)) => tracing::warn!(%error, "failed to request a virtual machine shutdown"),
@@ -66,16 +66,16 @@ impl Runner {
         let shared = self.shared.clone();
         tokio::spawn(async move {
             // Record the stop first, so that a restarted agent knows that the exit was requested. A hanging disk must not block the stop.
-            let _ = tokio::time::timeout(WRITTEN_WITHIN, shared.db.flush()).await;
+            let _ = tokio::time::timeout(FLUSH_TIMEOUT, shared.db.flush()).await;
             OptionFuture::from(delay).await;
             tokio::task::spawn_blocking(send);
         });
     }
 
     /// The directory of the task's VM control socket, if the VM is to be shut down gracefully.
-    fn guest(&self, task: &str) -> Option<PathBuf> {
-        let of_job = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?.task(task)?;
-        let wanted = of_job.driver == qemu::NAME && qemu::is_shut_down(&of_job.config);
+    fn vm_control_dir(&self, task: &str) -> Option<PathBuf> {
+        let declared = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?.task(task)?;
+        let wanted = declared.driver == qemu::NAME && qemu::has_graceful_shutdown(&declared.config);
         wanted.then(|| self.shared.paths.alloc(&self.alloc.id).task(task).join("tmp"))
     }
 
@@ -101,40 +101,44 @@ impl Runner {
         let states = self.machine.task_states();
         let restart = states.get(task).and_then(TaskState::pending_restart);
         let is_stopped = self.stopping.is_deregistered || self.alloc.desired_status != AllocDesiredStatus::Run;
-        let goes = |detail: &str| is_stopped || restart.is_some_and(|event| event.details.contains_key(detail));
+        let is_withdrawn = |detail: &str| is_stopped || restart.is_some_and(|event| event.details.contains_key(detail));
         let owned = [
             (format!("group-{}", group.name), &group.services, GROUP_RESTART_DETAIL),
             (task.to_owned(), &group.task(task)?.services, DEREGISTERS_DETAIL),
         ];
         let (mut owners, mut ports) = (Vec::new(), Vec::new());
-        for (owner, services, _) in owned.into_iter().filter(|(_, services, detail)| !services.is_empty() && goes(detail)) {
+        for (owner, services, _) in owned.into_iter().filter(|(_, services, detail)| !services.is_empty() && is_withdrawn(detail)) {
             owners.push(owner);
-            let port =
-                |service: &Service| target_port(&self.alloc, &service.name).or_else(|| inside_port(&self.alloc, &service.port_label));
+            let port = |service: &Service| target_port(&self.alloc, &service.name).or_else(|| inner_port(&self.alloc, &service.port_label));
             ports.extend(services.iter().filter_map(port));
         }
         // Older servers have no catalog feed.
         if owners.is_empty() || self.shared.catalog.borrow().version().is_none() {
             return None;
         }
-        let asked = AwaitWithdrawal { node_id: self.shared.node().id.clone(), alloc: self.alloc.id.clone(), owners };
-        let wait = self.stopping.hurry.clone().run_until_cancelled_owned(drained(self.shared.link.clone(), asked, process.clone(), ports));
-        let began = Instant::now();
-        let delay = wait.map(move |_| began.elapsed()).boxed().shared();
+        let request = AwaitWithdrawal { node_id: self.shared.node().id.clone(), alloc: self.alloc.id.clone(), owners };
+        let wait = self.stopping.skip_delay.clone().run_until_cancelled_owned(wait_until_drained(
+            self.shared.link.clone(),
+            request,
+            process.clone(),
+            ports,
+        ));
+        let started = Instant::now();
+        let delay = wait.map(move |_| started.elapsed()).boxed().shared();
         self.stopping.delays.insert(task.to_owned(), delay.clone());
         Some(delay)
     }
 }
 
 /// Waits until no node routes to the task, and then briefly for its open connections.
-async fn drained(link: Link, asked: AwaitWithdrawal, process: Arc<TaskProcess>, ports: Vec<u16>) {
+async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<TaskProcess>, ports: Vec<u16>) {
     let timeout = Duration::from_millis(WITHDRAWAL_WAIT_MS) + Duration::from_secs(1);
-    match link.call::<bool>("wait for the withdrawal of services", WITHDRAWN, &asked, timeout).await {
+    match link.call::<bool>("wait for the withdrawal of services", WITHDRAWN, &request, timeout).await {
         Ok(true) => {}
-        Ok(false) => tracing::warn!(alloc = %asked.alloc, "stopping a task although not every node has withdrawn its services"),
-        Err(error) => tracing::warn!(alloc = %asked.alloc, %error, "stopping a task without knowing whether its services are withdrawn"),
+        Ok(false) => tracing::warn!(alloc = %request.alloc, "stopping a task although not every node has withdrawn its services"),
+        Err(error) => tracing::warn!(alloc = %request.alloc, %error, "stopping a task without knowing whether its services are withdrawn"),
     }
-    let end = Instant::now() + MAX_DRAIN;
+    let deadline = Instant::now() + MAX_DRAIN;
     loop {
         // The first pause lets connections arrive that were routed just before.
         tokio::time::sleep(DRAIN_POLL).await;
@@ -143,7 +147,7 @@ async fn drained(link: Link, asked: AwaitWithdrawal, process: Arc<TaskProcess>, 
             let table = |name| std::fs::read_to_string(format!("/proc/{}/net/{name}", process.started()?.task.pid)).ok();
             ["tcp", "tcp6"].into_iter().filter_map(table).any(|table| has_connection(&table, &ports))
         };
-        if Instant::now() >= end || !tokio::task::spawn_blocking(is_busy).await.unwrap_or(false) {
+        if Instant::now() >= deadline || !tokio::task::spawn_blocking(is_busy).await.unwrap_or(false) {
             return;
         }
     }

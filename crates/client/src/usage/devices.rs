@@ -6,37 +6,37 @@ use floe_model::{Allocation, Node, resources::AllocatedDeviceResource};
 use std::{sync::Arc, time::Duration};
 
 /// How long a driver may take to report statistics. After that, they are omitted.
-const PATIENCE: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Adds the statistics of the tasks' devices to an allocation's usage.
-pub(crate) async fn of_tasks(nvidia: Nvidia, alloc: Arc<Allocation>, mut usage: AllocResourceUsage) -> AllocResourceUsage {
+pub(crate) async fn add_task_stats(nvidia: Nvidia, alloc: Arc<Allocation>, mut usage: AllocResourceUsage) -> AllocResourceUsage {
     for (task, used) in &mut usage.tasks {
-        let held = alloc.allocated_resources.tasks.get(task).map(|task| task.devices.clone()).unwrap_or_default();
-        used.resource_usage.devices = ask(&nvidia, held).await;
+        let allocated = alloc.allocated_resources.tasks.get(task).map(|task| task.devices.clone()).unwrap_or_default();
+        used.resource_usage.devices = query(&nvidia, allocated).await;
         usage.resource_usage.devices.extend(used.resource_usage.devices.clone());
     }
     usage
 }
 
 /// The statistics of all of the node's devices.
-pub(crate) async fn of_node(nvidia: Nvidia, node: &Node) -> Vec<DeviceGroupStats> {
+pub(crate) async fn node_stats(nvidia: Nvidia, node: &Node) -> Vec<DeviceGroupStats> {
     let all = node.node_resources.devices.iter().map(|group| AllocatedDeviceResource {
         vendor: group.vendor.clone(),
         device_type: group.device_type.clone(),
         name: group.name.clone(),
         device_ids: group.instances.iter().map(|instance| instance.id.clone()).collect(),
     });
-    ask(&nvidia, all.collect()).await
+    query(&nvidia, all.collect()).await
 }
 
 /// Queries the driver on a blocking thread, with a timeout.
-async fn ask(nvidia: &Nvidia, devices: Vec<AllocatedDeviceResource>) -> Vec<DeviceGroupStats> {
+async fn query(nvidia: &Nvidia, devices: Vec<AllocatedDeviceResource>) -> Vec<DeviceGroupStats> {
     if devices.is_empty() {
         return Vec::new();
     }
     let nvidia = nvidia.clone();
-    let asked = tokio::task::spawn_blocking(move || nvidia.usage(&devices, clock::now()));
-    match tokio::time::timeout(PATIENCE, asked).await {
+    let pending = tokio::task::spawn_blocking(move || nvidia.usage(&devices, clock::now()));
+    match tokio::time::timeout(QUERY_TIMEOUT, pending).await {
         Ok(Ok(stats)) => stats,
         Ok(Err(error)) => {
             tracing::error!(%error, "failed to collect device statistics");

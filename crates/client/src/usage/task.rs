@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 
 /// A task's cgroup statistics at one point in time.
 #[derive(Clone, Debug)]
-pub(crate) struct Look {
+pub(crate) struct Sample {
     pub(crate) at: Timestamp,
     pub(crate) stats: TaskStats,
 }
 
 /// The task's CPU usage between two samples, and its memory usage at the later one. `core_mhz` is the speed of one core.
-pub(crate) fn usage(before: &Look, now: &Look, core_mhz: f64) -> TaskResourceUsage {
+pub(crate) fn usage(before: &Sample, now: &Sample, core_mhz: f64) -> TaskResourceUsage {
     let span = now.at.since(before.at).0.max(1) as f64;
     // A cgroup that was recreated in between counts from zero again.
-    let percent = |of: fn(&TaskStats) -> u64| of(&now.stats).saturating_sub(of(&before.stats)) as f64 / span * 100.0;
+    let percent = |counter: fn(&TaskStats) -> u64| counter(&now.stats).saturating_sub(counter(&before.stats)) as f64 / span * 100.0;
     let total = percent(|s| s.cpu_ns);
     let cpu = CpuStats {
         system_mode: percent(|s| s.cpu_system_ns),
@@ -25,10 +25,10 @@ pub(crate) fn usage(before: &Look, now: &Look, core_mhz: f64) -> TaskResourceUsa
         throttled_periods: now.stats.throttled_periods,
         throttled_time: now.stats.throttled_ns,
         percent: total,
-        measured: words(&["System Mode", "User Mode", "Total Ticks", "Throttled Periods", "Throttled Time", "Percent"]),
+        measured: to_strings(&["System Mode", "User Mode", "Total Ticks", "Throttled Periods", "Throttled Time", "Percent"]),
     };
     let stats = &now.stats;
-    let mut measured = words(&["RSS", "Cache", "Swap", "Usage"]);
+    let mut measured = to_strings(&["RSS", "Cache", "Swap", "Usage"]);
     // Kernels before 5.19 do not track peak memory in cgroup v2.
     if stats.memory_peak_bytes > 0 {
         measured.push("Max Usage".to_owned());
@@ -46,42 +46,42 @@ pub(crate) fn usage(before: &Look, now: &Look, core_mhz: f64) -> TaskResourceUsa
     TaskResourceUsage { resource_usage, timestamp: now.at.0, pids: BTreeMap::new() }
 }
 
-fn words(names: &[&str]) -> Vec<String> {
+fn to_strings(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 /// Sums the usage of an allocation's tasks.
 pub(crate) fn sum(tasks: BTreeMap<String, TaskResourceUsage>, at: Timestamp) -> AllocResourceUsage {
-    let mut all = ResourceUsage::default();
+    let mut total = ResourceUsage::default();
     for ResourceUsage { memory, cpu, pid_count, .. } in tasks.values().map(|task| &task.resource_usage) {
-        let (sum, own) = (&mut all.memory, memory);
-        for (sum, own) in [
-            (&mut sum.rss, own.rss),
-            (&mut sum.cache, own.cache),
-            (&mut sum.swap, own.swap),
-            (&mut sum.usage, own.usage),
-            (&mut sum.max_usage, own.max_usage),
-            (&mut all.cpu.throttled_periods, cpu.throttled_periods),
-            (&mut all.cpu.throttled_time, cpu.throttled_time),
-            (&mut all.pid_count, *pid_count),
+        let (sum, value) = (&mut total.memory, memory);
+        for (sum, value) in [
+            (&mut sum.rss, value.rss),
+            (&mut sum.cache, value.cache),
+            (&mut sum.swap, value.swap),
+            (&mut sum.usage, value.usage),
+            (&mut sum.max_usage, value.max_usage),
+            (&mut total.cpu.throttled_periods, cpu.throttled_periods),
+            (&mut total.cpu.throttled_time, cpu.throttled_time),
+            (&mut total.pid_count, *pid_count),
         ] {
-            *sum = sum.saturating_add(own);
+            *sum = sum.saturating_add(value);
         }
-        all.cpu.system_mode += cpu.system_mode;
-        all.cpu.user_mode += cpu.user_mode;
-        all.cpu.total_ticks += cpu.total_ticks;
-        all.cpu.percent += cpu.percent;
-        all.memory.measured.clone_from(&memory.measured);
-        all.cpu.measured.clone_from(&cpu.measured);
+        total.cpu.system_mode += cpu.system_mode;
+        total.cpu.user_mode += cpu.user_mode;
+        total.cpu.total_ticks += cpu.total_ticks;
+        total.cpu.percent += cpu.percent;
+        total.memory.measured.clone_from(&memory.measured);
+        total.cpu.measured.clone_from(&cpu.measured);
     }
-    AllocResourceUsage { resource_usage: all, tasks, timestamp: at.0 }
+    AllocResourceUsage { resource_usage: total, tasks, timestamp: at.0 }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn look(at_ms: i64, cpu_ms: u64, memory: u64) -> Look {
+    fn sample(at_ms: i64, cpu_ms: u64, memory: u64) -> Sample {
         let stats = TaskStats {
             cpu_ns: cpu_ms * 1_000_000,
             cpu_user_ns: cpu_ms * 750_000,
@@ -90,33 +90,33 @@ mod tests {
             pids: 2,
             ..TaskStats::default()
         };
-        Look { at: Timestamp(at_ms * 1_000_000), stats }
+        Sample { at: Timestamp(at_ms * 1_000_000), stats }
     }
 
     #[test]
-    fn a_share_is_the_time_used_in_the_time_that_passed() {
-        let used = usage(&look(1_000, 100, 5), &look(1_500, 850, 7), 2_000.0).resource_usage;
+    fn cpu_percent_is_cpu_time_over_elapsed_time() {
+        let used = usage(&sample(1_000, 100, 5), &sample(1_500, 850, 7), 2_000.0).resource_usage;
         let near = |a: f64, b: f64| (a - b).abs() < 1e-6;
         assert!(near(used.cpu.percent, 150.0) && near(used.cpu.total_ticks, 3_000.0), "{used:?}");
         assert!(near(used.cpu.user_mode, 112.5) && near(used.cpu.system_mode, 37.5), "{used:?}");
         assert_eq!((used.memory.usage, used.pid_count), (7, 2));
-        assert!(!used.memory.measured.contains(&"Max Usage".to_owned()), "nobody measured it");
+        assert!(!used.memory.measured.contains(&"Max Usage".to_owned()), "the peak was not measured");
     }
 
     #[test]
-    fn clocks_and_counters_that_go_back_give_no_nonsense() {
-        let again = usage(&look(1_000, 900, 5), &look(1_500, 10, 7), 2_000.0).resource_usage;
+    fn counter_resets_and_zero_intervals_are_handled() {
+        let again = usage(&sample(1_000, 900, 5), &sample(1_500, 10, 7), 2_000.0).resource_usage;
         assert!(again.cpu.percent.abs() < 1e-6);
-        assert!(usage(&look(1_000, 1, 5), &look(1_000, 2, 5), 1.0).resource_usage.cpu.percent.is_finite());
+        assert!(usage(&sample(1_000, 1, 5), &sample(1_000, 2, 5), 1.0).resource_usage.cpu.percent.is_finite());
     }
 
     #[test]
     fn an_allocation_is_the_sum_of_its_tasks() {
-        let one = usage(&look(0, 0, 0), &look(1_000, 500, 4), 1_000.0);
-        let all = sum(BTreeMap::from([("a".to_owned(), one.clone()), ("b".to_owned(), one)]), Timestamp(9));
-        let used = &all.resource_usage;
+        let one = usage(&sample(0, 0, 0), &sample(1_000, 500, 4), 1_000.0);
+        let total = sum(BTreeMap::from([("a".to_owned(), one.clone()), ("b".to_owned(), one)]), Timestamp(9));
+        let used = &total.resource_usage;
         assert!((used.cpu.percent - 100.0).abs() < 1e-6 && (used.cpu.total_ticks - 1_000.0).abs() < 1e-6, "{used:?}");
-        assert_eq!((used.memory.usage, used.pid_count, all.tasks.len(), all.timestamp), (8, 4, 2, 9));
+        assert_eq!((used.memory.usage, used.pid_count, total.tasks.len(), total.timestamp), (8, 4, 2, 9));
         assert_eq!(sum(BTreeMap::new(), Timestamp(1)).resource_usage, ResourceUsage::default());
     }
 }

@@ -6,12 +6,12 @@
 pub(crate) mod consul;
 mod vault;
 
-use super::{Values, Why, table::Key};
+use super::{MissingReason, Values, table::Key};
 use crate::config::StoreSettings;
 use bytes::Bytes;
 use floe_https::{
     TrustError,
-    service::{self, Answer, CallError, Service, Terms},
+    service::{self, CallError, Response, Service, ServiceOptions},
 };
 use floe_template::{Dependency, Found, Store};
 use futures::future::join_all;
@@ -24,13 +24,13 @@ use tokio_util::sync::CancellationToken;
 /// Maximum number of concurrent requests to a store.
 const MAX_CALLS: usize = 8;
 /// The timeout for one request.
-const DEADLINE: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// The timeout for establishing a connection.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(4);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum response size. Consul sends a whole tree in one response, base64-encoded.
-const MAX_ANSWER_BYTES: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Initial retry delay for missing or failing values. It doubles with each retry.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Normalizes a store's address to the origin that request URLs start with.
 ///
@@ -44,28 +44,28 @@ pub fn address(text: &str) -> Result<String, String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The store as a whole is unavailable.
-    Away(String),
+    Unavailable(String),
     /// This request failed, but may succeed later.
-    Trouble(String),
+    Transient(String),
     /// This request failed permanently.
     Refused(String),
 }
 
 impl Failure {
-    pub(crate) fn why(&self) -> Why {
+    pub(crate) fn reason(&self) -> MissingReason {
         match self {
-            Failure::Away(why) | Failure::Trouble(why) => Why::Trouble(why.clone()),
-            Failure::Refused(why) => Why::Refused(why.clone()),
+            Failure::Unavailable(message) | Failure::Transient(message) => MissingReason::Failed(message.clone()),
+            Failure::Refused(message) => MissingReason::Refused(message.clone()),
         }
     }
 
     /// Prefixes the message with `context`.
-    pub(crate) fn of(self, who: &str) -> Failure {
-        let named = |why: String| format!("{who}: {why}");
+    pub(crate) fn with_context(self, context: &str) -> Failure {
+        let prefixed = |message: String| format!("{context}: {message}");
         match self {
-            Failure::Away(why) => Failure::Away(named(why)),
-            Failure::Trouble(why) => Failure::Trouble(named(why)),
-            Failure::Refused(why) => Failure::Refused(named(why)),
+            Failure::Unavailable(message) => Failure::Unavailable(prefixed(message)),
+            Failure::Transient(message) => Failure::Transient(prefixed(message)),
+            Failure::Refused(message) => Failure::Refused(prefixed(message)),
         }
     }
 }
@@ -76,54 +76,54 @@ pub(super) enum Round {
     /// Newly requested values.
     New,
     /// New, missing and failing values.
-    NotWell,
+    Unhealthy,
     All,
 }
 
 /// The schedule of polling rounds.
-struct Pace {
+struct Schedule {
     interval: Duration,
-    pause: Duration,
+    backoff: Duration,
     /// When all values are polled next.
-    all: Instant,
+    next_full: Instant,
     /// When missing or failing values are retried next, if there are any.
-    again: Option<Instant>,
+    next_retry: Option<Instant>,
 }
 
-impl Pace {
-    fn new(interval: Duration, now: Instant) -> Pace {
-        Pace { interval, pause: FIRST_PAUSE, all: now + interval, again: None }
+impl Schedule {
+    fn new(interval: Duration, now: Instant) -> Schedule {
+        Schedule { interval, backoff: INITIAL_BACKOFF, next_full: now + interval, next_retry: None }
     }
 
     fn round(&self, now: Instant) -> Round {
-        if now >= self.all {
+        if now >= self.next_full {
             Round::All
-        } else if self.again.is_some_and(|again| now >= again) {
-            Round::NotWell
+        } else if self.next_retry.is_some_and(|next_retry| now >= next_retry) {
+            Round::Unhealthy
         } else {
             Round::New
         }
     }
 
     /// Schedules the next rounds after one has finished.
-    fn after(&mut self, round: Round, is_well: bool, now: Instant) {
+    fn finish_round(&mut self, round: Round, is_healthy: bool, now: Instant) {
         match round {
-            Round::New => self.pause = FIRST_PAUSE,
-            Round::NotWell => {}
-            Round::All => self.all = now + self.interval,
+            Round::New => self.backoff = INITIAL_BACKOFF,
+            Round::Unhealthy => {}
+            Round::All => self.next_full = now + self.interval,
         }
-        let pause = self.pause.min(self.interval);
-        self.again = (!is_well).then(|| now + pause);
-        self.pause = pause * 2;
+        let backoff = self.backoff.min(self.interval);
+        self.next_retry = (!is_healthy).then(|| now + backoff);
+        self.backoff = backoff * 2;
     }
 
     fn next(&self) -> Instant {
-        self.again.map_or(self.all, |again| again.min(self.all))
+        self.next_retry.map_or(self.next_full, |next_retry| next_retry.min(self.next_full))
     }
 }
 
 /// Polls one store.
-struct Looker {
+struct Poller {
     store: Store,
     settings: StoreSettings,
     /// Recreated after an outage, because the CA certificates may have changed.
@@ -133,36 +133,36 @@ struct Looker {
 
 impl Values {
     /// Keeps the values requested from a store current until `stop`.
-    pub(crate) async fn look_into(self, store: Store, settings: StoreSettings, stop: CancellationToken) {
-        stop.run_until_cancelled(self.look(Looker::new(store, settings))).await;
+    pub(crate) async fn poll_store(self, store: Store, settings: StoreSettings, stop: CancellationToken) {
+        stop.run_until_cancelled(self.poll_loop(Poller::new(store, settings))).await;
     }
 
-    async fn look(self, mut looker: Looker) {
-        let (store, mut wanted) = (looker.store, self.wanted.subscribe());
-        let mut pace = Pace::new(looker.settings.poll_interval, Instant::now());
+    async fn poll_loop(self, mut poller: Poller) {
+        let (store, mut demand) = (poller.store, self.demand.subscribe());
+        let mut schedule = Schedule::new(poller.settings.poll_interval, Instant::now());
         loop {
-            wanted.borrow_and_update();
-            let round = pace.round(Instant::now());
-            let due = self.lock().of_store(store, round);
+            demand.borrow_and_update();
+            let round = schedule.round(Instant::now());
+            let due = self.lock().due_in_store(store, round);
             if round != Round::New || !due.is_empty() {
-                let read = looker.read_all(due).await;
+                let read = poller.read_all(due).await;
                 let now = Instant::now();
-                let news = read.into_iter().filter(|(key, read)| self.lock().take_read(key, read.clone(), now)).count();
-                pace.after(round, self.lock().is_well(store), now);
-                if news > 0 {
-                    self.found.send_modify(|n| *n += 1);
+                let changed = read.into_iter().filter(|(key, read)| self.lock().apply_read(key, read.clone(), now)).count();
+                schedule.finish_round(round, self.lock().is_healthy(store), now);
+                if changed > 0 {
+                    self.updates.send_modify(|n| *n += 1);
                 }
             }
             tokio::select! {
-                () = tokio::time::sleep_until(pace.next()) => {}
+                () = tokio::time::sleep_until(schedule.next()) => {}
                 // The sender is in `self`, so this fires only on a change.
-                _ = wanted.changed() => {}
+                _ = demand.changed() => {}
             }
         }
     }
 }
 
-impl Looker {
+impl Poller {
     fn new(store: Store, settings: StoreSettings) -> Self {
         Self { store, settings, service: None, mounts: vault::Mounts::default() }
     }
@@ -172,29 +172,29 @@ impl Looker {
     /// not affect the others.
     async fn read_all(&mut self, due: Vec<(Key, bool)>) -> Vec<(Key, Result<Found, Failure>)> {
         let mut read = Vec::with_capacity(due.len());
-        let mut away = None;
-        for some in due.chunks(MAX_CALLS) {
-            let service = match &away {
+        let mut outage = None;
+        for batch in due.chunks(MAX_CALLS) {
+            let service = match &outage {
                 None => self.open().await,
-                Some(away) => Err(Failure::clone(away)),
+                Some(outage) => Err(Failure::clone(outage)),
             };
-            let one = |(key, is_known): &(Key, bool)| {
-                let (looker, service, key, is_known) = (&*self, service.clone(), key.clone(), *is_known);
+            let read_one = |(key, is_known): &(Key, bool)| {
+                let (poller, service, key, is_known) = (&*self, service.clone(), key.clone(), *is_known);
                 async move {
                     let read = match service {
-                        Ok(service) => looker.read(&service, &key.1, is_known).await,
+                        Ok(service) => poller.read(&service, &key.1, is_known).await,
                         Err(failure) => Err(failure),
                     };
                     (key, read)
                 }
             };
-            let answers: Vec<(Key, Result<Found, Failure>)> = join_all(some.iter().map(one)).await;
-            let is_away = answers.iter().all(|(_, read)| matches!(read, Err(Failure::Away(_))));
-            away = away.or_else(|| answers.first().and_then(|(_, read)| read.clone().err()).filter(|_| is_away));
-            read.extend(answers);
+            let batch_results: Vec<(Key, Result<Found, Failure>)> = join_all(batch.iter().map(read_one)).await;
+            let is_outage = batch_results.iter().all(|(_, read)| matches!(read, Err(Failure::Unavailable(_))));
+            outage = outage.or_else(|| batch_results.first().and_then(|(_, read)| read.clone().err()).filter(|_| is_outage));
+            read.extend(batch_results);
         }
-        if let Some(away) = away {
-            tracing::debug!(store = %self.store, why = ?away, "failed to read from Vault or Consul");
+        if let Some(outage) = outage {
+            tracing::debug!(store = %self.store, why = ?outage, "failed to read from Vault or Consul");
             self.service = None;
         }
         read
@@ -213,7 +213,7 @@ impl Looker {
         let read = match dependency {
             Dependency::Secret(path) => vault::secret(service, &self.mounts, path, is_known).await,
             Dependency::Key(path) => consul::key(service, path).await,
-            Dependency::Tree(folder) => consul::tree(service, folder).await,
+            Dependency::Tree(prefix) => consul::tree(service, prefix).await,
             Dependency::ConsulService(name) => consul::instances(service, name).await,
             Dependency::ConsulServices => consul::names(service).await,
             Dependency::Variable(_)
@@ -223,69 +223,78 @@ impl Looker {
             | Dependency::Services
             | Dependency::File(_) => Ok(Found::Absent),
         };
-        read.map_err(|failure| failure.of(&format!("{} at {}", self.store, service.origin())))
+        read.map_err(|failure| failure.with_context(&format!("{} at {}", self.store, service.origin())))
     }
 }
 
 /// Loads the CA certificates for a store. No connection is made yet.
 pub(crate) async fn connect(store: Store, settings: StoreSettings) -> Result<Service, Failure> {
     let opened = tokio::task::spawn_blocking(move || {
-        let terms = match store {
-            Store::Vault => vault::terms(&settings),
-            Store::Consul => consul::terms(&settings),
+        let client_options = match store {
+            Store::Vault => vault::client_options(&settings),
+            Store::Consul => consul::client_options(&settings),
         };
-        Service::new(settings.address, settings.ca_file.as_deref(), &settings.tls, terms)
+        Service::new(settings.address, settings.ca_file.as_deref(), &settings.tls, client_options)
     });
-    opened.await.map_err(|e| Failure::Away(e.to_string()))?.map_err(|error| {
-        Failure::Away(match error {
-            TrustError::Named { path, why } => format!("{}.ca_file {path}: {why}", store.block()),
+    opened.await.map_err(|e| Failure::Unavailable(e.to_string()))?.map_err(|error| {
+        Failure::Unavailable(match error {
+            TrustError::CaFile { path, reason: message } => format!("{}.ca_file {path}: {message}", store.block()),
             other => other.to_string(),
         })
     })
 }
 
 /// The HTTP client settings for a store that expects its token in this header.
-fn terms(settings: &StoreSettings, token_header: &'static str, headers: Vec<(&'static str, String)>) -> Terms {
-    Terms {
+fn client_options(settings: &StoreSettings, token_header: &'static str, headers: Vec<(&'static str, String)>) -> ServiceOptions {
+    ServiceOptions {
         token_header,
         token_file: settings.token_file.clone(),
         headers,
-        connect_deadline: CONNECT_DEADLINE,
-        deadline: DEADLINE,
-        max_answer_bytes: MAX_ANSWER_BYTES,
-        keeps_connections: true,
+        connect_timeout: CONNECT_TIMEOUT,
+        timeout: REQUEST_TIMEOUT,
+        max_response_bytes: MAX_RESPONSE_BYTES,
+        keep_alive: true,
     }
 }
 
 /// Sends a GET request; `None` means not found. `error_text` extracts the store's error message, and `permission` describes what the token
 /// needs.
-async fn get(service: &Service, path: &str, words: fn(&Answer) -> String, right: &str) -> Result<Option<Answer>, Failure> {
-    judge(service.call(Method::GET, path, Bytes::new()).await, words, right)
+async fn get(service: &Service, path: &str, error_text: fn(&Response) -> String, permission: &str) -> Result<Option<Response>, Failure> {
+    classify(service.call(Method::GET, path, Bytes::new()).await, error_text, permission)
 }
 
 /// Classifies a response by its status, as [`get`] does.
-pub(crate) fn judge(result: Result<Answer, CallError>, words: fn(&Answer) -> String, right: &str) -> Result<Option<Answer>, Failure> {
-    let answer = match result {
-        Ok(answer) => answer,
-        Err(error @ CallError::TooLarge(_)) => return Err(Failure::Trouble(error.to_string())),
-        Err(error) => return Err(Failure::Away(error.to_string())),
+pub(crate) fn classify(
+    result: Result<Response, CallError>,
+    error_text: fn(&Response) -> String,
+    permission: &str,
+) -> Result<Option<Response>, Failure> {
+    let response = match result {
+        Ok(response) => response,
+        Err(error @ CallError::TooLarge(_)) => return Err(Failure::Transient(error.to_string())),
+        Err(error) => return Err(Failure::Unavailable(error.to_string())),
     };
-    let said = || Some(words(&answer)).filter(|words| !words.is_empty()).map(|words| format!(": {words}")).unwrap_or_default();
-    match answer.status {
-        200 | 204 => Ok(Some(answer)),
+    let details = || {
+        Some(error_text(&response))
+            .filter(|error_text| !error_text.is_empty())
+            .map(|error_text| format!(": {error_text}"))
+            .unwrap_or_default()
+    };
+    match response.status {
+        200 | 204 => Ok(Some(response)),
         404 => Ok(None),
         300..=399 => {
-            let place = answer.location.as_deref().map(|place| answer.clean(place)).unwrap_or_default();
-            Err(Failure::Away(format!("it redirects to {place:?}: configure the final address")))
+            let location = response.location.as_deref().map(|location| response.sanitize(location)).unwrap_or_default();
+            Err(Failure::Unavailable(format!("it redirects to {location:?}: configure the final address")))
         }
-        403 => Err(Failure::Trouble(format!("it returned 403{} (a valid token with {right} is needed)", said()))),
-        status @ (429 | 500..=599) => Err(Failure::Away(format!("it returned {status}{}", said()))),
-        status => Err(Failure::Trouble(format!("it returned {status}{}", said()))),
+        403 => Err(Failure::Transient(format!("it returned 403{} (a valid token with {permission} is needed)", details()))),
+        status @ (429 | 500..=599) => Err(Failure::Unavailable(format!("it returned {status}{}", details()))),
+        status => Err(Failure::Transient(format!("it returned {status}{}", details()))),
     }
 }
 
 /// Percent-encodes a path for use in a URL.
-pub(crate) fn encoded(path: &str) -> String {
+pub(crate) fn encode_path(path: &str) -> String {
     const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(path, ENCODED).to_string()
 }

@@ -1,7 +1,7 @@
 //! The table of template dependencies: their subscribers and cached values. Does no I/O.
 
 use super::{
-    AWAY, Reader, Why,
+    MissingReason, OUTAGE_GRACE, Reader,
     stores::{Failure, Round},
 };
 use floe_api::rpc::{self, MAX_WANTS, Want};
@@ -49,15 +49,15 @@ struct Entry {
     version: u64,
     /// A local change counter. Subscribers compare this, because server versions mean nothing to them.
     changes: u64,
-    trouble: Option<Why>,
+    error: Option<MissingReason>,
     /// When reads from its store started failing. A short failure is not reported.
     failed_since: Option<Instant>,
 }
 
 impl Entry {
     /// Whether the value exists and nothing suggests that it is stale.
-    fn is_well(&self) -> bool {
-        self.found.as_ref().is_some_and(|found| *found != Found::Absent) && self.trouble.is_none() && self.failed_since.is_none()
+    fn is_healthy(&self) -> bool {
+        self.found.as_ref().is_some_and(|found| *found != Found::Absent) && self.error.is_none() && self.failed_since.is_none()
     }
 }
 
@@ -65,21 +65,21 @@ impl Entry {
 #[derive(Default)]
 pub(super) struct Table {
     entries: BTreeMap<Key, Entry>,
-    ids: u64,
+    last_id: u64,
     index: u64,
     /// The error of the last server query, and whether queries have been failing for a while.
-    failed: Option<(String, bool)>,
+    last_failure: Option<(String, bool)>,
 }
 
 /// A snapshot of the dependencies that one server query covers.
-pub(super) struct Question {
+pub(super) struct Query {
     pub(super) wants: Vec<Want>,
     keys: Vec<Key>,
     pub(super) index: u64,
     pub(super) wait: Duration,
 }
 
-impl Question {
+impl Query {
     /// Whether some value is still unknown. The response then comes quickly, and the query must not be cancelled.
     pub(super) fn is_urgent(&self) -> bool {
         self.wants.iter().any(|w| w.known == 0)
@@ -87,20 +87,20 @@ impl Question {
 }
 
 /// The outcome of applying a server response.
-pub(super) struct Taken {
-    pub(super) is_news: bool,
+pub(super) struct ApplyOutcome {
+    pub(super) has_changed: bool,
     /// Some value is temporarily unavailable and must be requested again.
-    pub(super) has_trouble: bool,
+    pub(super) needs_retry: bool,
 }
 
 impl Table {
     pub(super) fn new_id(&mut self) -> u64 {
-        self.ids += 1;
-        self.ids
+        self.last_id += 1;
+        self.last_id
     }
 
     /// Replaces a subscriber's dependencies. Returns whether any of them is new to the table.
-    pub(super) fn want(&mut self, id: u64, reader: &Reader, wants: &BTreeSet<Dependency>) -> Result<bool, String> {
+    pub(super) fn subscribe(&mut self, id: u64, reader: &Reader, wants: &BTreeSet<Dependency>) -> Result<bool, String> {
         let key = |d: &Dependency| reader.key(d);
         let fresh = wants.iter().filter(|d| !self.entries.contains_key(&key(d))).count();
         if self.entries.len() + fresh > MAX_WANTS {
@@ -118,7 +118,7 @@ impl Table {
         Ok(fresh > 0)
     }
 
-    pub(super) fn give_up(&mut self, id: u64) {
+    pub(super) fn unsubscribe(&mut self, id: u64) {
         self.entries.retain(|_, entry| {
             entry.readers.remove(&id);
             !entry.readers.is_empty()
@@ -126,8 +126,8 @@ impl Table {
     }
 
     /// Builds the next server query; `None` if nothing is needed from the servers.
-    pub(super) fn question(&self) -> Option<Question> {
-        let mut question = Question { wants: Vec::new(), keys: Vec::new(), index: self.index, wait: WAIT };
+    pub(super) fn query(&self) -> Option<Query> {
+        let mut query = Query { wants: Vec::new(), keys: Vec::new(), index: self.index, wait: WAIT };
         for (key, entry) in &self.entries {
             // Every subscriber is allowed to read the value. The newest is the most likely to stay around.
             let Some(reader) = entry.readers.values().next_back() else { continue };
@@ -139,67 +139,67 @@ impl Table {
                 Dependency::File(_) | Dependency::Secret(_) | Dependency::Key(_) | Dependency::Tree(_) | Dependency::Vault(_) => continue,
                 Dependency::ConsulService(_) | Dependency::ConsulServices => continue,
             };
-            question.wants.push(Want {
+            query.wants.push(Want {
                 alloc: reader.alloc.clone(),
                 task: reader.workload.task.clone(),
                 kind: kind.to_owned(),
                 name: name.to_owned(),
                 known: entry.version,
             });
-            question.keys.push(key.clone());
-            question.index = question.index.max(reader.index);
+            query.keys.push(key.clone());
+            query.index = query.index.max(reader.index);
         }
-        if question.is_urgent() {
-            question.wait = SHORT_WAIT;
+        if query.is_urgent() {
+            query.wait = SHORT_WAIT;
         }
-        Some(question).filter(|q| !q.wants.is_empty())
+        Some(query).filter(|q| !q.wants.is_empty())
     }
 
-    pub(super) fn take(&mut self, question: Question, answer: rpc::Values) -> Taken {
-        self.index = self.index.max(answer.index);
-        let mut taken = Taken { is_news: self.failed.take().is_some(), has_trouble: false };
-        for value in answer.values {
-            let key = usize::try_from(value.want).ok().and_then(|place| question.keys.get(place));
+    pub(super) fn apply_response(&mut self, query: Query, response: rpc::Values) -> ApplyOutcome {
+        self.index = self.index.max(response.index);
+        let mut outcome = ApplyOutcome { has_changed: self.last_failure.take().is_some(), needs_retry: false };
+        for value in response.values {
+            let key = usize::try_from(value.want).ok().and_then(|position| query.keys.get(position));
             let Some((key, entry)) = key.and_then(|key| Some((key, self.entries.get_mut(key)?))) else { continue };
             if value.denied {
                 // Rendered files stay, but no task that starts later gets the value.
-                (entry.found, entry.trouble, entry.version) = (None, Some(Why::Refused(value.trouble)), value.version);
+                (entry.found, entry.error, entry.version) = (None, Some(MissingReason::Refused(value.trouble)), value.version);
                 entry.changes += 1;
-                taken.is_news = true;
+                outcome.has_changed = true;
                 continue;
             }
             let fallback = own_paths(key).filter(|_| value.trouble.starts_with(floe_model::support::PREFIX));
             if fallback.is_none() && !value.trouble.is_empty() {
-                taken.has_trouble = true;
-                let trouble = Some(Why::Trouble(value.trouble));
-                if entry.trouble != trouble {
-                    taken.is_news = true;
+                outcome.needs_retry = true;
+                let error = Some(MissingReason::Failed(value.trouble));
+                if entry.error != error {
+                    outcome.has_changed = true;
                     entry.changes += 1;
                 }
                 // Keep the cached value.
-                (entry.trouble, entry.version) = (trouble, 0);
+                (entry.error, entry.version) = (error, 0);
                 continue;
             }
             entry.version = value.version;
-            let found = fallback.unwrap_or_else(|| found(&key.1, value));
-            if entry.found.as_ref() != Some(&found) || entry.trouble.is_some() {
-                taken.is_news = true;
+            let found = fallback.unwrap_or_else(|| decode_value(&key.1, value));
+            if entry.found.as_ref() != Some(&found) || entry.error.is_some() {
+                outcome.has_changed = true;
                 entry.changes += 1;
             }
-            (entry.found, entry.trouble) = (Some(found), None);
+            (entry.found, entry.error) = (Some(found), None);
         }
-        taken
+        outcome
     }
 
     /// The values to read from a store in this round, each with whether it was found there before.
-    pub(super) fn of_store(&self, store: Store, round: Round) -> Vec<(Key, bool)> {
+    pub(super) fn due_in_store(&self, store: Store, round: Round) -> Vec<(Key, bool)> {
         let is_due = |entry: &Entry| match round {
             Round::New => entry.found.is_none() && entry.failed_since.is_none(),
-            Round::NotWell => !entry.is_well(),
+            Round::Unhealthy => !entry.is_healthy(),
             Round::All => true,
         };
-        let of_store = self.entries.iter().filter(|(key, entry)| node_store(key) == Some(store) && is_due(entry));
-        of_store.map(|(key, entry)| (key.clone(), entry.found.as_ref().is_some_and(|found| *found != Found::Absent))).collect()
+        let due_in_store = self.entries.iter().filter(|(key, entry)| node_store(key) == Some(store) && is_due(entry));
+        due_in_store.map(|(key, entry)| (key.clone(), entry.found.as_ref().is_some_and(|found| *found != Found::Absent))).collect()
     }
 
     /// The Vault requests of one task, each with whether it has a response.
@@ -213,30 +213,30 @@ impl Table {
     }
 
     /// Whether all values requested from a store are healthy.
-    pub(super) fn is_well(&self, store: Store) -> bool {
-        self.entries.iter().all(|(key, entry)| node_store(key) != Some(store) || entry.is_well())
+    pub(super) fn is_healthy(&self, store: Store) -> bool {
+        self.entries.iter().all(|(key, entry)| node_store(key) != Some(store) || entry.is_healthy())
     }
 
     /// Applies the result of a store read. Returns whether subscribers must be notified. A short failure is ignored while a value is
     /// cached.
-    pub(super) fn take_read(&mut self, key: &Key, read: Result<Found, Failure>, now: Instant) -> bool {
+    pub(super) fn apply_read(&mut self, key: &Key, read: Result<Found, Failure>, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(key) else { return false };
         entry.failed_since = read.is_err().then(|| entry.failed_since.unwrap_or(now));
-        let is_short = entry.failed_since.is_some_and(|since| now.duration_since(since) < AWAY);
-        let trouble = match &read {
+        let is_short = entry.failed_since.is_some_and(|since| now.duration_since(since) < OUTAGE_GRACE);
+        let error = match &read {
             Ok(_) => None,
-            Err(_) if entry.found.is_some() && entry.trouble.is_none() && is_short => return false,
-            Err(failure) => Some(failure.why()),
+            Err(_) if entry.found.is_some() && entry.error.is_none() && is_short => return false,
+            Err(failure) => Some(failure.reason()),
         };
         let found = read.ok().or_else(|| entry.found.clone());
-        let is_news = found != entry.found || trouble != entry.trouble;
-        entry.changes += u64::from(is_news);
-        (entry.found, entry.trouble) = (found, trouble);
-        is_news
+        let has_changed = found != entry.found || error != entry.error;
+        entry.changes += u64::from(has_changed);
+        (entry.found, entry.error) = (found, error);
+        has_changed
     }
 
-    pub(super) fn failed(&mut self, why: String, for_a_while: bool) {
-        self.failed = Some((why, for_a_while));
+    pub(super) fn record_failure(&mut self, reason: String, is_prolonged: bool) {
+        self.last_failure = Some((reason, is_prolonged));
     }
 
     pub(super) fn found(&self, reader: &Reader, wants: &BTreeSet<Dependency>) -> BTreeMap<Dependency, Found> {
@@ -249,21 +249,22 @@ impl Table {
         wants.iter().filter_map(known).collect()
     }
 
-    pub(super) fn why_not(&self, reader: &Reader, dependency: &Dependency) -> Option<Why> {
+    pub(super) fn missing_reason(&self, reader: &Reader, dependency: &Dependency) -> Option<MissingReason> {
         // Whether servers can be asked says nothing about stores.
-        let failed = || self.failed.as_ref().filter(|_| dependency.store().is_none()).map(|(why, _)| Why::Trouble(why.clone()));
-        self.stale(reader, dependency, true).or_else(failed)
+        let failed =
+            || self.last_failure.as_ref().filter(|_| dependency.store().is_none()).map(|(reason, _)| MissingReason::Failed(reason.clone()));
+        self.stale_reason(reader, dependency, true).or_else(failed)
     }
 
     /// Why the cached value may be stale. With `needed`, a value that does not exist also counts.
-    pub(super) fn stale(&self, reader: &Reader, dependency: &Dependency, needed: bool) -> Option<Why> {
+    pub(super) fn stale_reason(&self, reader: &Reader, dependency: &Dependency, needed: bool) -> Option<MissingReason> {
         let entry = self.entries.get(&reader.key(dependency))?;
-        let gone = || (needed && entry.found == Some(Found::Absent)).then_some(Why::Absent);
-        entry.trouble.clone().or_else(gone)
+        let absent = || (needed && entry.found == Some(Found::Absent)).then_some(MissingReason::Absent);
+        entry.error.clone().or_else(absent)
     }
 
-    pub(super) fn away(&self) -> Option<String> {
-        self.failed.as_ref().filter(|(_, for_a_while)| *for_a_while).map(|(why, _)| why.clone())
+    pub(super) fn server_outage(&self) -> Option<String> {
+        self.last_failure.as_ref().filter(|(_, is_prolonged)| *is_prolonged).map(|(reason, _)| reason.clone())
     }
 }
 
@@ -282,7 +283,7 @@ fn variable_items(rpc::VariableValue { namespace, create_index, modify_index, it
     VariableItems { namespace, create_index, modify_index, items }
 }
 
-fn found(dependency: &Dependency, value: rpc::Value) -> Found {
+fn decode_value(dependency: &Dependency, value: rpc::Value) -> Found {
     match dependency {
         Dependency::Variable(_) => value.variable.map_or(Found::Absent, |v| Found::Variable(Arc::new(variable_items(v)))),
         Dependency::Variables(_) => {
@@ -317,82 +318,87 @@ mod tests {
         paths.iter().map(|p| Dependency::Variable((*p).to_owned())).collect()
     }
 
-    fn variable(want: u64, version: u64, item: &str) -> rpc::Value {
+    fn variable(subscribe: u64, version: u64, item: &str) -> rpc::Value {
         let items = [("k".to_owned(), item.to_owned())].into();
         let variable = Some(rpc::VariableValue { items, ..rpc::VariableValue::default() });
-        rpc::Value { want, version, variable, ..rpc::Value::default() }
+        rpc::Value { want: subscribe, version, variable, ..rpc::Value::default() }
     }
 
-    fn answer(index: u64, values: Vec<rpc::Value>) -> rpc::Values {
+    fn response(index: u64, values: Vec<rpc::Value>) -> rpc::Values {
         rpc::Values { index, values }
     }
 
     #[test]
-    fn what_two_want_is_asked_for_once_and_given_up_with_the_last() {
+    fn shared_dependency_is_queried_once_and_dropped_with_its_last_subscriber() {
         let mut table = Table::default();
-        assert!(table.question().is_none());
+        assert!(table.query().is_none());
         let (a, b) = (table.new_id(), table.new_id());
-        assert!(table.want(a, &reader("a", 7), &wants(&["x", "y"])).unwrap());
-        assert!(!table.want(b, &reader("b", 9), &wants(&["x"])).unwrap());
-        let question = table.question().unwrap();
-        let asked: Vec<_> = question.wants.iter().map(|w| (w.name.as_str(), w.alloc.as_str())).collect();
-        assert_eq!(asked, [("x", "b"), ("y", "a")]);
-        assert!(question.is_urgent() && question.index == 9);
-        table.give_up(b);
-        assert_eq!(table.question().unwrap().wants[0].alloc.as_str(), "a");
-        assert!(!table.want(a, &reader("a", 7), &wants(&["y"])).unwrap());
-        assert_eq!(table.question().unwrap().wants.len(), 1);
-        table.give_up(a);
-        assert!(table.question().is_none());
+        assert!(table.subscribe(a, &reader("a", 7), &wants(&["x", "y"])).unwrap());
+        assert!(!table.subscribe(b, &reader("b", 9), &wants(&["x"])).unwrap());
+        let query = table.query().unwrap();
+        let requested: Vec<_> = query.wants.iter().map(|w| (w.name.as_str(), w.alloc.as_str())).collect();
+        assert_eq!(requested, [("x", "b"), ("y", "a")]);
+        assert!(query.is_urgent() && query.index == 9);
+        table.unsubscribe(b);
+        assert_eq!(table.query().unwrap().wants[0].alloc.as_str(), "a");
+        assert!(!table.subscribe(a, &reader("a", 7), &wants(&["y"])).unwrap());
+        assert_eq!(table.query().unwrap().wants.len(), 1);
+        table.unsubscribe(a);
+        assert!(table.query().is_none());
     }
 
     #[test]
-    fn only_what_differs_is_news_and_an_answer_to_an_old_question_does_no_harm() {
+    fn only_changes_notify_and_stale_responses_are_harmless() {
         let mut table = Table::default();
         let id = table.new_id();
         let (task, all) = (reader("a", 1), wants(&["x", "y"]));
-        table.want(id, &reader("a", 1), &all).unwrap();
-        let old = table.question().unwrap();
+        table.subscribe(id, &reader("a", 1), &all).unwrap();
+        let old = table.query().unwrap();
         assert!(
             table
-                .take(
-                    table.question().unwrap(),
-                    answer(5, vec![variable(0, 3, "one"), rpc::Value { want: 1, version: 1, ..rpc::Value::default() }])
+                .apply_response(
+                    table.query().unwrap(),
+                    response(5, vec![variable(0, 3, "one"), rpc::Value { want: 1, version: 1, ..rpc::Value::default() }])
                 )
-                .is_news
+                .has_changed
         );
         assert_eq!(table.found(&task, &all).len(), 2);
-        assert_eq!(table.why_not(&task, &Dependency::Variable("y".to_owned())), Some(Why::Absent));
-        let question = table.question().unwrap();
-        assert!(!question.is_urgent() && question.index == 5 && question.wants[0].known == 3);
+        assert_eq!(table.missing_reason(&task, &Dependency::Variable("y".to_owned())), Some(MissingReason::Absent));
+        let query = table.query().unwrap();
+        assert!(!query.is_urgent() && query.index == 5 && query.wants[0].known == 3);
         let before = table.versions(&task, &all);
-        assert!(!table.take(question, answer(6, vec![variable(0, 4, "one")])).is_news, "another version of the same");
+        assert!(
+            !table.apply_response(query, response(6, vec![variable(0, 4, "one")])).has_changed,
+            "a new version with the same content is not a change"
+        );
         assert_eq!(table.versions(&task, &all), before);
-        assert!(table.take(table.question().unwrap(), answer(7, vec![variable(0, 8, "two"), variable(9, 1, "nobody's")])).is_news);
+        assert!(
+            table.apply_response(table.query().unwrap(), response(7, vec![variable(0, 8, "two"), variable(9, 1, "nobody's")])).has_changed
+        );
         assert_ne!(table.versions(&task, &all), before);
-        table.give_up(id);
-        assert!(!table.take(old, answer(4, vec![variable(0, 3, "late")])).is_news);
+        table.unsubscribe(id);
+        assert!(!table.apply_response(old, response(4, vec![variable(0, 3, "late")])).has_changed);
         assert!(table.entries.is_empty() && table.index == 7);
     }
 
     #[test]
-    fn the_last_good_value_stays_in_any_trouble() {
+    fn last_good_value_survives_failures() {
         let mut table = Table::default();
         let id = table.new_id();
         let (task, all) = (reader("a", 1), wants(&["x"]));
-        table.want(id, &reader("a", 1), &all).unwrap();
-        table.take(table.question().unwrap(), answer(5, vec![variable(0, 3, "one")]));
+        table.subscribe(id, &reader("a", 1), &all).unwrap();
+        table.apply_response(table.query().unwrap(), response(5, vec![variable(0, 3, "one")]));
         let good = table.found(&task, &all);
-        let trouble = rpc::Value { trouble: "no key".to_owned(), version: 3, ..rpc::Value::default() };
-        let taken = table.take(table.question().unwrap(), answer(6, vec![trouble]));
-        assert!(taken.is_news && taken.has_trouble);
-        assert_eq!((table.found(&task, &all), table.question().unwrap().wants[0].known), (good.clone(), 0), "it is asked for again");
-        table.failed("nobody there".to_owned(), false);
-        assert_eq!(table.away(), None, "not for long");
-        table.failed("nobody there".to_owned(), true);
-        assert_eq!((table.away().as_deref(), table.found(&task, &all)), (Some("nobody there"), good));
-        assert!(table.take(table.question().unwrap(), answer(6, vec![])).is_news, "the servers are back");
-        assert_eq!(table.away(), None);
+        let failure = rpc::Value { trouble: "no key".to_owned(), version: 3, ..rpc::Value::default() };
+        let outcome = table.apply_response(table.query().unwrap(), response(6, vec![failure]));
+        assert!(outcome.has_changed && outcome.needs_retry);
+        assert_eq!((table.found(&task, &all), table.query().unwrap().wants[0].known), (good.clone(), 0), "the value is requested again");
+        table.record_failure("nobody there".to_owned(), false);
+        assert_eq!(table.server_outage(), None, "a short outage is not reported");
+        table.record_failure("nobody there".to_owned(), true);
+        assert_eq!((table.server_outage().as_deref(), table.found(&task, &all)), (Some("nobody there"), good));
+        assert!(table.apply_response(table.query().unwrap(), response(6, vec![])).has_changed, "the servers are back");
+        assert_eq!(table.server_outage(), None);
     }
 
     #[test]
@@ -401,41 +407,44 @@ mod tests {
         let (allowed, mut other) = (reader("a", 1), reader("b", 1));
         Arc::make_mut(&mut other.workload).job = "other".into();
         let all = wants(&["shared/db"]);
-        table.want(1, &allowed, &all).unwrap();
-        table.take(table.question().unwrap(), answer(5, vec![variable(0, 3, "one")]));
-        assert!(table.want(2, &other, &all).unwrap() && table.found(&other, &all).is_empty());
-        table.give_up(2);
+        table.subscribe(1, &allowed, &all).unwrap();
+        table.apply_response(table.query().unwrap(), response(5, vec![variable(0, 3, "one")]));
+        assert!(table.subscribe(2, &other, &all).unwrap() && table.found(&other, &all).is_empty());
+        table.unsubscribe(2);
         let denied = rpc::Value { trouble: "no".to_owned(), denied: true, version: 4, ..rpc::Value::default() };
-        assert!(!table.take(table.question().unwrap(), answer(6, vec![denied])).has_trouble);
+        assert!(!table.apply_response(table.query().unwrap(), response(6, vec![denied])).needs_retry);
         assert!(table.found(&allowed, &all).is_empty(), "a revoked permission takes the value away");
-        table.want(3, &allowed, &[Dependency::Vault(VaultRequest::read("db/creds/a").unwrap())].into()).unwrap();
+        table.subscribe(3, &allowed, &[Dependency::Vault(VaultRequest::read("db/creds/a").unwrap())].into()).unwrap();
         assert_eq!((table.vault_requests(&allowed).len(), table.vault_requests(&reader("b", 1)).len()), (1, 0));
-        assert!(table.of_store(Store::Vault, Round::All).is_empty(), "the node's token is not used for it");
+        assert!(table.due_in_store(Store::Vault, Round::All).is_empty(), "the node's token is not used for it");
     }
 
     #[test]
     fn with_older_servers_a_list_falls_back_to_the_tasks_own_paths() {
         let (mut table, task, list) = (Table::default(), reader("a", 1), Dependency::Variables("nomad/jobs/j/".to_owned()));
         let all = BTreeSet::from([list.clone()]);
-        table.want(1, &task, &all).unwrap();
-        let trouble = "not supported yet: \"variables\" for templates; upgrade the servers".to_owned();
+        table.subscribe(1, &task, &all).unwrap();
+        let error = "not supported yet: \"variables\" for templates; upgrade the servers".to_owned();
         assert!(
             !table
-                .take(table.question().unwrap(), answer(5, vec![rpc::Value { trouble, version: 2, ..rpc::Value::default() }]))
-                .has_trouble
+                .apply_response(
+                    table.query().unwrap(),
+                    response(5, vec![rpc::Value { trouble: error, version: 2, ..rpc::Value::default() }])
+                )
+                .needs_retry
         );
         assert!(table.found(&task, &all)[&list] == Found::VariablePaths(vec!["nomad/jobs/j/g".to_owned(), "nomad/jobs/j/g/t".to_owned()]));
     }
 
     #[test]
-    fn a_node_wants_so_many_and_no_more() {
+    fn dependencies_per_node_are_limited() {
         let mut table = Table::default();
         let id = table.new_id();
         let names: Vec<String> = (0..=MAX_WANTS).map(|n| format!("v{n}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        assert!(table.want(id, &reader("a", 1), &wants(&names[..MAX_WANTS])).is_ok());
+        assert!(table.subscribe(id, &reader("a", 1), &wants(&names[..MAX_WANTS])).is_ok());
         let other = table.new_id();
-        assert!(table.want(other, &reader("b", 1), &wants(&names[MAX_WANTS..])).unwrap_err().contains("more than"));
-        assert!(table.want(other, &reader("b", 1), &wants(&names[..1])).is_ok());
+        assert!(table.subscribe(other, &reader("b", 1), &wants(&names[MAX_WANTS..])).unwrap_err().contains("more than"));
+        assert!(table.subscribe(other, &reader("b", 1), &wants(&names[..1])).is_ok());
     }
 }

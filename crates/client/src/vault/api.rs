@@ -2,9 +2,9 @@
 
 use crate::{
     config::StoreSettings,
-    values::stores::{Failure, connect, encoded, judge},
+    values::stores::{Failure, classify, connect, encode_path},
 };
-use floe_https::service::{Answer, Service};
+use floe_https::service::{Response, Service};
 use floe_template::{Store, VaultOperation, VaultRequest, is_kv2_api_path};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -39,25 +39,27 @@ impl Api {
             None => connect(Store::Vault, self.settings.clone()).await?,
         };
         let method = if body.is_some() { Method::POST } else { Method::GET };
-        let (target, body) = (format!("/v1/{}{query}", encoded(path)), body.map(Value::to_string).unwrap_or_default());
-        let result = judge(service.call_with(token, method, &target, body.into()).await, Answer::errors, &format!("access to {path}"));
-        self.service = (!matches!(result, Err(Failure::Away(_)))).then_some(service);
+        let (target, body) = (format!("/v1/{}{query}", encode_path(path)), body.map(Value::to_string).unwrap_or_default());
+        let result =
+            classify(service.call_with_token(token, method, &target, body.into()).await, Response::errors, &format!("access to {path}"));
+        self.service = (!matches!(result, Err(Failure::Unavailable(_)))).then_some(service);
         // The parser's message may quote the response.
-        let not_json = |_| Failure::Away("not a Vault response: check the address".to_owned());
-        let parse =
-            |answer: Answer| if answer.body.is_empty() { Ok(json!({})) } else { serde_json::from_slice(&answer.body).map_err(not_json) };
+        let not_json = |_| Failure::Unavailable("not a Vault response: check the address".to_owned());
+        let parse = |response: Response| {
+            if response.body.is_empty() { Ok(json!({})) } else { serde_json::from_slice(&response.body).map_err(not_json) }
+        };
         result
-            .and_then(|answer| answer.map(parse).transpose())
-            .map_err(|failure| failure.of(&format!("Vault at {}", self.settings.address)))
+            .and_then(|response| response.map(parse).transpose())
+            .map_err(|failure| failure.with_context(&format!("Vault at {}", self.settings.address)))
     }
 
     pub(super) async fn write(&mut self, token: &str, path: &str, body: &Value) -> Result<Value, Failure> {
-        self.call(token, path, "", Some(body)).await?.ok_or_else(|| Failure::Trouble(format!("Vault has no path {path}")))
+        self.call(token, path, "", Some(body)).await?.ok_or_else(|| Failure::Transient(format!("Vault has no path {path}")))
     }
 
     async fn mount(&mut self, token: &str, path: &str) -> Result<Mount, Failure> {
         let response = match self.call(token, &format!("sys/internal/ui/mounts/{path}"), "", None).await {
-            Err(outage @ Failure::Away(_)) => return Err(outage),
+            Err(outage @ Failure::Unavailable(_)) => return Err(outage),
             // If the token may not use the path, the request itself reports that.
             other => other.ok().flatten().unwrap_or_default(),
         };
@@ -75,7 +77,8 @@ impl Api {
         let path = mount.api_path(request);
         let response = match request.operation {
             VaultOperation::Read => {
-                let pairs: Vec<_> = request.parameters.iter().map(|(key, value)| format!("{}={}", encoded(key), encoded(value))).collect();
+                let pairs: Vec<_> =
+                    request.parameters.iter().map(|(key, value)| format!("{}={}", encode_path(key), encode_path(value))).collect();
                 let query = if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) };
                 self.call(token, &path, &query, None).await?
             }
@@ -96,7 +99,7 @@ impl Mount {
         let endpoint = if request.operation == VaultOperation::List { "metadata" } else { "data" };
         let path = format!("{}/", request.path);
         match self.kv2_prefix.as_ref().and_then(|prefix| Some((prefix, path.strip_prefix(prefix)?))) {
-            Some((prefix, inside)) if !is_kv2_api_path(inside) => format!("{prefix}{endpoint}/{}", inside.trim_end_matches('/')),
+            Some((prefix, relative)) if !is_kv2_api_path(relative) => format!("{prefix}{endpoint}/{}", relative.trim_end_matches('/')),
             _ => request.path.clone(),
         }
     }

@@ -1,7 +1,7 @@
 //! A second copy of the node's ID and dynamic host volumes, outside the client database, so that the volumes are found again when the database
 //! is lost. The database is authoritative: the copy is read only into an empty one.
 
-use super::MadeVolume;
+use super::DynamicVolume;
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -18,7 +18,7 @@ const MAX_BYTES: u64 = 16 << 20;
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) node_id: NodeId,
-    pub(crate) volumes: Vec<MadeVolume>,
+    pub(crate) volumes: Vec<DynamicVolume>,
 }
 
 impl Manifest {
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn a_truncated_manifest_is_ignored_and_rewritten() {
         let dir = tempfile::tempdir().unwrap();
-        let volumes = vec![MadeVolume { id: "1".into(), name: "données".to_owned(), path: "1".into() }];
+        let volumes = vec![DynamicVolume { id: "1".into(), name: "données".to_owned(), path: "1".into() }];
         let manifest = Manifest { node_id: "n".into(), volumes };
         manifest.save(dir.path());
         let whole = fs::read(dir.path().join(FILE_NAME)).unwrap();

@@ -9,19 +9,19 @@ use std::{
 };
 
 /// The default mode of a volume directory.
-const MODE: u32 = 0o700;
+const DEFAULT_MODE: u32 = 0o700;
 
 /// The mode and ownership from a volume's parameters.
 #[derive(Debug, PartialEq, Eq)]
-struct Owner {
+struct Ownership {
     mode: u32,
     uid: Option<u32>,
     gid: Option<u32>,
 }
 
-impl Owner {
-    fn of(parameters: &StringMap) -> Result<Self, String> {
-        let mut owner = Owner { mode: MODE, uid: None, gid: None };
+impl Ownership {
+    fn parse(parameters: &StringMap) -> Result<Self, String> {
+        let mut owner = Ownership { mode: DEFAULT_MODE, uid: None, gid: None };
         for (name, value) in parameters {
             let id =
                 || value.parse::<u32>().map(Some).map_err(|_| format!("parameter {name} {value:?} must be a number, such as \"1000\""));
@@ -40,13 +40,13 @@ impl Owner {
 }
 
 /// Creates a volume's directory, or updates the mode and ownership of the existing one.
-pub(super) fn make(volumes: &Path, id: &str, parameters: &StringMap) -> Result<PathBuf, String> {
-    let owner = Owner::of(parameters)?;
-    let path = place(volumes, id)?;
+pub(super) fn create(volumes: &Path, id: &str, parameters: &StringMap) -> Result<PathBuf, String> {
+    let owner = Ownership::parse(parameters)?;
+    let path = volume_path(volumes, id)?;
     let fail = |what: &str, error: std::io::Error| format!("{what} {}: {error}", path.display());
     // A disk that is not mounted yet must not be mistaken for an empty one.
     floe_runtime::open_volume(volumes).map_err(|error| floe_errors::chain(&error))?;
-    match DirBuilder::new().mode(MODE).create(&path) {
+    match DirBuilder::new().mode(DEFAULT_MODE).create(&path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(fail("make", error)),
         _ => {}
     }
@@ -54,13 +54,13 @@ pub(super) fn make(volumes: &Path, id: &str, parameters: &StringMap) -> Result<P
     chown(&path, owner.uid, owner.gid).map_err(|e| fail("change the owner of", e))?;
     // Set the mode explicitly, regardless of the umask.
     fs::set_permissions(&path, Permissions::from_mode(owner.mode)).map_err(|e| fail("change the mode of", e))?;
-    File::open(volumes).and_then(|folder| folder.sync_all()).map_err(|e| fail("write", e))?;
+    File::open(volumes).and_then(|dir| dir.sync_all()).map_err(|e| fail("write", e))?;
     Ok(path)
 }
 
 /// Removes a volume's directory with its contents. A missing directory is not an error.
 pub(super) fn remove(volumes: &Path, id: &str) -> Result<(), String> {
-    let path = place(volumes, id)?;
+    let path = volume_path(volumes, id)?;
     match fs::remove_dir_all(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(format!("remove {}: {error}", path.display())),
         _ => Ok(()),
@@ -68,7 +68,7 @@ pub(super) fn remove(volumes: &Path, id: &str) -> Result<(), String> {
 }
 
 /// A volume's path. The ID comes from a server, and must not escape the volumes directory.
-fn place(volumes: &Path, id: &str) -> Result<PathBuf, String> {
+fn volume_path(volumes: &Path, id: &str) -> Result<PathBuf, String> {
     if is_plugin_name(id) { Ok(volumes.join(id)) } else { Err(format!("{id:?} is not a volume ID")) }
 }
 
@@ -83,40 +83,40 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_made_for_whom_it_is_and_goes_with_its_content() {
+    fn dir_is_created_with_ownership_and_removed_with_its_content() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = dir.path().canonicalize().unwrap().join("volumes");
-        assert!(make(&volumes, "1", &parameters(&[])).unwrap_err().contains("does not exist: create the directory, or mount"));
+        assert!(create(&volumes, "1", &parameters(&[])).unwrap_err().contains("does not exist: create the directory, or mount"));
         fs::create_dir(&volumes).unwrap();
-        let path = make(&volumes, "1", &parameters(&[])).unwrap();
+        let path = create(&volumes, "1", &parameters(&[])).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o7777;
         assert_eq!((path.as_path(), mode(&path)), (volumes.join("1").as_path(), 0o700));
         fs::write(path.join("kept"), "x").unwrap();
-        make(&volumes, "1", &parameters(&[("mode", "2775"), ("uid", "1000"), ("gid", "1001")])).unwrap();
+        create(&volumes, "1", &parameters(&[("mode", "2775"), ("uid", "1000"), ("gid", "1001")])).unwrap();
         let found = fs::metadata(&path).unwrap();
         assert_eq!((mode(&path), found.uid(), found.gid()), (0o2775, 1000, 1001));
-        assert!(path.join("kept").exists(), "made again, it keeps what it has");
+        assert!(path.join("kept").exists(), "creating it again keeps its content");
         remove(&volumes, "1").unwrap();
         assert!(!path.exists());
         remove(&volumes, "1").unwrap();
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_parameters_and_ids_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = dir.path().canonicalize().unwrap();
-        for (list, words) in
+        for (list, expected) in
             [([("mode", "9")], "such as \"0755\""), ([("uid", "web")], "must be a number"), ([("size", "1")], "no parameter \"size\"")]
         {
-            let said = make(&volumes, "1", &parameters(&list)).unwrap_err();
-            assert!(said.contains(words), "{said}");
+            let error = create(&volumes, "1", &parameters(&list)).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
         for id in ["", "..", "a/b", ".x"] {
-            assert!(make(&volumes, id, &parameters(&[])).is_err() && remove(&volumes, id).is_err(), "{id}");
+            assert!(create(&volumes, id, &parameters(&[])).is_err() && remove(&volumes, id).is_err(), "{id}");
         }
         fs::create_dir(volumes.join("real")).unwrap();
         std::os::unix::fs::symlink(volumes.join("real"), volumes.join("link")).unwrap();
-        assert!(make(&volumes, "link", &parameters(&[])).unwrap_err().contains("symbolic link"));
-        assert!(remove(&volumes, "link").is_err() || volumes.join("real").exists(), "what a link leads to stays");
+        assert!(create(&volumes, "link", &parameters(&[])).unwrap_err().contains("symbolic link"));
+        assert!(remove(&volumes, "link").is_err() || volumes.join("real").exists(), "the symlink's target is kept");
     }
 }

@@ -12,7 +12,7 @@ pub struct Histogram<T = ()>(PhantomData<T>);
 
 impl<T> Histogram<T> {
     /// Creates an empty histogram.
-    #[expect(clippy::new_without_default, reason = "openraft asks for no more")]
+    #[expect(clippy::new_without_default, reason = "openraft does not need Default")]
     #[must_use]
     pub fn new() -> Self {
         Self(PhantomData)
@@ -33,7 +33,7 @@ impl<T> Histogram<T> {
 
 /// Percentiles of a distribution: 99% of the samples are at most `p99`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the field names are self-explanatory")]
 pub struct PercentileStats {
     pub samples: u64,
     pub p0_1: u64,

@@ -1,35 +1,34 @@
 //! The handle to this server's Raft instance.
 
-mod begin;
+mod maintenance;
 mod propose;
 mod read;
 pub(crate) mod search;
-mod upkeep;
+mod startup;
 
-pub(crate) use begin::restore;
 pub use propose::Proposed;
+pub(crate) use startup::restore;
 
 use crate::{
     ClusterId, Config, Events, Leadership, OpenError, ReadError, Rpc, ServerAddress, ServerId, Status, StopReason, Timings, TooOld,
-    absence,
-    check::Check,
-    config::{HAND_OVER, PROPOSALS_IN_FLIGHT},
+    coalesce::Coalescer,
+    config::{PROPOSALS_IN_FLIGHT, TRANSFER_TIMEOUT},
+    divergence::DigestCheck,
     executor::{self, Task},
-    leadership,
-    log::{Log, awaited},
+    leader_probe, leadership,
+    log::{Log, callback_channel},
     machine::Machine,
-    network::{HandleError, answer, link::Network, peers::Peers, receiving::Receiving, wire::ReadAnswer},
+    network::{HandleError, handler, link::Network, peers::Peers, snapshot_receiver::SnapshotReceiver, wire::ReadIndexResponse},
     publish::{self, Published},
     raft_types::{Metrics, Raft, WatchReceiver, position},
     stamp::Stamper,
     status,
     stop::StopCell,
-    together::Together,
 };
 use floe_model::Timestamp;
 use floe_state::{State, command::DigestReport};
-use floe_store::{DataFolder, LogStore, Position, SnapshotId, SnapshotStore};
-use propose::Seen;
+use floe_store::{DataDir, LogStore, Position, SnapshotId, SnapshotStore};
+use propose::SeenProposals;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{Semaphore, watch};
 
@@ -48,21 +47,21 @@ struct Inner {
     stamper: Stamper,
     in_flight: Semaphore,
     /// Coalesces read index requests that this server, as leader, confirms with a quorum.
-    asked_here: Together<ReadAnswer>,
+    local_reads: Coalescer<ReadIndexResponse>,
     /// Coalesces read index requests sent to the leader.
-    asked_there: Together<ReadAnswer>,
-    seen: Mutex<Seen>,
+    forwarded_reads: Coalescer<ReadIndexResponse>,
+    seen: Mutex<SeenProposals>,
     timings: Timings,
     address: ServerAddress,
     /// This server's pending digest report.
-    due: watch::Receiver<Option<DigestReport>>,
+    pending_report: watch::Receiver<Option<DigestReport>>,
     peers: Arc<Peers>,
-    receiving: Receiving,
+    snapshot_receiver: SnapshotReceiver,
     /// Serializes membership changes.
-    changing: tokio::sync::Mutex<()>,
+    membership_lock: tokio::sync::Mutex<()>,
     tasks: Mutex<Vec<Task<()>>>,
     /// Holds the data directory lock while the files are open.
-    _data: DataFolder,
+    _data: DataDir,
 }
 
 impl Consensus {
@@ -99,21 +98,21 @@ impl Consensus {
     async fn start(config: Config, store: LogStore, snapshots: SnapshotStore) -> Result<Self, OpenError> {
         let raft_config = Arc::new(config.raft()?);
         let (log, files) = (store.clone(), snapshots.clone());
-        let restored = executor::blocking(move || begin::restore(&log, &files)).await.map_err(|_| OpenError::Runtime)??;
+        let restored = executor::blocking(move || startup::restore(&log, &files)).await.map_err(|_| OpenError::Runtime)??;
         TooOld::check(restored.state().cluster_version(), config.known_version)?;
         // A stored cluster ID binds the server only once it has data. A snapshot counts even without entries, since a crash may leave
         // nothing else.
-        let has_any = store.bounds().last.is_some() || restored.last_index().is_some();
-        begin::take_id(&store, &config.id).await?;
+        let has_data = store.bounds().last.is_some() || restored.last_index().is_some();
+        startup::claim_log(&store, &config.id).await?;
         let stop = StopCell::new();
         let (publisher, published) = publish::channel(restored.state().clone());
-        let check = Check::new(config.id.clone(), config.check_entries);
+        let check = DigestCheck::new(config.id.clone(), config.check_entries);
         let mut machine = Machine::new(restored, snapshots.clone(), publisher, stop.clone(), check);
         machine.apply = config.apply;
         machine.known_version = config.known_version;
-        let due = machine.due.subscribe();
+        let pending_report = machine.pending_report.subscribe();
         let log = Log::new(store.clone(), stop.clone());
-        let cluster = store.cluster_id().filter(|_| has_any).map(ClusterId::from);
+        let cluster = store.cluster_id().filter(|_| has_data).map(ClusterId::from);
         let peers = Arc::new(Peers::new(config.id.clone(), Arc::clone(&config.transport), cluster));
         let network = Network::new(Arc::clone(&peers), &config);
         let raft = match Raft::new(config.id.clone(), raft_config, network, log, machine).await {
@@ -123,7 +122,7 @@ impl Consensus {
                 return Err(OpenError::Stopped(stop.get().unwrap_or(StopReason::Closed)));
             }
         };
-        let (tell, leadership) = watch::channel(Leadership::default());
+        let (sender, leadership) = watch::channel(Leadership::default());
         let inner = Inner {
             raft,
             store,
@@ -132,22 +131,22 @@ impl Consensus {
             stop,
             stamper: Stamper::new(Arc::clone(&config.clock), Arc::clone(&config.entropy)),
             in_flight: Semaphore::new(PROPOSALS_IN_FLIGHT),
-            asked_here: Together::default(),
-            asked_there: Together::default(),
+            local_reads: Coalescer::default(),
+            forwarded_reads: Coalescer::default(),
             seen: Mutex::default(),
             timings: config.timings.clone(),
             address: ServerAddress { version: config.known_version, ..config.address.clone() },
-            due,
+            pending_report,
             peers,
-            receiving: Receiving::new(snapshots),
-            changing: tokio::sync::Mutex::new(()),
+            snapshot_receiver: SnapshotReceiver::new(snapshots),
+            membership_lock: tokio::sync::Mutex::new(()),
             tasks: Mutex::default(),
             _data: config.data.clone(),
         };
         let consensus = Self { inner: Arc::new(inner) };
-        consensus.keep(executor::spawn(leadership::follow(consensus.clone(), tell)));
-        consensus.keep(executor::spawn(absence::watch(consensus.clone())));
-        match consensus.begin(&config).await {
+        consensus.track_task(executor::spawn(leadership::track(consensus.clone(), sender)));
+        consensus.track_task(executor::spawn(leader_probe::watch(consensus.clone())));
+        match consensus.start_up(&config).await {
             Ok(()) => Ok(consensus),
             Err(error) => {
                 consensus.shutdown().await;
@@ -177,8 +176,8 @@ impl Consensus {
     }
 
     /// 128 random bits for local decisions.
-    pub fn draw(&self) -> (u64, u64) {
-        self.inner.stamper.draw()
+    pub fn random(&self) -> (u64, u64) {
+        self.inner.stamper.random()
     }
 
     /// Wakes when one of `topics` changes: for blocking queries and streams.
@@ -205,7 +204,7 @@ impl Consensus {
     /// This server's current Raft status.
     pub fn status(&self) -> Status {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
-        let beside = status::Beside {
+        let extras = status::Extras {
             leader: self.inner.leadership.borrow().leader.clone(),
             // openraft's metrics may lag behind responses already sent, but the applied index must not.
             applied_index: self.view().log_index(),
@@ -213,7 +212,7 @@ impl Consensus {
             is_removed: self.inner.peers.is_removed(),
             stopped: self.inner.stop.get(),
         };
-        status::status(&metrics, beside)
+        status::status(&metrics, extras)
     }
 
     /// Snapshots everything applied so far and returns the snapshot's ID. Returns the last snapshot if there are no new entries.
@@ -229,13 +228,13 @@ impl Consensus {
         }
         let after = self.inner.timings.deadline;
         self.inner.raft.trigger().snapshot().await.map_err(|_| stopped())?;
-        let holds_all = |m: &Metrics| m.snapshot.as_ref().is_some_and(|id| position(id).index >= applied);
-        let made = self.inner.raft.wait(Some(after)).metrics(holds_all, "snapshot").await;
-        let made = made.map_err(|_| match self.inner.stop.get() {
+        let covers_applied = |m: &Metrics| m.snapshot.as_ref().is_some_and(|id| position(id).index >= applied);
+        let metrics = self.inner.raft.wait(Some(after)).metrics(covers_applied, "snapshot").await;
+        let metrics = metrics.map_err(|_| match self.inner.stop.get() {
             Some(reason) => ReadError::Stopped { action: ACTION, reason },
             None => ReadError::Timeout { action: ACTION, after },
         })?;
-        Ok(made.snapshot.as_ref().map(position).map(|p| SnapshotId { index: p.index, term: p.term }))
+        Ok(metrics.snapshot.as_ref().map(position).map(|p| SnapshotId { index: p.index, term: p.term }))
     }
 
     /// Records an address that a server reported for itself. All RPCs use it immediately, until the membership has a newer one. Call this
@@ -259,7 +258,7 @@ impl Consensus {
         if self.inner.peers.is_retired() {
             return Err(HandleError::Retired(self.id().clone()));
         }
-        answer::answer(self, rpc, body).await
+        handler::reply(self, rpc, body).await
     }
 
     /// Marks this server as permanently refused by its cluster, as reported by a member. It stops sending and handling RPCs, so that it
@@ -282,7 +281,7 @@ impl Consensus {
     /// reach this one, because it learns of the transfer from the new leader.
     pub async fn step_down(&self) {
         if self.inner.stop.get().is_none() {
-            self.hand_over(HAND_OVER).await;
+            self.yield_leadership(TRANSFER_TIMEOUT).await;
         }
     }
 
@@ -313,7 +312,7 @@ impl Consensus {
     }
 
     /// Registers a task to be awaited at shutdown.
-    fn keep(&self, task: Task<()>) {
+    fn track_task(&self, task: Task<()>) {
         self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
     }
 
@@ -330,8 +329,8 @@ impl Consensus {
         &self.inner.peers
     }
 
-    pub(crate) fn receiving(&self) -> &Receiving {
-        &self.inner.receiving
+    pub(crate) fn snapshot_receiver(&self) -> &SnapshotReceiver {
+        &self.inner.snapshot_receiver
     }
 
     pub(crate) fn stop(&self) -> &StopCell {
@@ -347,32 +346,32 @@ impl Consensus {
         self.inner.store.bounds().last
     }
 
-    pub(crate) fn changing(&self) -> &tokio::sync::Mutex<()> {
-        &self.inner.changing
+    pub(crate) fn membership_lock(&self) -> &tokio::sync::Mutex<()> {
+        &self.inner.membership_lock
     }
 
     /// Whether this server is the only voter.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         self.inner.raft.voter_ids().eq([self.id().clone()])
     }
 
     /// Persists the cluster ID in the log and adopts it.
-    pub(crate) async fn enter(&self, cluster: ClusterId) -> Result<(), StopReason> {
-        let (done, told) = awaited();
+    pub(crate) async fn save_cluster_id(&self, cluster: ClusterId) -> Result<(), StopReason> {
+        let (done, receiver) = callback_channel();
         let saved = self.inner.store.save_cluster_id(cluster.as_str().to_owned(), done).await;
         saved.map_err(|e| StopReason::Failed(e.to_string()))?;
-        let durable = told.await.map_err(|_| self.stop_reason())?;
+        let durable = receiver.await.map_err(|_| self.stop_reason())?;
         durable.map_err(|e| StopReason::Failed(e.to_string()))?;
-        self.inner.peers.enter(cluster);
+        self.inner.peers.set_cluster(cluster);
         Ok(())
     }
 
     /// The reason openraft stopped. Falls back to its metrics, because it may stop shortly before the reason is recorded.
     pub(crate) fn stop_reason(&self) -> StopReason {
-        let ended = || match self.inner.raft.metrics().borrow_watched().running_state.clone() {
+        let from_metrics = || match self.inner.raft.metrics().borrow_watched().running_state.clone() {
             Err(fatal) => StopReason::Failed(fatal.to_string()),
             Ok(()) => StopReason::Closed,
         };
-        self.inner.stop.get().unwrap_or_else(ended)
+        self.inner.stop.get().unwrap_or_else(from_metrics)
     }
 }

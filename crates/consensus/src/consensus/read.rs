@@ -2,15 +2,15 @@
 
 use super::{
     Consensus,
-    search::{Leader, Search},
+    search::{Leader, LeaderSearch},
 };
 use crate::{
     ReadError, Rpc, Server,
-    network::wire::ReadAnswer,
+    network::wire::ReadIndexResponse,
     raft_types::{ReadPolicy, WatchReceiver, position},
 };
 use floe_state::State;
-use floe_store::planted::{self, Bug};
+use floe_store::injected::{self, Bug};
 use tokio::time::{timeout, timeout_at};
 
 const ACTION: &str = "linearizable read";
@@ -23,7 +23,7 @@ impl Consensus {
     /// If no leader is found, the leader cannot reach a quorum in time, or this server has stopped.
     pub async fn linearizable(&self) -> Result<State, ReadError> {
         let after = self.timings().deadline;
-        let late = || ReadError::Timeout { action: ACTION, after };
+        let timed_out = || ReadError::Timeout { action: ACTION, after };
         let mut search = self.search(after);
         loop {
             if let Some(reason) = self.stop().get() {
@@ -33,9 +33,9 @@ impl Consensus {
                 return Ok(self.view());
             }
             let index = match search.leader(self) {
-                Leader::Own => timeout_at(search.end(), self.index_here()).await.map_err(|_| late())?,
-                Leader::Other(_) if planted::is_on(Bug::FollowerServesReads) => Some(self.view().log_index()),
-                Leader::Other(leader) => timeout_at(search.end(), self.index_there(leader)).await.map_err(|_| late())?,
+                Leader::Local => timeout_at(search.end(), self.local_read_index()).await.map_err(|_| timed_out())?,
+                Leader::Remote(_) if injected::is_on(Bug::FollowerServesReads) => Some(self.view().log_index()),
+                Leader::Remote(leader) => timeout_at(search.end(), self.remote_read_index(leader)).await.map_err(|_| timed_out())?,
                 Leader::Unknown => None,
             };
             match index {
@@ -61,8 +61,8 @@ impl Consensus {
         crate::leadership::is_sole_member(&metrics) && is_confirmed() && is_committed()
     }
 
-    async fn view_at(&self, index: u64, search: &Search) -> Result<State, ReadError> {
-        match self.applied(index, search.end()).await {
+    async fn view_at(&self, index: u64, search: &LeaderSearch) -> Result<State, ReadError> {
+        match self.wait_applied(index, search.end()).await {
             Some(true) => Ok(self.view()),
             Some(false) => Err(ReadError::Timeout { action: ACTION, after: self.timings().deadline }),
             None => Err(ReadError::Stopped { action: ACTION, reason: self.stop_reason() }),
@@ -71,34 +71,34 @@ impl Consensus {
 
     /// Confirms the read index with a quorum. Returns `None` if this server is not the leader or has stopped. Local and forwarded reads
     /// share the same confirmation round.
-    async fn index_here(&self) -> ReadAnswer {
-        if planted::is_on(Bug::MissingReadIndex) {
+    async fn local_read_index(&self) -> ReadIndexResponse {
+        if injected::is_on(Bug::MissingReadIndex) {
             return Some(self.view().log_index());
         }
         let raft = self.raft().clone();
-        let ask = async move || {
+        let request = async move || {
             let confirmed = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
             confirmed.ok().map(|read| position(read.read_log_id().log_id()).index)
         };
-        self.inner.asked_here.ask(ask).await
+        self.inner.local_reads.send(request).await
     }
 
     /// Gets the read index from the leader. Retrying is cheap, so the RPC times out after `leader_wait`.
-    async fn index_there(&self, leader: Server) -> ReadAnswer {
+    async fn remote_read_index(&self, leader: Server) -> ReadIndexResponse {
         let server = self.clone();
-        let ask = async move || {
-            let answer = tokio::select! {
+        let request = async move || {
+            let response = tokio::select! {
                 biased;
-                answer = server.peers().call::<_, ReadAnswer>(&leader, Rpc::ReadIndex, &(), server.timings().leader_wait) => answer,
-                () = server.given_up() => return None,
+                response = server.peers().call::<_, ReadIndexResponse>(&leader, Rpc::ReadIndex, &(), server.timings().leader_wait) => response,
+                () = server.leader_lost_or_stopped() => return None,
             };
-            answer.ok().flatten()
+            response.ok().flatten()
         };
-        self.inner.asked_there.ask(ask).await
+        self.inner.forwarded_reads.send(request).await
     }
 
     /// Handles a read index request from another server.
-    pub(crate) async fn read_index_for(&self) -> ReadAnswer {
-        timeout(self.timings().leader_wait, self.index_here()).await.ok().flatten()
+    pub(crate) async fn handle_read_index(&self) -> ReadIndexResponse {
+        timeout(self.timings().leader_wait, self.local_read_index()).await.ok().flatten()
     }
 }

@@ -13,39 +13,39 @@ use tokio::{
 
 /// Maximum and initial delay between retries while leadership is unchanged. A new leader rejects writes for a few milliseconds after the
 /// others start following it.
-const TRY_AGAIN: Duration = Duration::from_millis(50);
-const TRY_SOON: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
 
 /// Upper bound for any wait, including unbounded ones.
-const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The instant `span` from now.
-pub(crate) fn after(span: Duration) -> Instant {
-    Instant::now() + span.min(LONGEST)
+pub(crate) fn deadline_in(span: Duration) -> Instant {
+    Instant::now() + span.min(MAX_WAIT)
 }
 
 /// Where to send a request for the leader.
 pub(crate) enum Leader {
     /// This server is the leader, according to openraft.
-    Own,
+    Local,
     /// Another server is the leader.
-    Other(Server),
+    Remote(Server),
     /// No leader is known.
     Unknown,
 }
 
 /// Deadlines and backoff for one request that needs the leader.
-pub(crate) struct Search {
+pub(crate) struct LeaderSearch {
     end: Instant,
     /// No retries are made after this instant.
-    patience: Instant,
+    retry_until: Instant,
     /// Leadership at the last lookup.
     seen: Leadership,
     /// Delay before the next retry. Doubles each time.
-    pause: Duration,
+    backoff: Duration,
 }
 
-impl Search {
+impl LeaderSearch {
     /// Looks up the current leader.
     pub(crate) fn leader(&mut self, server: &Consensus) -> Leader {
         // Record this before the lookup, so that no change is missed.
@@ -55,17 +55,17 @@ impl Search {
 
     /// Waits for the backoff delay or a leadership change since the last lookup. Returns false if the caller should give up.
     pub(crate) async fn wait(&mut self, server: &Consensus) -> bool {
-        if Instant::now() >= self.patience || server.is_outside() {
+        if Instant::now() >= self.retry_until || server.is_outside_cluster() {
             return false;
         }
-        changed(server.leadership(), &self.seen, self.patience.min(after(self.pause))).await;
-        self.pause = (self.pause * 2).min(TRY_AGAIN);
+        wait_for_change(server.leadership(), &self.seen, self.retry_until.min(deadline_in(self.backoff))).await;
+        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
         true
     }
 
     /// Restarts the retry period after a leadership transfer.
     pub(crate) fn renew(&mut self, server: &Consensus) {
-        self.patience = self.end.min(after(server.timings().leader_wait));
+        self.retry_until = self.end.min(deadline_in(server.timings().leader_wait));
     }
 
     /// The request's deadline.
@@ -74,17 +74,17 @@ impl Search {
     }
 
     /// Time remaining until the deadline.
-    pub(crate) fn left(&self) -> Duration {
+    pub(crate) fn remaining(&self) -> Duration {
         self.end.saturating_duration_since(Instant::now())
     }
 }
 
 impl Consensus {
     /// Starts a leader search. Time already spent without a leader counts against it, so requests fail fast once quorum is lost.
-    pub(crate) fn search(&self, deadline: Duration) -> Search {
-        let patience = self.timings().leader_wait.saturating_sub(self.last_contact());
-        let patience = after(deadline.min(patience));
-        Search { end: after(deadline), patience, seen: Leadership::default(), pause: TRY_SOON }
+    pub(crate) fn search(&self, deadline: Duration) -> LeaderSearch {
+        let retry_until = self.timings().leader_wait.saturating_sub(self.last_contact());
+        let retry_until = deadline_in(deadline.min(retry_until));
+        LeaderSearch { end: deadline_in(deadline), retry_until, seen: Leadership::default(), backoff: INITIAL_BACKOFF }
     }
 
     /// Time since the last contact with a functioning leader or, on a leader, with a quorum. Measured from startup if there was none.
@@ -93,28 +93,28 @@ impl Consensus {
             return Duration::ZERO;
         }
         let acked = self.raft().metrics().borrow_watched().last_quorum_acked;
-        acked.map_or_else(|| self.peers().unheard(), |at| at.elapsed())
+        acked.map_or_else(|| self.peers().time_without_leader(), |at| at.elapsed())
     }
 
     /// The current leader.
     pub(crate) fn leader(&self) -> Leader {
         if self.raft().metrics().borrow_watched().state.is_leader() {
-            return Leader::Own;
+            return Leader::Local;
         }
         let leader = self.leadership().borrow().leader.clone();
-        leader.filter(|leader| leader.id != *self.id()).map_or(Leader::Unknown, Leader::Other)
+        leader.filter(|leader| leader.id != *self.id()).map_or(Leader::Unknown, Leader::Remote)
     }
 
     /// Resolves once no leader has been known for `leader_wait`. Never resolves after this server has stopped; openraft reports that
     /// instead.
-    pub(crate) async fn stranded(&self) {
+    pub(crate) async fn leader_lost(&self) {
         let mut leadership = self.leadership();
-        let patience = self.timings().leader_wait;
-        let has_leader = |now: &Leadership| now.leader.is_some();
+        let leader_wait = self.timings().leader_wait;
+        let has_leader = |current: &Leadership| current.leader.is_some();
         loop {
-            let is_open = leadership.wait_for(|now| !has_leader(now)).await.is_ok();
+            let is_open = leadership.wait_for(|current| !has_leader(current)).await.is_ok();
             let found = match is_open {
-                true => timeout(patience, leadership.wait_for(has_leader)).await.map(|found| found.is_ok()),
+                true => timeout(leader_wait, leadership.wait_for(has_leader)).await.map(|found| found.is_ok()),
                 false => Ok(false),
             };
             match found {
@@ -126,25 +126,25 @@ impl Consensus {
     }
 
     /// Resolves once a server other than `target` is the leader and any response from `target` would have arrived.
-    pub(super) async fn succeeded(&self, asked: &ServerId) {
+    pub(super) async fn leader_replaced(&self, target: &ServerId) {
         let mut leadership = self.leadership();
-        if leadership.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != *asked)).await.is_err() {
+        if leadership.wait_for(|current| current.leader.as_ref().is_some_and(|leader| leader.id != *target)).await.is_err() {
             std::future::pending::<()>().await;
         }
         sleep(self.timings().election_min).await;
     }
 
     /// Resolves once waiting for another server's response is pointless: there is no leader, or this server has stopped.
-    pub(crate) async fn given_up(&self) {
+    pub(crate) async fn leader_lost_or_stopped(&self) {
         tokio::select! {
             biased;
-            () = self.stranded() => {}
+            () = self.leader_lost() => {}
             _ = self.stopped() => {}
         }
     }
 
     /// Whether this server has not joined a cluster or was removed, so that waiting for a leader is pointless.
-    fn is_outside(&self) -> bool {
+    fn is_outside_cluster(&self) -> bool {
         self.peers().is_removed() || self.raft().metrics().borrow_watched().membership_config.membership().nodes().next().is_none()
     }
 
@@ -163,10 +163,10 @@ impl Consensus {
             .voter_ids()
             .filter_map(|id| membership.get_node(&id).map(|known| Server { address: self.peers().address(&id, known), id: id.clone() }))
             .collect();
-        let silence = self.timings().silence();
-        let silent: Vec<&Server> = voters.iter().filter(|voter| !self.peers().answers(&voter.id, silence)).collect();
-        let advice = quorum_advice(&silent, voters.len());
-        match self.peers().trouble() {
+        let contact_timeout = self.timings().contact_timeout();
+        let unreachable: Vec<&Server> = voters.iter().filter(|voter| !self.peers().is_reachable(&voter.id, contact_timeout)).collect();
+        let advice = quorum_advice(&unreachable, voters.len());
+        match self.peers().diagnosis() {
             Some(trouble) => format!("{advice}. {trouble}"),
             None => advice,
         }
@@ -174,22 +174,22 @@ impl Consensus {
 }
 
 /// Waits until leadership differs from `seen` or until the given instant. The next attempt shows which happened.
-async fn changed(mut leadership: watch::Receiver<Leadership>, seen: &Leadership, until: Instant) {
-    let other = async { leadership.wait_for(|now| now != seen).await.is_ok() };
-    if let Ok(false) = timeout_at(until, other).await {
+async fn wait_for_change(mut leadership: watch::Receiver<Leadership>, seen: &Leadership, until: Instant) {
+    let changed = async { leadership.wait_for(|current| current != seen).await.is_ok() };
+    if let Ok(false) = timeout_at(until, changed).await {
         // The sender is gone, so no change will be reported.
-        sleep(TRY_AGAIN).await;
+        sleep(MAX_BACKOFF).await;
     }
 }
 
 /// Lists the unreachable servers if quorum is lost without them.
-fn quorum_advice(silent: &[&Server], voters: usize) -> String {
+fn quorum_advice(unreachable: &[&Server], voters: usize) -> String {
     let needed = voters / 2 + 1;
-    let here = voters.saturating_sub(silent.len());
+    let here = voters.saturating_sub(unreachable.len());
     if here >= needed {
         return "a quorum is reachable, so wait for the election to finish and try again".to_owned();
     }
-    let names: Vec<String> = silent.iter().map(|server| format!("{} ({})", server.address.name, server.address.rpc)).collect();
+    let names: Vec<String> = unreachable.iter().map(|server| format!("{} ({})", server.address.name, server.address.rpc)).collect();
     let are = if here == 1 { "is" } else { "are" };
     let (servers, do_not, run) =
         if names.len() == 1 { ("server", "does not", "it is running and") } else { ("servers", "do not", "they are running and") };
@@ -204,14 +204,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_during_the_try_is_not_waited_for() {
+    async fn change_during_attempt_skips_the_backoff() {
         let before = Leadership { term: 1, ..Leadership::default() };
-        let (tell, leadership) = watch::channel(before.clone());
-        let began = Instant::now();
-        changed(leadership.clone(), &before, after(TRY_AGAIN)).await;
-        assert_eq!(began.elapsed(), TRY_AGAIN);
-        tell.send_modify(|now| now.term = 2);
-        changed(leadership, &before, after(TRY_AGAIN)).await;
-        assert_eq!(began.elapsed(), TRY_AGAIN, "told before it began to wait");
+        let (sender, leadership) = watch::channel(before.clone());
+        let start = Instant::now();
+        wait_for_change(leadership.clone(), &before, deadline_in(MAX_BACKOFF)).await;
+        assert_eq!(start.elapsed(), MAX_BACKOFF);
+        sender.send_modify(|current| current.term = 2);
+        wait_for_change(leadership, &before, deadline_in(MAX_BACKOFF)).await;
+        assert_eq!(start.elapsed(), MAX_BACKOFF, "the change preceded the wait");
     }
 }

@@ -123,7 +123,7 @@ pub enum ChangeError {
 
 impl ChangeError {
     /// Whether the error depends on the leader's latest contact with its peers and may clear shortly.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Behind { .. } | Self::Empty { .. } | Self::Silent { .. } | Self::NoQuorum { .. })
     }
 }

@@ -3,18 +3,18 @@
 //! The leader makes one change at a time; other servers forward their requests to it. Each step adds or removes one voter, so no joint
 //! configuration is needed. After any failure the cluster has either the membership before the step or the one after it.
 
-mod carry_out;
 mod error;
+mod execute;
 mod plan;
 
 pub use error::ChangeError;
 
 use crate::{
     Consensus, Rpc, Server, ServerAddress, ServerId,
-    consensus::search::{Leader, Search, after},
+    consensus::search::{Leader, LeaderSearch, deadline_in},
     network::{
         peers::CallError,
-        wire::{Change, ChangeAnswer, ChangeRequest},
+        wire::{Change, ChangeRequest, ChangeResponse},
     },
     raft_types::{StoredMembership, WatchReceiver},
 };
@@ -76,8 +76,8 @@ impl Consensus {
     ///
     /// # Errors
     /// The reason the removal would be rejected.
-    pub async fn may_remove(&self, id: ServerId) -> Result<(), ChangeError> {
-        self.planned(&Change::Remove(id), after(self.timings().deadline)).await.map(drop)
+    pub async fn check_removal(&self, id: ServerId) -> Result<(), ChangeError> {
+        self.plan_change(&Change::Remove(id), deadline_in(self.timings().deadline)).await.map(drop)
     }
 
     /// Transfers leadership to `to`, or to the most up-to-date voter.
@@ -95,45 +95,45 @@ impl Consensus {
             if let Some(reason) = self.stop().get() {
                 return Err(ChangeError::Stopped { change: change.to_string(), reason: reason.to_string() });
             }
-            let answer = match search.leader(self) {
-                Leader::Own => self.carry_out(&change, search.end()).await,
-                Leader::Other(leader) => self.pass_on(&leader, &change, &search).await,
-                Leader::Unknown => ChangeAnswer::NotLeader,
+            let response = match search.leader(self) {
+                Leader::Local => self.execute_change(&change, search.end()).await,
+                Leader::Remote(leader) => self.forward_change(&leader, &change, &search).await,
+                Leader::Unknown => ChangeResponse::NotLeader,
             };
-            match answer {
-                ChangeAnswer::Done => return Ok(()),
-                ChangeAnswer::Failed(error) => return Err(error),
-                ChangeAnswer::HandedOver => search.renew(self),
-                ChangeAnswer::NotLeader if search.wait(self).await => {}
-                ChangeAnswer::NotLeader => return Err(ChangeError::NoLeader { change: change.to_string(), advice: self.advice() }),
+            match response {
+                ChangeResponse::Done => return Ok(()),
+                ChangeResponse::Failed(error) => return Err(error),
+                ChangeResponse::HandedOver => search.renew(self),
+                ChangeResponse::NotLeader if search.wait(self).await => {}
+                ChangeResponse::NotLeader => return Err(ChangeError::NoLeader { change: change.to_string(), advice: self.advice() }),
             }
         }
     }
 
-    async fn pass_on(&self, leader: &Server, change: &Change, search: &Search) -> ChangeAnswer {
-        let left = search.left();
-        let request = ChangeRequest { within_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX), change: change.clone() };
-        let answer = tokio::select! {
+    async fn forward_change(&self, leader: &Server, change: &Change, search: &LeaderSearch) -> ChangeResponse {
+        let remaining = search.remaining();
+        let request = ChangeRequest { within_ms: u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX), change: change.clone() };
+        let response = tokio::select! {
             biased;
-            answer = self.peers().call(leader, Rpc::Change, &request, left) => answer,
-            () = self.given_up() => Err(CallError::Unknown("no contact with a leader".to_owned())),
+            response = self.peers().call(leader, Rpc::Change, &request, remaining) => response,
+            () = self.leader_lost_or_stopped() => Err(CallError::Unknown("no contact with a leader".to_owned())),
         };
-        match answer {
-            Ok(answer) => answer,
-            Err(CallError::Absent(_) | CallError::Refused(_) | CallError::Removed) => ChangeAnswer::NotLeader,
-            Err(CallError::Unknown(_)) => ChangeAnswer::Failed(ChangeError::Unknown { change: change.to_string() }),
+        match response {
+            Ok(response) => response,
+            Err(CallError::Absent(_) | CallError::Refused(_) | CallError::Removed) => ChangeResponse::NotLeader,
+            Err(CallError::Unknown(_)) => ChangeResponse::Failed(ChangeError::Unknown { change: change.to_string() }),
         }
     }
 
     /// Handles a change forwarded by another server.
-    pub(crate) async fn change_for(&self, request: ChangeRequest) -> ChangeAnswer {
-        self.carry_out(&request.change, after(Duration::from_millis(request.within_ms))).await
+    pub(crate) async fn handle_change(&self, request: ChangeRequest) -> ChangeResponse {
+        self.execute_change(&request.change, deadline_in(Duration::from_millis(request.within_ms))).await
     }
 
     /// If this server is the leader, tries to transfer leadership to another voter within the given time.
-    pub(crate) async fn hand_over(&self, within: Duration) {
-        let others = self.raft().voter_ids().any(|id| id != *self.id());
-        if others && let ChangeAnswer::Failed(error) = self.carry_out(&Change::Transfer(None), after(within)).await {
+    pub(crate) async fn yield_leadership(&self, within: Duration) {
+        let has_other_voters = self.raft().voter_ids().any(|id| id != *self.id());
+        if has_other_voters && let ChangeResponse::Failed(error) = self.execute_change(&Change::Transfer(None), deadline_in(within)).await {
             tracing::warn!("failed to transfer leadership; the other servers must hold an election: {error}");
         }
     }

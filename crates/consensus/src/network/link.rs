@@ -3,7 +3,7 @@
 use super::{
     Rpc,
     peers::{CallError, Peers},
-    sending,
+    snapshot_sender,
 };
 use crate::{
     Config, Server, ServerAddress, ServerId,
@@ -14,7 +14,7 @@ use crate::{
 };
 use floe_store::{
     SnapshotFile,
-    planted::{self, Bug},
+    injected::{self, Bug},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use std::{future::Future, sync::Arc, time::Duration};
@@ -24,12 +24,12 @@ use std::{future::Future, sync::Arc, time::Duration};
 pub(crate) struct Network {
     peers: Arc<Peers>,
     append_deadline: Duration,
-    piece_bytes: usize,
+    chunk_bytes: usize,
 }
 
 impl Network {
     pub(crate) fn new(peers: Arc<Peers>, config: &Config) -> Self {
-        Self { peers, append_deadline: config.timings.election_max, piece_bytes: config.snapshot_piece_bytes.max(1) }
+        Self { peers, append_deadline: config.timings.election_max, chunk_bytes: config.snapshot_chunk_bytes.max(1) }
     }
 }
 
@@ -37,7 +37,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
     async fn new_client(&mut self, target: ServerId, address: &ServerAddress) -> Link {
         let target = Server { id: target, address: address.clone() };
-        Link { peers: Arc::clone(&self.peers), target, append_deadline: self.append_deadline, piece_bytes: self.piece_bytes }
+        Link { peers: Arc::clone(&self.peers), target, append_deadline: self.append_deadline, chunk_bytes: self.chunk_bytes }
     }
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Link {
     pub(super) target: Server,
     append_deadline: Duration,
     /// Snapshot bytes per RPC.
-    pub(super) piece_bytes: usize,
+    pub(super) chunk_bytes: usize,
 }
 
 impl Link {
@@ -57,7 +57,7 @@ impl Link {
         request: &Q,
         deadline: Duration,
     ) -> Result<A, Unreachable> {
-        if self.peers.is_mute() && matches!(rpc, Rpc::Append | Rpc::Snapshot) {
+        if self.peers.is_muted() && matches!(rpc, Rpc::Append | Rpc::Snapshot) {
             return Err(Unreachable::from_string("this leader cannot reach a quorum; allowing the other servers to elect a new one"));
         }
         self.peers.call(&self.target, rpc, request, deadline).await.map_err(|e: CallError| Unreachable::new(&e))
@@ -71,11 +71,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
         // openraft allows one heartbeat interval, but a follower may need longer to persist entries. If the response always arrived after
         // the timeout, the same entries would be resent indefinitely.
         let deadline = if request.entries.is_empty() { option.soft_ttl() } else { self.append_deadline.max(option.soft_ttl()) };
-        let answer = self.call(Rpc::Append, &request, deadline).await;
-        if planted::is_on(Bug::LostAnswerIsSuccess) || (planted::is_on(Bug::QuorumOffByOne) && self.peers.is_first(&self.target.id)) {
-            return Ok(answer.unwrap_or(AppendResponse::Success));
+        let response = self.call(Rpc::Append, &request, deadline).await;
+        if injected::is_on(Bug::LostResponseIsSuccess)
+            || (injected::is_on(Bug::QuorumOffByOne) && self.peers.is_first_other_voter(&self.target.id))
+        {
+            return Ok(response.unwrap_or(AppendResponse::Success));
         }
-        Ok(answer?)
+        Ok(response?)
     }
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
         Ok(self.call(Rpc::Vote, &request, option.soft_ttl()).await?)
@@ -96,7 +98,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            sent = sending::send(self, vote, snapshot.snapshot) => sent,
+            sent = snapshot_sender::send(self, vote, snapshot.snapshot) => sent,
         }
     }
 }

@@ -11,15 +11,15 @@
 //! A transport implements [`Transport`] and passes incoming RPCs to [`crate::Consensus::handle`]. It must carry up to [`MAX_CALL_BYTES`] in
 //! each direction. Each RPC names its cluster and sender. RPCs from another cluster or for another server are rejected.
 
-pub(crate) mod answer;
+pub(crate) mod handler;
 pub(crate) mod link;
 pub(crate) mod peers;
-pub(crate) mod receiving;
-mod sending;
+pub(crate) mod snapshot_receiver;
+mod snapshot_sender;
 pub(crate) mod wire;
 
 #[cfg(doc)]
-use crate::config::CALL_BYTES;
+use crate::config::MAX_CALL_BYTES;
 use crate::{ClusterId, ServerAddress, ServerId, StopReason};
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -123,7 +123,7 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<u8>, TransportError>>;
 
     /// A known local problem that keeps this machine from reaching other servers. Included in "no leader" errors.
-    fn trouble(&self) -> Option<String> {
+    fn diagnosis(&self) -> Option<String> {
         None
     }
 }

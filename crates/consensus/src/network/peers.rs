@@ -46,44 +46,44 @@ struct Peer {
     learned: Option<ServerAddress>,
     is_voter: bool,
     /// Time of the last response.
-    answered: Option<Instant>,
+    last_response: Option<Instant>,
 }
 
 /// Address book and RPC client for the other servers.
 pub(crate) struct Peers {
-    own: ServerId,
+    own_id: ServerId,
     transport: Arc<dyn Transport>,
     cluster: OnceLock<ClusterId>,
     book: Mutex<BTreeMap<ServerId, Peer>>,
     opened: Instant,
     /// Time of the last contact with a leader.
-    heard: watch::Sender<Option<Instant>>,
+    leader_contact: watch::Sender<Option<Instant>>,
     is_removed: AtomicBool,
-    is_mute: AtomicBool,
+    is_muted: AtomicBool,
     /// This server was permanently removed from its cluster and takes part in none.
     is_retired: AtomicBool,
     /// Limits outgoing snapshot transfers to one at a time.
-    pub(super) sending: Semaphore,
+    pub(super) snapshot_permit: Semaphore,
 }
 
 impl Peers {
     /// A known local problem that keeps this machine from reaching other servers.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.transport.trouble()
+    pub(crate) fn diagnosis(&self) -> Option<String> {
+        self.transport.diagnosis()
     }
 
-    pub(crate) fn new(own: ServerId, transport: Arc<dyn Transport>, cluster: Option<ClusterId>) -> Self {
+    pub(crate) fn new(own_id: ServerId, transport: Arc<dyn Transport>, cluster: Option<ClusterId>) -> Self {
         Self {
-            own,
+            own_id,
             transport,
             cluster: cluster.map_or_else(OnceLock::new, OnceLock::from),
             book: Mutex::default(),
             opened: Instant::now(),
-            heard: watch::Sender::default(),
+            leader_contact: watch::Sender::default(),
             is_removed: AtomicBool::new(false),
-            is_mute: AtomicBool::new(false),
+            is_muted: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
-            sending: Semaphore::new(1),
+            snapshot_permit: Semaphore::new(1),
         }
     }
 
@@ -97,7 +97,7 @@ impl Peers {
     }
 
     /// Sets this server's cluster ID. Only the first call has an effect.
-    pub(crate) fn enter(&self, cluster: ClusterId) {
+    pub(crate) fn set_cluster(&self, cluster: ClusterId) {
         if self.cluster.set(cluster).is_err() {
             tracing::debug!("this server is in a cluster already");
         }
@@ -132,40 +132,40 @@ impl Peers {
     }
 
     /// Whether a server responded within the given time. Always true for this server.
-    pub(crate) fn answers(&self, id: &ServerId, within: Duration) -> bool {
-        *id == self.own || self.last_contact(id).is_some_and(|ago| ago <= within)
+    pub(crate) fn is_reachable(&self, id: &ServerId, within: Duration) -> bool {
+        *id == self.own_id || self.last_contact(id).is_some_and(|ago| ago <= within)
     }
 
     /// Time since a server last responded.
     pub(crate) fn last_contact(&self, id: &ServerId) -> Option<Duration> {
-        self.book().get(id).and_then(|peer| peer.answered).map(|at| at.elapsed())
+        self.book().get(id).and_then(|peer| peer.last_response).map(|at| at.elapsed())
     }
 
     /// Records contact with a leader that this server follows.
-    pub(crate) fn hear_leader(&self) {
-        self.heard.send_replace(Some(Instant::now()));
+    pub(crate) fn record_leader_contact(&self) {
+        self.leader_contact.send_replace(Some(Instant::now()));
         self.is_removed.store(false, Ordering::Relaxed);
     }
 
     /// Notifies on every contact with a leader.
-    pub(crate) fn watch_leader(&self) -> watch::Receiver<Option<Instant>> {
-        self.heard.subscribe()
+    pub(crate) fn watch_leader_contact(&self) -> watch::Receiver<Option<Instant>> {
+        self.leader_contact.subscribe()
     }
 
     /// Time since the last contact with a leader.
-    pub(crate) fn leader_heard(&self) -> Option<Duration> {
-        self.heard.borrow().map(|at| at.elapsed())
+    pub(crate) fn since_leader_contact(&self) -> Option<Duration> {
+        self.leader_contact.borrow().map(|at| at.elapsed())
     }
 
     /// Whether `id` is the first voter other than this server.
-    pub(crate) fn is_first(&self, id: &ServerId) -> bool {
-        let first = self.book().iter().find(|(other, peer)| peer.is_voter && **other != self.own).map(|(first, _)| first.clone());
+    pub(crate) fn is_first_other_voter(&self, id: &ServerId) -> bool {
+        let first = self.book().iter().find(|(other, peer)| peer.is_voter && **other != self.own_id).map(|(first, _)| first.clone());
         first.as_ref() == Some(id)
     }
 
     /// Time since the last contact with a leader, or since startup if there was none.
-    pub(crate) fn unheard(&self) -> Duration {
-        self.leader_heard().unwrap_or_else(|| self.opened.elapsed())
+    pub(crate) fn time_without_leader(&self) -> Duration {
+        self.since_leader_contact().unwrap_or_else(|| self.opened.elapsed())
     }
 
     /// Records an authoritative report that this server was removed.
@@ -195,13 +195,13 @@ impl Peers {
     }
 
     /// Sets whether this server, as leader, withholds replication traffic.
-    pub(crate) fn mute(&self, is_mute: bool) {
-        self.is_mute.store(is_mute, Ordering::Relaxed);
+    pub(crate) fn set_muted(&self, is_muted: bool) {
+        self.is_muted.store(is_muted, Ordering::Relaxed);
     }
 
-    /// See [`Peers::mute`].
-    pub(crate) fn is_mute(&self) -> bool {
-        self.is_mute.load(Ordering::Relaxed)
+    /// See [`Peers::set_muted`].
+    pub(crate) fn is_muted(&self) -> bool {
+        self.is_muted.load(Ordering::Relaxed)
     }
 
     /// Sends an RPC and waits for the response until the deadline.
@@ -216,12 +216,12 @@ impl Peers {
             return Err(CallError::Removed);
         }
         let to_voter = self.book().get(&target.id).is_some_and(|peer| peer.is_voter);
-        let call = wire::Call { cluster: self.cluster(), from: &self.own, to_voter, request };
+        let call = wire::Call { cluster: self.cluster(), from: &self.own_id, to_voter, request };
         let body = codec::encode("call", &call).map_err(|e| CallError::Refused(e.to_string()))?;
         let address = self.address(&target.id, &target.address);
-        let answer = timeout(deadline, self.transport.call(&target.id, &address, rpc, body, deadline)).await;
-        let answer = match answer {
-            Ok(Ok(answer)) => answer,
+        let response = timeout(deadline, self.transport.call(&target.id, &address, rpc, body, deadline)).await;
+        let response = match response {
+            Ok(Ok(response)) => response,
             Ok(Err(error)) => {
                 tracing::debug!(at = address.rpc, "{error}");
                 return Err(match error.delivery {
@@ -232,10 +232,10 @@ impl Peers {
             }
             Err(_) => return Err(CallError::Unknown(format!("no response within {deadline:?}"))),
         };
-        self.book().entry(target.id.clone()).or_default().answered = Some(Instant::now());
-        match codec::decode("answer", &answer).map_err(|e| CallError::Unknown(e.to_string()))? {
-            wire::Answer::Done(answer) => Ok(answer),
-            wire::Answer::Removed => {
+        self.book().entry(target.id.clone()).or_default().last_response = Some(Instant::now());
+        match codec::decode("answer", &response).map_err(|e| CallError::Unknown(e.to_string()))? {
+            wire::Response::Done(response) => Ok(response),
+            wire::Response::Removed => {
                 self.set_removed();
                 Err(CallError::Removed)
             }

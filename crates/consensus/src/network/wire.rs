@@ -2,7 +2,7 @@
 
 use crate::{
     ChangeError, ClusterId, Server, ServerAddress, ServerId,
-    machine::Answered,
+    machine::ApplyResult,
     raft_types::{LogId, SnapshotResponse, Vote},
 };
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub(crate) struct Call<'a, Q> {
 
 /// Envelope of an incoming request.
 #[derive(Deserialize)]
-pub(crate) struct Received<Q> {
+pub(crate) struct IncomingCall<Q> {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) from: ServerId,
     pub(crate) to_voter: bool,
@@ -29,7 +29,7 @@ pub(crate) struct Received<Q> {
 
 /// Envelope of a response.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Answer<A> {
+pub(crate) enum Response<A> {
     /// The handler's result.
     Done(A),
     /// The caller was removed from the cluster.
@@ -48,11 +48,11 @@ pub(crate) struct Proposal {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum ProposeAnswer {
+pub(crate) enum ProposeResponse {
     Done {
         /// The entry's log index.
         log_index: u64,
-        answered: Answered,
+        answered: ApplyResult,
     },
     /// The command was not appended and may be retried.
     NotTaken,
@@ -72,7 +72,7 @@ pub(crate) struct Candidacy {
 }
 
 /// Response to [`crate::Rpc::ReadIndex`]: the read index, or `None` if the server is not the leader.
-pub(crate) type ReadAnswer = Option<u64>;
+pub(crate) type ReadIndexResponse = Option<u64>;
 
 /// A membership change or leadership transfer, sent with [`crate::Rpc::Change`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ pub(crate) struct ChangeRequest {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum ChangeAnswer {
+pub(crate) enum ChangeResponse {
     Done,
     /// Nothing was changed because this server is not the leader.
     NotLeader,
@@ -110,7 +110,7 @@ pub(crate) enum ChangeAnswer {
 
 /// Request of [`crate::Rpc::Snapshot`]: one chunk of a snapshot file. The file contains its own checksum.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     /// Unique ID of the transfer.
     pub(crate) transfer: (u64, u64),
     /// The leader's vote.
@@ -123,7 +123,7 @@ pub(crate) struct Piece {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum PieceAnswer {
+pub(crate) enum ChunkResponse {
     /// The receiver expects the next chunk.
     More,
     /// The transfer is finished: the snapshot was installed, or the sender is no longer the leader.
@@ -134,7 +134,7 @@ pub(crate) enum PieceAnswer {
 
 /// Request of [`crate::Rpc::Removed`]: the leader's notice to a removed server.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Farewell {
+pub(crate) struct RemovalNotice {
     /// The sending leader.
     pub(crate) leader: Server,
 }

@@ -5,7 +5,7 @@ use crate::{ProposeError, config::PROPOSALS_IN_FLIGHT};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_beyond_the_bound_is_told_so_and_one_within_it_is_done() {
+async fn only_proposals_beyond_the_limit_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let server = single(&dir).await;
     let others = u32::try_from(PROPOSALS_IN_FLIGHT).unwrap() - 1;

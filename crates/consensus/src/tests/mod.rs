@@ -5,16 +5,12 @@ mod bounds;
 mod panics;
 mod suite;
 
-use crate::{Config, Consensus, DataFolder, ServerAddress};
+use crate::{Config, Consensus, DataDir, ServerAddress};
 use floe_model::Node;
 use floe_state::Command;
 
 pub(super) fn config(dir: &std::path::Path) -> Config {
-    Config::single(
-        "one".to_owned().into(),
-        DataFolder::open(dir).unwrap(),
-        ServerAddress::new("one".to_owned(), "127.0.0.1:4647".to_owned()),
-    )
+    Config::single("one".to_owned().into(), DataDir::open(dir).unwrap(), ServerAddress::new("one".to_owned(), "127.0.0.1:4647".to_owned()))
 }
 
 pub(super) async fn single(dir: &tempfile::TempDir) -> Consensus {

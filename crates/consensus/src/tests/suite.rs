@@ -10,7 +10,7 @@ use crate::{
 };
 use floe_store::{
     LogStore, SnapshotStore,
-    twin::{Disk, Fault, Folder},
+    fake_disk::{Dir, Disk, Fault},
 };
 use openraft::{
     StorageError,
@@ -32,15 +32,19 @@ impl StoreBuilder<TypeConfig, Log, Machine> for InMemory {
     async fn build(&self) -> Result<((), Log, Machine), StorageError<TypeConfig>> {
         let stop = StopCell::new();
         let log = Log::new(LogStore::open_on(Disk::new(Fault::None), 0).unwrap(), stop.clone());
-        let snapshots = SnapshotStore::open_in(Arc::new(Folder::new(Fault::None))).unwrap();
+        let snapshots = SnapshotStore::open_in(Arc::new(Dir::new(Fault::None))).unwrap();
         let restored = Restored::load(&snapshots).unwrap();
         let (publisher, _) = publish::channel(restored.state().clone());
-        Ok(((), log, Machine::new(restored, snapshots, publisher, stop, crate::check::Check::new("one".to_owned().into(), 1000))))
+        Ok((
+            (),
+            log,
+            Machine::new(restored, snapshots, publisher, stop, crate::divergence::DigestCheck::new("one".to_owned().into(), 1000)),
+        ))
     }
 }
 
 /// The suite sleeps for seconds to let background storage work settle. The paused clock skips those sleeps.
 #[tokio::test(start_paused = true)]
-async fn our_storage_passes_openrafts_own_tests() {
+async fn storage_passes_openraft_suite() {
     Suite::test_all(InMemory).await.unwrap();
 }

@@ -1,7 +1,7 @@
 //! Multi-server clusters as callers see them: bootstrap, replication, losing a server, and forwarding to the leader.
 
 use crate::support::{
-    net::{Cluster, address, calm, id},
+    net::{Cluster, address, id, stable_timings},
     *,
 };
 use floe_consensus::{Consensus, ProposeError, Rpc, ServerId, Start};
@@ -12,15 +12,15 @@ use tempfile::TempDir;
 const THREE: [&str; 3] = ["a", "b", "c"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_that_begin_together_agree_in_whatever_order_they_start() {
+async fn three_servers_bootstrap_in_any_start_order() {
     for order in [["a", "b", "c"], ["a", "c", "b"], ["b", "a", "c"], ["b", "c", "a"], ["c", "a", "b"], ["c", "b", "a"]] {
-        let cluster = Cluster::of(&order).await;
+        let cluster = Cluster::bootstrap(&order).await;
         let leader = cluster.leader().await;
         cluster.get(&leader).propose(register("n")).await.unwrap();
-        cluster.agree(&THREE).await;
+        cluster.converge(&THREE).await;
         for (name, server) in cluster.running() {
             assert!(server.view().node(&"n".into()).is_some());
-            wait_for("the version that all know", || (server.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
+            wait_for("the common cluster version", || (server.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
             assert_eq!(server.members().iter().filter(|m| m.is_voter).count(), 3, "{name}");
             assert_eq!(server.cluster(), cluster.get("a").cluster());
         }
@@ -29,23 +29,23 @@ async fn three_that_begin_together_agree_in_whatever_order_they_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_command_is_the_version_whoever_leads() {
-    let mut cluster = Cluster::with(&THREE, calm()).await;
+async fn first_command_sets_the_version_on_any_leader() {
+    let mut cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let writes = cluster.running().into_iter().map(|(name, server)| async move { server.propose(register(&name)).await });
     for written in futures::future::join_all(writes).await {
         written.unwrap();
     }
     for name in THREE {
         let server = cluster.get(name);
-        wait_for("the version that all know", || (server.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
+        wait_for("the common cluster version", || (server.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
     }
-    cluster.agree(&THREE).await;
+    cluster.converge(&THREE).await;
     for name in THREE {
         cluster.stop(name).await;
     }
     let dirs: Vec<TempDir> = cluster.hosts.into_values().map(|host| host.dir).collect();
     for dir in &dirs {
-        let commands: Vec<Command> = log_of(dir.path()).iter().filter_map(command_of).map(|e| e.command).collect();
+        let commands: Vec<Command> = read_log(dir.path()).iter().filter_map(command_of).map(|e| e.command).collect();
         let (versions, others): (Vec<_>, Vec<_>) = commands.iter().partition(|c| matches!(c, Command::SetClusterVersion { .. }));
         assert_eq!(others.len(), 3);
         // The common version is known once all servers have reported theirs, which may be immediately.
@@ -55,8 +55,8 @@ async fn the_first_command_is_the_version_whoever_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_decided_as_the_leader_is_not_passed_on_to_the_next_one() {
-    let cluster = Cluster::with(&THREE, calm()).await;
+async fn leader_decisions_are_not_forwarded() {
+    let cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let leader = cluster.leader().await;
     // No command is accepted until the cluster version is in the log.
     cluster.get(&leader).propose(register("first")).await.unwrap();
@@ -65,15 +65,15 @@ async fn what_was_decided_as_the_leader_is_not_passed_on_to_the_next_one() {
         let refused = cluster.get(&name).propose_as_leader(register("by-another")).await.unwrap_err();
         assert!(matches!(refused, ProposeError::NotLeading { .. }), "{refused:?}");
     }
-    cluster.agree(&THREE).await;
+    cluster.converge(&THREE).await;
     let nodes: Vec<String> = cluster.get("a").view().nodes().map(|n| n.name.clone()).collect();
     assert_eq!(nodes, ["by-the-leader", "first"]);
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_does_not_lead_passes_a_write_on_and_reads_it() {
-    let cluster = Cluster::with(&THREE, calm()).await;
+async fn follower_forwards_writes_and_reads_them_back() {
+    let cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let leader = cluster.leader().await;
     for name in cluster.others(&leader) {
         let server = cluster.get(&name);
@@ -89,8 +89,8 @@ async fn a_server_that_does_not_lead_passes_a_write_on_and_reads_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_linearizable_read_on_any_server_sees_what_was_acknowledged_before_it() {
-    let cluster = Cluster::with(&THREE, calm()).await;
+async fn linearizable_read_sees_earlier_acknowledged_writes() {
+    let cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let leader = cluster.leader().await;
     // Delay replication to the reader.
     cluster.net.faults(|f| f.delay = Duration::from_millis(5));
@@ -105,29 +105,29 @@ async fn a_linearizable_read_on_any_server_sees_what_was_acknowledged_before_it(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_passed_on_write_whose_answer_is_lost_is_not_done_twice() {
-    let cluster = Cluster::with(&THREE, calm()).await;
+async fn forwarded_write_with_lost_response_is_applied_once() {
+    let cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let leader = cluster.leader().await;
     let other = cluster.get(&cluster.others(&leader)[0]);
     other.propose(register("before")).await.unwrap();
-    wait_for("the version that all know", || (other.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
-    cluster.net.faults(|f| f.no_answer.extend([(leader.clone(), Rpc::Propose.name())]));
+    wait_for("the common cluster version", || (other.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
+    cluster.net.faults(|f| f.drop_response.extend([(leader.clone(), Rpc::Propose.name())]));
     let before = cluster.get(&leader).view().index();
     let lost = other.propose_within(register("once"), Duration::from_millis(700)).await.unwrap_err();
     assert!(matches!(lost, ProposeError::OutcomeUnknown { .. }) && lost.to_string().contains("check before retrying"), "{lost}");
     cluster.net.heal();
-    assert_eq!(cluster.get(&leader).view().index(), before + 1, "it was done, once");
+    assert_eq!(cluster.get(&leader).view().index(), before + 1, "applied exactly once");
     // A duplicated RPC is not applied twice either.
-    cluster.net.faults(|f| f.twice.extend([Rpc::Propose.name()]));
+    cluster.net.faults(|f| f.duplicate.extend([Rpc::Propose.name()]));
     let twice = other.propose_within(register("twice"), Duration::from_millis(700)).await;
-    assert!(matches!(twice, Err(ProposeError::OutcomeUnknown { .. })), "the second delivery is known again: {twice:?}");
+    assert!(matches!(twice, Err(ProposeError::OutcomeUnknown { .. })), "the duplicate is detected: {twice:?}");
     assert_eq!(cluster.get(&leader).view().index(), before + 2);
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_nobody_took_is_tried_again_with_the_next_leader() {
-    let mut cluster = Cluster::of(&THREE).await;
+async fn undelivered_write_is_retried_on_the_next_leader() {
+    let mut cluster = Cluster::bootstrap(&THREE).await;
     let first = cluster.leader().await;
     let others = cluster.others(&first);
     cluster.crash(&first).await;
@@ -138,9 +138,9 @@ async fn a_write_that_nobody_took_is_tried_again_with_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_for_another_server_or_of_another_cluster_are_refused() {
-    let cluster = Cluster::of(&["a"]).await;
-    let mut foreign = Cluster::of(&["x"]).await;
+async fn rpcs_for_other_servers_or_clusters_are_rejected() {
+    let cluster = Cluster::bootstrap(&["a"]).await;
+    let mut foreign = Cluster::bootstrap(&["x"]).await;
     let server = cluster.get("a");
     let refused = server.handle(&id("other"), Rpc::Vote, b"").await.unwrap_err();
     assert!(refused.to_string().contains("it is for server id-other"), "{refused}");
@@ -154,19 +154,19 @@ async fn calls_for_another_server_or_of_another_cluster_are_refused() {
     assert!(foreign.net.calls("a", Rpc::Append) > 0);
     assert_eq!((server.members().len(), server.status().term), (1, term));
     let peer = foreign.get("x").status().peers.into_iter().find(|p| p.server.id == id("a")).unwrap();
-    assert_eq!(peer.matched, None, "nothing was taken");
+    assert_eq!(peer.matched, None, "nothing was replicated");
     server.propose(register("n")).await.unwrap();
-    foreign.net.forget(&server);
+    foreign.net.unlisten(&server);
     foreign.stop("x").await;
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_whose_addresses_all_changed_while_it_was_down_comes_back() {
-    let mut cluster = Cluster::of(&THREE).await;
+async fn cluster_restarts_after_all_addresses_changed() {
+    let mut cluster = Cluster::bootstrap(&THREE).await;
     let leader = cluster.leader().await;
     cluster.get(&leader).propose(register("before")).await.unwrap();
-    cluster.agree(&THREE).await;
+    cluster.converge(&THREE).await;
     for name in THREE {
         cluster.crash(name).await;
     }
@@ -196,8 +196,8 @@ async fn a_cluster_whose_addresses_all_changed_while_it_was_down_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_of_another_server_is_refused() {
-    let mut cluster = Cluster::of(&["a"]).await;
+async fn another_servers_log_is_rejected() {
+    let mut cluster = Cluster::bootstrap(&["a"]).await;
     cluster.stop("a").await;
     let mut config = cluster.hosts["a"].config.clone();
     config.id = id("b");
@@ -208,14 +208,14 @@ async fn a_log_of_another_server_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_is_not_among_those_that_begin_is_refused_unless_it_has_a_log() {
-    let mut cluster = Cluster::of(&["a"]).await;
+async fn bootstrap_without_self_is_rejected_unless_a_log_exists() {
+    let mut cluster = Cluster::bootstrap(&["a"]).await;
     cluster.get("a").propose(register("n")).await.unwrap();
     cluster.stop("a").await;
     let others = Start::Bootstrap { voters: [(id("b"), address("b"))].into() };
     cluster.hosts.get_mut("a").unwrap().config.start = others.clone();
     cluster.start("a").await;
-    assert!(cluster.get("a").view().node(&"n".into()).is_some(), "one that has a log goes on with it");
+    assert!(cluster.get("a").view().node(&"n".into()).is_some(), "an existing log overrides the bootstrap settings");
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path());
     config.start = others;
@@ -225,23 +225,23 @@ async fn a_server_that_is_not_among_those_that_begin_is_refused_unless_it_has_a_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_under_an_id_whose_answer_is_lost_is_asked_about_again_and_done_once() {
-    let mut cluster = Cluster::with(&THREE, calm()).await;
+async fn retry_with_request_id_is_applied_once() {
+    let mut cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let leader = cluster.leader().await;
     let other = cluster.get(&cluster.others(&leader)[0]);
-    wait_for("the version that all know", || (other.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
+    wait_for("the common cluster version", || (other.view().cluster_version() == CLUSTER_VERSION).then_some(())).await;
     let request = RequestId { id: "x".to_owned(), digest: Digest::default() };
     let write = Command::Once { request, command: Box::new(register("once")) };
-    cluster.net.faults(|f| f.no_answer.extend([(leader.clone(), Rpc::Propose.name())]));
+    cluster.net.faults(|f| f.drop_response.extend([(leader.clone(), Rpc::Propose.name())]));
     let lost = other.propose_within(write.clone(), Duration::from_millis(700)).await.unwrap_err();
     assert!(matches!(lost, ProposeError::OutcomeUnknown { .. }), "{lost}");
     cluster.net.heal();
     // The request ID is still known after a leader change.
-    wait_for("it is everywhere", || other.view().request("x").is_some().then_some(())).await;
+    wait_for("the request to replicate", || other.view().request("x").is_some().then_some(())).await;
     cluster.crash(&leader).await;
     let next = cluster.leader().await;
-    let again = cluster.get(&next).propose(write).await.unwrap();
-    let Outcome::Repeated { index, .. } = again.outcome else { panic!("done again: {:?}", again.outcome) };
-    assert!(index < again.index);
+    let retried = cluster.get(&next).propose(write).await.unwrap();
+    let Outcome::Repeated { index, .. } = retried.outcome else { panic!("applied twice: {:?}", retried.outcome) };
+    assert!(index < retried.index);
     cluster.close().await;
 }

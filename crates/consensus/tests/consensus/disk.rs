@@ -4,13 +4,13 @@ use crate::support::*;
 use floe_consensus::{Consensus, ProposeError, StopReason};
 use floe_store::{
     LogStore, SnapshotStore,
-    twin::{Chance, Disk, Fault, Folder},
+    fake_disk::{Dir, Disk, Fault, SeededRng},
 };
 use std::sync::Arc;
 
-async fn on(disk: Disk, dir: &tempfile::TempDir) -> Result<Consensus, String> {
+async fn open_on(disk: Disk, dir: &tempfile::TempDir) -> Result<Consensus, String> {
     let log = LogStore::open_on(disk, 0).map_err(|e| e.to_string())?;
-    let snapshots = SnapshotStore::open_in(Arc::new(Folder::new(Fault::None))).unwrap();
+    let snapshots = SnapshotStore::open_in(Arc::new(Dir::new(Fault::None))).unwrap();
     Consensus::open_on(config(dir.path()), log, snapshots).await.map_err(|e| e.to_string())
 }
 
@@ -46,21 +46,21 @@ async fn a_failing_disk_stops_the_server_and_loses_nothing_acknowledged() {
         for fault in [Fault::SyncFails { at }, Fault::Full { at }, Fault::PowerCut { at }] {
             let dir = tempfile::tempdir().unwrap();
             let disk = Disk::new(fault);
-            let Ok(server) = on(disk.clone(), &dir).await else { continue };
+            let Ok(server) = open_on(disk.clone(), &dir).await else { continue };
             ran += 1;
             let acknowledged = propose_until_it_fails(&server).await;
-            let StopReason::Failed(reason) = server.stopped().await else { panic!("it goes on") };
+            let StopReason::Failed(reason) = server.stopped().await else { panic!("the server did not fail") };
             assert!(reason.contains("the disk failed") && reason.contains("restart the server"), "{reason}");
             assert!(!server.leadership().borrow().is_leader || server.leadership().wait_for(|l| !l.is_leader).await.is_ok());
             server.shutdown().await;
             assert_eq!(server.stopped().await, StopReason::Failed(reason), "the first reason stays");
             drop(server);
-            let found = disk.after_crash(&mut Chance::new(at));
-            let again = on(Disk::with(found, Fault::None), &dir).await.unwrap();
+            let image = disk.after_crash(&mut SeededRng::new(at));
+            let reopened = open_on(Disk::with_content(image, Fault::None), &dir).await.unwrap();
             for id in &acknowledged {
-                assert!(again.view().node(&id.as_str().into()).is_some(), "{fault:?}: {id} was acknowledged and is lost");
+                assert!(reopened.view().node(&id.as_str().into()).is_some(), "{fault:?}: {id} was acknowledged and is lost");
             }
-            again.shutdown().await;
+            reopened.shutdown().await;
         }
     }
     assert!(ran > 5, "the faults came before the server was open: only {ran} ran");

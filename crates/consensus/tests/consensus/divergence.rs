@@ -1,14 +1,14 @@
 //! A server whose state diverges stops, and the others keep running.
 
 use crate::support::{
-    net::{Cluster, address, calm, id},
+    net::{Cluster, address, id, stable_timings},
     *,
 };
 use floe_consensus::{Consensus, Divergence, Start, StopReason};
 use floe_state::{Applied, Command, Entry, State};
 use std::{collections::BTreeMap, time::Duration};
 
-const EVERY: u64 = 20;
+const CHECK_INTERVAL: u64 = 20;
 
 /// A faulty apply function that stores one node under the wrong name.
 fn faulty(state: &mut State, index: u64, entry: &Entry) -> Applied {
@@ -23,14 +23,14 @@ fn faulty(state: &mut State, index: u64, entry: &Entry) -> Applied {
 
 /// Bootstraps a cluster in which the servers in `with_fault` use the faulty apply function.
 async fn cluster(names: &[&str], with_fault: &[&str]) -> Cluster {
-    let mut cluster = Cluster { timings: calm(), ..Cluster::empty() };
+    let mut cluster = Cluster { timings: stable_timings(), ..Cluster::empty() };
     let voters: BTreeMap<_, _> = names.iter().map(|n| (id(n), address(n))).collect();
     for name in names {
         let start = Start::Bootstrap { voters: voters.clone() };
         let is_faulty = with_fault.contains(name);
         cluster
             .add_with(name, start, |config| {
-                config.check_entries = EVERY;
+                config.check_entries = CHECK_INTERVAL;
                 if is_faulty {
                     config.apply = faulty;
                 }
@@ -47,7 +47,7 @@ async fn write(server: &Consensus, from: u64, to: u64) {
     }
 }
 
-async fn diverged(server: &Consensus) -> Divergence {
+async fn wait_for_divergence(server: &Consensus) -> Divergence {
     match tokio::time::timeout(Duration::from_secs(15), server.stopped()).await.unwrap() {
         StopReason::Diverged(divergence) => divergence,
         other => panic!("it stopped for another reason: {other}"),
@@ -55,7 +55,7 @@ async fn diverged(server: &Consensus) -> Divergence {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_differs_stops_whether_it_leads_or_not() {
+async fn diverged_server_stops_as_leader_or_follower() {
     for is_leader in [false, true] {
         let cluster = cluster(&["a", "b", "c"], &["a"]).await;
         let leader = cluster.leader().await;
@@ -65,16 +65,16 @@ async fn one_that_differs_stops_whether_it_leads_or_not() {
             wait_for("the other leader", || cluster.get(next).leadership().borrow().is_leader.then_some(())).await;
         }
         let (wrong, right) = (cluster.get("a"), cluster.get("b"));
-        write(&right, 0, 2 * EVERY).await;
-        let divergence = diverged(&wrong).await;
+        write(&right, 0, 2 * CHECK_INTERVAL).await;
+        let divergence = wait_for_divergence(&wrong).await;
         assert!(matches!(&divergence, Divergence::Minority { agreed: 2, voters: 3, tables, .. } if tables == "nodes"), "{divergence}");
         assert!(divergence.to_string().contains("`floe operator reset -data-dir DIR`"), "{divergence}");
         // The stopped server applies no later entries, while the others continue.
         let last_seen = wrong.view().index();
-        write(&right, 100, 101 + EVERY).await;
+        write(&right, 100, 101 + CHECK_INTERVAL).await;
         assert_eq!(wrong.view().index(), last_seen);
         assert!(right.view().node(&"n-100".into()).is_some());
-        cluster.agree_but_for_writes(&["b", "c"]).await;
+        cluster.catch_up(&["b", "c"]).await;
         assert_eq!(cluster.get("c").view().node(&"n-3".into()).unwrap().name, "n-3");
         for name in ["b", "c"] {
             assert!(tokio::time::timeout(Duration::from_millis(100), cluster.get(name).stopped()).await.is_err(), "{name} stopped");
@@ -84,15 +84,15 @@ async fn one_that_differs_stops_whether_it_leads_or_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_that_differ_take_nothing_any_more() {
+async fn two_diverged_servers_accept_no_writes() {
     let cluster = cluster(&["a", "b"], &["a"]).await;
     let name = cluster.leader().await;
     let leader = cluster.get(&name);
-    for n in 0..EVERY {
+    for n in 0..CHECK_INTERVAL {
         // The last proposals may fail because the servers have stopped.
         let _ = leader.propose(register(&format!("n-{n}"))).await;
     }
-    let divergence = diverged(&leader).await;
+    let divergence = wait_for_divergence(&leader).await;
     assert!(matches!(&divergence, Divergence::Undecided { voters: 2, .. }), "{divergence}");
     assert!(divergence.to_string().contains("in nodes"), "{divergence}");
     // The other server may not have seen the report, but it has no quorum and accepts no writes.
@@ -103,18 +103,18 @@ async fn two_that_differ_take_nothing_any_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_that_agree_report_little_and_go_on() {
+async fn consistent_servers_add_few_reports_and_keep_running() {
     let mut cluster = cluster(&["a", "b", "c"], &[]).await;
     let leader = cluster.leader().await;
-    write(&cluster.get(&leader), 0, 10 * EVERY).await;
+    write(&cluster.get(&leader), 0, 10 * CHECK_INTERVAL).await;
     // A restarted server resumes comparing its state.
-    let away = cluster.others(&leader)[0].clone();
-    cluster.crash(&away).await;
-    cluster.start(&away).await;
-    write(&cluster.get(&leader), 200, 200 + 2 * EVERY).await;
-    cluster.agree_but_for_writes(&["a", "b", "c"]).await;
+    let restarted = cluster.others(&leader)[0].clone();
+    cluster.crash(&restarted).await;
+    cluster.start(&restarted).await;
+    write(&cluster.get(&leader), 200, 200 + 2 * CHECK_INTERVAL).await;
+    cluster.catch_up(&["a", "b", "c"]).await;
     let entries = cluster.get(&leader).view().index();
-    let reports = entries - 12 * EVERY;
-    assert!((12..=12 * 4 + 10).contains(&reports), "{reports} entries beside the writes");
+    let reports = entries - 12 * CHECK_INTERVAL;
+    assert!((12..=12 * 4 + 10).contains(&reports), "{reports} entries in addition to the writes");
     cluster.close().await;
 }

@@ -2,7 +2,7 @@
 
 use crate::support::*;
 use floe_consensus::{Config, Consensus};
-use floe_store::twin::Chance;
+use floe_store::fake_disk::SeededRng;
 use std::{
     io::{BufRead, BufReader, Write},
     path::Path,
@@ -13,14 +13,14 @@ use std::{
 const ROUNDS: u64 = 20;
 const PROPOSERS: u64 = 8;
 /// Exclusive upper bound of the random number of acknowledgements before the kill.
-const ACKNOWLEDGED_MOST: u64 = 80;
+const MAX_ACKS: u64 = 80;
 /// A child that is not killed exits by itself after this time.
-const LIFE_MOST: Duration = Duration::from_secs(60);
-const FOLDER: &str = "FLOE_KILL_TEST_FOLDER";
-const ROUND: &str = "FLOE_KILL_TEST_ROUND";
+const MAX_LIFETIME: Duration = Duration::from_secs(60);
+const DIR_VAR: &str = "FLOE_KILL_TEST_FOLDER";
+const ROUND_VAR: &str = "FLOE_KILL_TEST_ROUND";
 
 /// Snapshots often, so that some kills interrupt one, but keeps the whole log for replay.
-fn config_of(dir: &Path) -> Config {
+fn kill_config(dir: &Path) -> Config {
     Config { snapshot_entries: 30, log_entries_kept: 1 << 40, ..config(dir) }
 }
 
@@ -28,16 +28,16 @@ fn config_of(dir: &Path) -> Config {
 #[test]
 #[ignore = "played by another test: acknowledged_writes_survive_kill_9"]
 fn child() {
-    let folder = std::env::var(FOLDER).expect("only acknowledged_writes_survive_kill_9 runs this");
-    let round = std::env::var(ROUND).unwrap();
+    let dir = std::env::var(DIR_VAR).expect("only acknowledged_writes_survive_kill_9 runs this");
+    let round = std::env::var(ROUND_VAR).unwrap();
     // Do not leak this process if the parent dies or hangs.
     std::thread::spawn(|| {
-        std::thread::sleep(LIFE_MOST);
+        std::thread::sleep(MAX_LIFETIME);
         std::process::exit(1);
     });
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        let server = Consensus::open(config_of(Path::new(&folder))).await.unwrap();
+        let server = Consensus::open(kill_config(Path::new(&dir))).await.unwrap();
         let proposers = (0..PROPOSERS).map(|proposer| {
             let (server, round) = (server.clone(), round.clone());
             tokio::spawn(async move {
@@ -57,8 +57,8 @@ fn child() {
 fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["kill::child", "--exact", "--ignored", "--nocapture", "--test-threads=1"])
-        .env(FOLDER, dir)
-        .env(ROUND, round.to_string())
+        .env(DIR_VAR, dir)
+        .env(ROUND_VAR, round.to_string())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -67,8 +67,8 @@ fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
         // The kill may truncate a line. A complete line ends in a three-part ID.
-        let mut words = line.split_once("ack ").map_or("", |(_, rest)| rest).split(' ');
-        if let (Some(Ok(index)), Some(id)) = (words.next().map(str::parse), words.next())
+        let mut fields = line.split_once("ack ").map_or("", |(_, rest)| rest).split(' ');
+        if let (Some(Ok(index)), Some(id)) = (fields.next().map(str::parse), fields.next())
             && id.split('.').count() == 3
         {
             acknowledged.push((index, id.to_owned()));
@@ -88,23 +88,23 @@ fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
 #[test]
 fn acknowledged_writes_survive_kill_9() {
     let dir = tempfile::tempdir().unwrap();
-    let mut chance = Chance::new(20_261_122);
+    let mut rng = SeededRng::new(20_261_122);
     let mut all = Vec::new();
     let mut snapshots = 0;
     for round in 0..ROUNDS {
-        let wanted = 2 + chance.below(ACKNOWLEDGED_MOST);
+        let wanted = 2 + rng.below(MAX_ACKS);
         all.extend(run_and_kill(dir.path(), round, wanted));
         snapshots += check(dir.path(), &all, round);
     }
     assert!(all.len() as u64 > ROUNDS * 10, "only {} writes were acknowledged", all.len());
-    assert!(snapshots > 0, "no round began from a snapshot");
+    assert!(snapshots > 0, "no round started from a snapshot");
 }
 
 /// Reopens and verifies the killed process's data. Returns 1 if there was a snapshot, otherwise 0.
 fn check(dir: &Path, acknowledged: &[(u64, String)], round: u64) -> u64 {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let (view, snapshot) = runtime.block_on(async {
-        let server = Consensus::open(config_of(dir)).await.unwrap();
+        let server = Consensus::open(kill_config(dir)).await.unwrap();
         let found = (server.view(), server.status().snapshot.is_some());
         server.shutdown().await;
         found
@@ -114,7 +114,7 @@ fn check(dir: &Path, acknowledged: &[(u64, String)], round: u64) -> u64 {
         assert_eq!(node.create_index, *index, "round {round}: {id}");
     }
     drop(runtime);
-    let records: Vec<_> = log_of(dir).into_iter().filter(|r| r.index() <= view.index()).collect();
-    assert_eq!(hash(&replay(&records)), hash(&view), "round {round}: the state is not what the log makes");
+    let records: Vec<_> = read_log(dir).into_iter().filter(|r| r.index() <= view.index()).collect();
+    assert_eq!(hash(&replay(&records)), hash(&view), "round {round}: the state differs from a replay of the log");
     u64::from(snapshot)
 }

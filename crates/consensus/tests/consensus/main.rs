@@ -1,11 +1,11 @@
 //! Integration tests for single servers and for clusters on an in-process network.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::print_stdout)]
 
-mod absence;
 mod cluster;
 mod disk;
 mod divergence;
 mod kill;
+mod leader_probe;
 mod members;
 mod partitions;
 mod recover;

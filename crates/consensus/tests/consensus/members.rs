@@ -1,7 +1,7 @@
 //! Membership changes: learners, promotions, removals, and snapshots for lagging servers.
 
 use crate::support::{
-    net::{Cluster, Writer, address, calm, id},
+    net::{Cluster, Writer, address, id, stable_timings},
     *,
 };
 use floe_consensus::{ChangeError, Config, Consensus, ProposeError, Rpc, Start, config::SNAPSHOT_CHUNK_BYTES, status::Role};
@@ -10,17 +10,17 @@ use floe_state::Command;
 use std::time::{Duration, Instant};
 
 /// Adds a server through `via`, waits until it has caught up and promotes it.
-async fn grow(cluster: &mut Cluster, name: &str, through: &str) {
+async fn add_voter(cluster: &mut Cluster, name: &str, via: &str) {
     cluster.add(name, Start::Join).await;
-    cluster.get(through).add_learner(id(name), address(name)).await.unwrap();
-    vote(cluster, name, through).await;
+    cluster.get(via).add_learner(id(name), address(name)).await.unwrap();
+    promote(cluster, name, via).await;
 }
 
 /// Promotes a learner once it has caught up.
-async fn vote(cluster: &Cluster, name: &str, through: &str) {
+async fn promote(cluster: &Cluster, name: &str, via: &str) {
     let started = Instant::now();
     loop {
-        match cluster.get(through).promote(id(name)).await {
+        match cluster.get(via).promote(id(name)).await {
             Ok(()) => return,
             Err(ChangeError::Behind { .. } | ChangeError::Empty { .. } | ChangeError::Silent { .. })
                 if started.elapsed() < Duration::from_secs(10) =>
@@ -37,17 +37,17 @@ fn voters(server: &Consensus) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_grows_to_five_and_shrinks_to_one_while_it_is_written_to() {
-    let mut cluster = Cluster::with(&["a"], calm()).await;
+async fn cluster_grows_to_five_and_shrinks_to_one_under_writes() {
+    let mut cluster = Cluster::with_timings(&["a"], stable_timings()).await;
     let writers: Vec<Writer> = (0..3).map(|n| Writer::start(&format!("w{n}"), vec![cluster.get("a")])).collect();
-    grow(&mut cluster, "b", "a").await;
-    grow(&mut cluster, "c", "b").await;
+    add_voter(&mut cluster, "b", "a").await;
+    add_voter(&mut cluster, "c", "b").await;
     wait_for("three voters", || (voters(&cluster.get("a")) == ["a", "b", "c"]).then_some(())).await;
     let other = Writer::start("late", vec![cluster.get("c"), cluster.get("b")]);
-    grow(&mut cluster, "d", "c").await;
-    grow(&mut cluster, "e", "d").await;
+    add_voter(&mut cluster, "d", "c").await;
+    add_voter(&mut cluster, "e", "d").await;
     wait_for("five voters", || (voters(&cluster.get("e")).len() == 5).then_some(())).await;
-    cluster.agree_but_for_writes(&["a", "b", "c", "d", "e"]).await;
+    cluster.catch_up(&["a", "b", "c", "d", "e"]).await;
     cluster.get("e").remove(id("e")).await.unwrap();
     cluster.get("a").remove(id("d")).await.unwrap();
     let (late, _) = other.finish().await;
@@ -69,7 +69,7 @@ async fn a_cluster_grows_to_five_and_shrinks_to_one_while_it_is_written_to() {
 }
 
 /// Configures a server to purge its log early.
-fn forgetful(config: &mut Config) {
+fn short_log(config: &mut Config) {
     config.snapshot_entries = 20;
     config.log_entries_kept = 20;
 }
@@ -81,10 +81,10 @@ fn large(name: &str, bytes: usize) -> Command {
 }
 
 /// A cluster of server "a" with a purged log and a snapshot that spans several chunks.
-async fn purged() -> Cluster {
+async fn purged_cluster() -> Cluster {
     let mut cluster = Cluster::empty();
     let voters = [(id("a"), address("a"))].into();
-    cluster.add_with("a", Start::Bootstrap { voters }, forgetful).await;
+    cluster.add_with("a", Start::Bootstrap { voters }, short_log).await;
     let server = cluster.get("a");
     server.propose(large("large", 2 * SNAPSHOT_CHUNK_BYTES + 17)).await.unwrap();
     let mut n = 0;
@@ -97,13 +97,13 @@ async fn purged() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_gets_what_the_log_forgot_from_a_snapshot() {
-    let mut cluster = purged().await;
-    cluster.add_with("b", Start::Join, forgetful).await;
+async fn learner_gets_purged_entries_from_a_snapshot() {
+    let mut cluster = purged_cluster().await;
+    cluster.add_with("b", Start::Join, short_log).await;
     cluster.get("a").add_learner(id("b"), address("b")).await.unwrap();
-    vote(&cluster, "b", "a").await;
-    cluster.agree(&["a", "b"]).await;
-    assert!(cluster.net.calls("b", Rpc::Snapshot) >= 3, "it came in pieces");
+    promote(&cluster, "b", "a").await;
+    cluster.converge(&["a", "b"]).await;
+    assert!(cluster.net.calls("b", Rpc::Snapshot) >= 3, "the snapshot was sent in chunks");
     assert!(cluster.get("b").status().snapshot.is_some());
     // An installed snapshot is as durable as a locally built one.
     cluster.crash("b").await;
@@ -114,12 +114,12 @@ async fn a_learner_gets_what_the_log_forgot_from_a_snapshot() {
 }
 
 /// Simulates a crash right after the first snapshot install: the snapshot is durable, but the log has only the IDs and the vote.
-async fn forget_entries(folder: &floe_store::DataFolder) {
-    let old = floe_store::LogStore::open(folder).unwrap();
+async fn drop_log_entries(dir: &floe_store::DataDir) {
+    let old = floe_store::LogStore::open(dir).unwrap();
     let (server, cluster, vote) = (old.server_id().unwrap(), old.cluster_id().unwrap(), old.vote().unwrap());
     old.close();
-    std::fs::remove_file(folder.server().unwrap().join("raft.redb")).unwrap();
-    let log = floe_store::LogStore::open(folder).unwrap();
+    std::fs::remove_file(dir.server().unwrap().join("raft.redb")).unwrap();
+    let log = floe_store::LogStore::open(dir).unwrap();
     log.save_server_id(server, Box::new(drop)).await.unwrap();
     log.save_cluster_id(cluster, Box::new(drop)).await.unwrap();
     log.save_vote(vote, Box::new(drop)).await.unwrap();
@@ -127,10 +127,10 @@ async fn forget_entries(folder: &floe_store::DataFolder) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_of_which_a_crash_left_its_first_snapshot_alone_is_still_of_its_cluster() {
-    let mut cluster = purged().await;
+async fn server_with_only_a_snapshot_keeps_its_cluster_id() {
+    let mut cluster = purged_cluster().await;
     // Make the snapshot's voters differ from the initial voters.
-    grow(&mut cluster, "c", "a").await;
+    add_voter(&mut cluster, "c", "a").await;
     let leader = cluster.get("a");
     let grown = leader.view().log_index();
     let mut n = 0;
@@ -139,43 +139,43 @@ async fn a_server_of_which_a_crash_left_its_first_snapshot_alone_is_still_of_its
         n += 1;
         assert!(n < 2000, "the log was never purged");
     }
-    cluster.add_with("b", Start::Join, forgetful).await;
+    cluster.add_with("b", Start::Join, short_log).await;
     leader.add_learner(id("b"), address("b")).await.unwrap();
     let learner = cluster.get("b");
-    wait_for("it has a snapshot", || learner.status().snapshot.map(drop)).await;
+    wait_for("the learner's snapshot", || learner.status().snapshot.map(drop)).await;
     cluster.crash("b").await;
-    forget_entries(&cluster.hosts["b"].config.data).await;
+    drop_log_entries(&cluster.hosts["b"].config.data).await;
     // Keep it off the network: the leader knows that it had entries after the snapshot, which a real crash would not have lost.
-    let left = Consensus::open(cluster.hosts["b"].config.clone()).await.unwrap();
-    assert_eq!(left.cluster(), leader.cluster());
-    left.shutdown().await;
+    let reopened = Consensus::open(cluster.hosts["b"].config.clone()).await.unwrap();
+    assert_eq!(reopened.cluster(), leader.cluster());
+    reopened.shutdown().await;
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_that_is_torn_on_its_way_is_never_seen_and_is_sent_again() {
-    let mut cluster = purged().await;
-    cluster.add_with("b", Start::Join, forgetful).await;
+async fn interrupted_snapshot_is_invisible_and_resent() {
+    let mut cluster = purged_cluster().await;
+    cluster.add_with("b", Start::Join, short_log).await;
     // Chunks arrive, but the responses are lost.
-    cluster.net.faults(|f| f.no_answer.extend([("b".to_owned(), Rpc::Snapshot.name())]));
+    cluster.net.faults(|f| f.drop_response.extend([("b".to_owned(), Rpc::Snapshot.name())]));
     cluster.get("a").add_learner(id("b"), address("b")).await.unwrap();
-    wait_for("a piece", || (cluster.net.calls("b", Rpc::Snapshot) > 0).then_some(())).await;
-    let folder = cluster.hosts["b"].dir.path().join("server/snapshots");
-    let files = || std::fs::read_dir(&folder).unwrap().map(|e| e.unwrap().file_name()).collect::<Vec<_>>();
+    wait_for("a chunk", || (cluster.net.calls("b", Rpc::Snapshot) > 0).then_some(())).await;
+    let dir = cluster.hosts["b"].dir.path().join("server/snapshots");
+    let files = || std::fs::read_dir(&dir).unwrap().map(|e| e.unwrap().file_name()).collect::<Vec<_>>();
     assert!(files().is_empty(), "{:?}", files());
     assert_eq!(cluster.get("b").view().nodes().count(), 0);
     cluster.crash("b").await;
     cluster.net.heal();
     cluster.start("b").await;
     assert!(files().is_empty(), "{:?}", files());
-    vote(&cluster, "b", "a").await;
-    cluster.agree(&["a", "b"]).await;
+    promote(&cluster, "b", "a").await;
+    cluster.converge(&["a", "b"]).await;
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_lost_its_disk_joins_under_a_new_id_and_the_old_one_goes() {
-    let mut cluster = Cluster::with(&["a", "b", "c"], calm()).await;
+async fn server_that_lost_its_disk_rejoins_under_a_new_id() {
+    let mut cluster = Cluster::with_timings(&["a", "b", "c"], stable_timings()).await;
     let leader = cluster.leader().await;
     cluster.get(&leader).propose(register("before")).await.unwrap();
     let lost = cluster.others(&leader)[0].clone();
@@ -192,7 +192,7 @@ async fn a_server_that_lost_its_disk_joins_under_a_new_id_and_the_old_one_goes()
     // It can join and vote under a new ID at the same address.
     cluster.add_with("new", Start::Join, |config| config.address = address(&lost)).await;
     cluster.get(&leader).add_learner(id("new"), address(&lost)).await.unwrap();
-    vote(&cluster, "new", &leader).await;
+    promote(&cluster, "new", &leader).await;
     cluster.get(&leader).remove(id(&lost)).await.unwrap();
     let members: Vec<_> = cluster.get(&leader).members().into_iter().map(|m| m.id).collect();
     assert!(members.contains(&id("new")) && !members.contains(&id(&lost)) && members.len() == 3, "{members:?}");
@@ -202,16 +202,16 @@ async fn a_server_that_lost_its_disk_joins_under_a_new_id_and_the_old_one_goes()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_can_remove_itself_and_the_removed_server_knows() {
-    let mut cluster = Cluster::of(&["a", "b", "c"]).await;
+async fn leader_can_remove_itself_and_is_notified() {
+    let mut cluster = Cluster::bootstrap(&["a", "b", "c"]).await;
     let leader = cluster.leader().await;
     cluster.get(&leader).propose(register("before")).await.unwrap();
     cluster.get(&leader).remove(id(&leader)).await.unwrap();
-    let gone = cluster.get(&leader);
-    wait_for("the removed server to know", || gone.status().is_removed.then_some(())).await;
-    assert!(!gone.leadership().borrow().is_leader);
+    let removed = cluster.get(&leader);
+    wait_for("the removed server to know", || removed.status().is_removed.then_some(())).await;
+    assert!(!removed.leadership().borrow().is_leader);
     let started = Instant::now();
-    let refused = gone.propose(register("after")).await.unwrap_err();
+    let refused = removed.propose(register("after")).await.unwrap_err();
     assert!(
         matches!(refused, ProposeError::Unavailable { .. }) && refused.to_string().contains("was removed from the cluster"),
         "{refused}"
@@ -230,36 +230,36 @@ async fn a_leader_can_remove_itself_and_the_removed_server_knows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_was_removed_while_it_was_down_learns_so_and_disturbs_nobody() {
-    let mut cluster = Cluster::of(&["a", "b", "c"]).await;
+async fn server_removed_while_down_finds_out_without_disruption() {
+    let mut cluster = Cluster::bootstrap(&["a", "b", "c"]).await;
     let leader = cluster.leader().await;
-    let away = cluster.others(&leader)[0].clone();
-    cluster.crash(&away).await;
+    let offline = cluster.others(&leader)[0].clone();
+    cluster.crash(&offline).await;
     tokio::time::sleep(Duration::from_millis(1000)).await;
     let leader = {
-        let left: Vec<String> = cluster.running().into_iter().map(|(n, _)| n).collect();
-        cluster.leader_of(&left.iter().map(String::as_str).collect::<Vec<_>>()).await
+        let running: Vec<String> = cluster.running().into_iter().map(|(n, _)| n).collect();
+        cluster.leader_of(&running.iter().map(String::as_str).collect::<Vec<_>>()).await
     };
-    cluster.get(&leader).remove(id(&away)).await.unwrap();
+    cluster.get(&leader).remove(id(&offline)).await.unwrap();
     let term = cluster.get(&leader).status().term;
-    cluster.start(&away).await;
-    let gone = cluster.get(&away);
-    wait_for("the removed server to know", || gone.status().is_removed.then_some(())).await;
-    assert!(gone.linearizable().await.unwrap_err().to_string().contains("was removed from the cluster"));
+    cluster.start(&offline).await;
+    let removed = cluster.get(&offline);
+    wait_for("the removed server to know", || removed.status().is_removed.then_some(())).await;
+    assert!(removed.linearizable().await.unwrap_err().to_string().contains("was removed from the cluster"));
     tokio::time::sleep(Duration::from_millis(800)).await;
     assert_eq!(cluster.get(&leader).status().term, term);
     assert!(cluster.get(&leader).leadership().borrow().is_leader);
     // The leader can add it again as a regular member.
-    cluster.get(&leader).add_learner(id(&away), address(&away)).await.unwrap();
-    vote(&cluster, &away, &leader).await;
-    wait_for("the server to be back", || (!gone.status().is_removed).then_some(())).await;
-    gone.propose(register("back")).await.unwrap();
+    cluster.get(&leader).add_learner(id(&offline), address(&offline)).await.unwrap();
+    promote(&cluster, &offline, &leader).await;
+    wait_for("the server to be back", || (!removed.status().is_removed).then_some(())).await;
+    removed.propose(register("back")).await.unwrap();
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_that_would_stop_the_cluster_are_refused() {
-    let mut cluster = Cluster::of(&["a"]).await;
+    let mut cluster = Cluster::bootstrap(&["a"]).await;
     let a = cluster.get("a");
     assert!(matches!(a.remove(id("a")).await, Err(ChangeError::LastVoter { .. })));
     assert!(matches!(a.promote(id("b")).await, Err(ChangeError::NotMember { .. })));
@@ -268,9 +268,9 @@ async fn changes_that_would_stop_the_cluster_are_refused() {
     let refused = a.promote(id("b")).await.unwrap_err();
     assert!(matches!(refused, ChangeError::Silent { .. }) && refused.to_string().contains("b (id-b at b.test:4647)"), "{refused}");
     cluster.add("b", Start::Join).await;
-    vote(&cluster, "b", "a").await;
-    grow(&mut cluster, "c", "b").await;
-    cluster.agree(&["a", "b", "c"]).await;
+    promote(&cluster, "b", "a").await;
+    add_voter(&mut cluster, "c", "b").await;
+    cluster.converge(&["a", "b", "c"]).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&leader);
     cluster.crash(&others[0]).await;
@@ -284,13 +284,13 @@ async fn changes_that_would_stop_the_cluster_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leadership_goes_where_it_is_told() {
-    let cluster = Cluster::of(&["a", "b", "c"]).await;
+async fn leadership_transfers_to_the_requested_server() {
+    let cluster = Cluster::bootstrap(&["a", "b", "c"]).await;
     for to in ["a", "b", "c", "a"] {
-        let through = cluster.leader().await;
-        let asked = cluster.others(&through)[0].clone();
+        let leader = cluster.leader().await;
+        let follower = cluster.others(&leader)[0].clone();
         // A follower forwards the request to the leader.
-        cluster.get(&asked).transfer_leadership(Some(id(to))).await.unwrap();
+        cluster.get(&follower).transfer_leadership(Some(id(to))).await.unwrap();
         assert_eq!(cluster.leader_of(&["a", "b", "c"]).await, to);
         cluster.get(to).propose(register(to)).await.unwrap();
     }
@@ -302,8 +302,8 @@ async fn the_leadership_goes_where_it_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_moved_server_is_reached_at_once_and_tells_the_membership_itself() {
-    let mut cluster = Cluster::of(&["a", "b", "c"]).await;
+async fn moved_server_is_reachable_and_updates_its_own_address() {
+    let mut cluster = Cluster::bootstrap(&["a", "b", "c"]).await;
     let leader = cluster.leader().await;
     let moved = cluster.others(&leader)[0].clone();
     cluster.crash(&moved).await;

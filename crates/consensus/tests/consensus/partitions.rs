@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 const THREE: [&str; 3] = ["a", "b", "c"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_when_the_leader_dies() {
-    let mut cluster = Cluster::of(&THREE).await;
+async fn acknowledged_writes_survive_a_leader_crash() {
+    let mut cluster = Cluster::bootstrap(&THREE).await;
     let first = cluster.leader().await;
     let others = cluster.others(&first);
     let writer = Writer::start("w", others.iter().map(|n| cluster.get(n)).collect());
@@ -25,7 +25,7 @@ async fn nothing_acknowledged_is_lost_when_the_leader_dies() {
     let (acknowledged, _) = writer.finish().await;
     cluster.start(&first).await;
     cluster.leader().await;
-    cluster.agree(&THREE).await;
+    cluster.converge(&THREE).await;
     for id in &acknowledged {
         assert!(cluster.get(&first).view().node(&id.as_str().into()).is_some(), "{id} was acknowledged and is lost");
     }
@@ -33,8 +33,8 @@ async fn nothing_acknowledged_is_lost_when_the_leader_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_a_write_fails_soon_and_names_who_is_missing() {
-    let mut cluster = Cluster::of(&THREE).await;
+async fn write_without_quorum_fails_fast_and_names_missing_servers() {
+    let mut cluster = Cluster::bootstrap(&THREE).await;
     let leader = cluster.leader().await;
     cluster.get(&leader).propose(register("before")).await.unwrap();
     let others = cluster.others(&leader);
@@ -45,12 +45,12 @@ async fn without_a_quorum_a_write_fails_soon_and_names_who_is_missing() {
     let mut leadership = alone.leadership();
     let lost = Instant::now();
     leadership.wait_for(|l| !l.is_leader).await.unwrap();
-    let took = lost.elapsed();
-    assert!(took < Duration::from_millis(2 * 450 + 300), "it went on leading for {took:?}");
+    let elapsed = lost.elapsed();
+    assert!(elapsed < Duration::from_millis(2 * 450 + 300), "it remained leader for {elapsed:?}");
     let started = Instant::now();
     let refused = alone.propose(register("after")).await.unwrap_err();
-    let took = started.elapsed();
-    assert!(took < Duration::from_secs(3), "it took {took:?}");
+    let elapsed = started.elapsed();
+    assert!(elapsed < Duration::from_secs(3), "it took {elapsed:?}");
     let text = refused.to_string();
     for name in &others {
         assert!(text.contains(&format!("{name} ({name}.test:4647)")), "{text}");
@@ -60,9 +60,9 @@ async fn without_a_quorum_a_write_fails_soon_and_names_who_is_missing() {
     let started = Instant::now();
     assert!(alone.linearizable().await.unwrap_err().to_string().contains("2 are needed"));
     assert!(alone.propose(register("later")).await.unwrap_err().to_string().contains("2 are needed"));
-    let took = started.elapsed();
-    assert!(took < Duration::from_millis(500), "it took {took:?}");
-    assert!(alone.view().node(&"before".into()).is_some(), "reads of the view go on");
+    let elapsed = started.elapsed();
+    assert!(elapsed < Duration::from_millis(500), "it took {elapsed:?}");
+    assert!(alone.view().node(&"before".into()).is_some(), "stale reads still work");
     // One returning server restores the quorum.
     cluster.start(&others[0]).await;
     cluster.leader_of(&[&leader, &others[0]]).await;
@@ -71,71 +71,71 @@ async fn without_a_quorum_a_write_fails_soon_and_names_who_is_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_says_how_long_ago_it_heard_of_a_leader() {
-    let cluster = Cluster::of(&THREE).await;
+async fn follower_reports_time_since_leader_contact() {
+    let cluster = Cluster::bootstrap(&THREE).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&leader);
     let follower = cluster.get(&others[0]);
     cluster.net.isolate(&others[0], &[&leader, &others[1]]);
-    wait_for("it hears of none", || (follower.last_contact() > Duration::from_secs(1)).then_some(())).await;
+    wait_for("loss of leader contact", || (follower.last_contact() > Duration::from_secs(1)).then_some(())).await;
     assert!(follower.leadership().borrow().leader.is_none());
     cluster.net.heal();
-    wait_for("it hears of one", || (follower.last_contact() < Duration::from_secs(1)).then_some(())).await;
+    wait_for("renewed leader contact", || (follower.last_contact() < Duration::from_secs(1)).then_some(())).await;
     cluster.close().await;
 }
 
 /// Isolates the leader and checks that only the majority accepts writes.
-async fn a_minority_is_refused(is_silent: bool) {
-    let cluster = Cluster::of(&THREE).await;
-    let cut_off = cluster.leader().await;
-    let rest: Vec<String> = cluster.others(&cut_off);
+async fn check_isolated_leader(is_blackhole: bool) {
+    let cluster = Cluster::bootstrap(&THREE).await;
+    let isolated = cluster.leader().await;
+    let rest: Vec<String> = cluster.others(&isolated);
     let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
-    cluster.net.faults(|f| f.is_silent = is_silent);
-    cluster.net.isolate(&cut_off, &rest);
+    cluster.net.faults(|f| f.is_blackhole = is_blackhole);
+    cluster.net.isolate(&isolated, &rest);
     cluster.leader_of(&rest).await;
     // On a loaded machine a second election may follow the first.
     let majority = async { while cluster.get(rest[0]).propose(register("majority")).await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(20), majority).await.unwrap();
-    let refused = cluster.get(&cut_off).propose(register("minority")).await.unwrap_err();
+    let refused = cluster.get(&isolated).propose(register("minority")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Unavailable { .. } | ProposeError::OutcomeUnknown { .. }), "{refused:?}");
-    let refused = cluster.get(&cut_off).propose(register("minority")).await.unwrap_err();
+    let refused = cluster.get(&isolated).propose(register("minority")).await.unwrap_err();
     assert!(refused.to_string().contains("do not respond; 1 of 3 is reachable"), "{refused}");
-    assert!(!cluster.get(&cut_off).leadership().borrow().is_leader);
+    assert!(!cluster.get(&isolated).leadership().borrow().is_leader);
     cluster.net.heal();
     cluster.leader().await;
-    cluster.agree(&THREE).await;
+    cluster.converge(&THREE).await;
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_minority_refuses_writes_while_the_majority_goes_on_and_then_they_agree() {
-    a_minority_is_refused(false).await;
+async fn minority_rejects_writes_and_converges_after_healing() {
+    check_isolated_leader(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_is_the_same_when_the_network_says_nothing_of_what_it_loses() {
-    a_minority_is_refused(true).await;
+async fn minority_rejects_writes_when_packets_are_silently_dropped() {
+    check_isolated_leader(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_heard_but_hears_nothing_is_replaced() {
-    let cluster = Cluster::of(&THREE).await;
+async fn leader_that_can_send_but_not_receive_is_replaced() {
+    let cluster = Cluster::bootstrap(&THREE).await;
     let old = cluster.leader().await;
     let others = cluster.others(&old);
     // The leader's RPCs arrive, but responses and the other servers' RPCs do not reach it.
     cluster.net.faults(|f| f.cut.extend(others.iter().map(|other| (other.clone(), old.clone()))));
     let names: Vec<&str> = others.iter().map(String::as_str).collect();
-    cluster.write_by(&names, "n").await;
+    cluster.write_via(&names, "n").await;
     assert!(!cluster.get(&old).leadership().borrow().is_leader);
     cluster.net.heal();
     cluster.leader().await;
-    cluster.agree(&THREE).await;
+    cluster.converge(&THREE).await;
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_comes_back_from_isolation_does_not_depose_the_leader() {
-    let cluster = Cluster::of(&THREE).await;
+async fn rejoining_follower_does_not_depose_the_leader() {
+    let cluster = Cluster::bootstrap(&THREE).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&leader);
     let term = cluster.get(&leader).status().term;
@@ -151,8 +151,8 @@ async fn one_that_comes_back_from_isolation_does_not_depose_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_shut_down_hands_over_first() {
-    let mut cluster = Cluster::of(&THREE).await;
+async fn leader_transfers_leadership_on_shutdown() {
+    let mut cluster = Cluster::bootstrap(&THREE).await;
     let leader = cluster.leader().await;
     let term = cluster.get(&leader).status().term;
     let started = Instant::now();
@@ -161,7 +161,7 @@ async fn a_leader_that_is_shut_down_hands_over_first() {
     let others: Vec<String> = cluster.others(&leader);
     let names: Vec<&str> = others.iter().map(String::as_str).collect();
     let next = cluster.leader_of(&names).await;
-    assert!(started.elapsed() < Duration::from_millis(1500), "an election by timeout is not a hand-over");
+    assert!(started.elapsed() < Duration::from_millis(1500), "leadership moved by election timeout, not by transfer");
     assert_eq!(cluster.get(&next).status().term, term + 1);
     cluster.get(&next).propose(register("n")).await.unwrap();
     cluster.close().await;

@@ -5,15 +5,15 @@ use floe_consensus::{Consensus, Start};
 use floe_state::{
     Command, Outcome,
     archive::{self, Origin},
-    restore::{INDEX_GAP, Piece, Restore, StageRestore},
+    restore::{ArchiveChunk, INDEX_GAP, Restore, StageRestore},
 };
 
 const THREE: [&str; 3] = ["a", "b", "c"];
-const PIECES: usize = 6;
+const CHUNKS: usize = 6;
 
 /// A backup of another cluster with the given number of nodes.
 async fn backup(nodes: usize) -> Vec<u8> {
-    let cluster = Cluster::of(&["old"]).await;
+    let cluster = Cluster::bootstrap(&["old"]).await;
     for n in 0..nodes {
         cluster.get("old").propose(register(&format!("old-{n}"))).await.unwrap();
     }
@@ -22,11 +22,11 @@ async fn backup(nodes: usize) -> Vec<u8> {
     bytes
 }
 
-fn commands(bytes: &[u8]) -> (Vec<Command>, Command) {
-    let size = bytes.len().div_ceil(PIECES);
+fn restore_commands(bytes: &[u8]) -> (Vec<Command>, Command) {
+    let size = bytes.len().div_ceil(CHUNKS);
     let stage = |(n, part): (usize, &[u8])| {
         let (total, at) = (bytes.len() as u64, (n * size) as u64);
-        Command::StageRestore(StageRestore { id: "r".to_owned(), total, at, bytes: Piece::from(part) })
+        Command::StageRestore(StageRestore { id: "r".to_owned(), total, at, bytes: ArchiveChunk::from(part) })
     };
     let metadata = archive::decode(bytes).unwrap().metadata;
     let last = Restore {
@@ -55,22 +55,22 @@ async fn write(server: &Consensus, command: &Command) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_goes_on_when_its_leader_dies() {
+async fn restore_survives_a_leader_crash() {
     let bytes = backup(50).await;
-    let (pieces, last) = commands(&bytes);
-    let mut cluster = Cluster::of(&THREE).await;
+    let (chunks, last) = restore_commands(&bytes);
+    let mut cluster = Cluster::bootstrap(&THREE).await;
     let first = cluster.leader().await;
     let other = cluster.others(&first)[0].clone();
     let server = cluster.get(&other);
     wait_version(&server).await;
-    for piece in &pieces[..3] {
-        assert_eq!(write(&server, piece).await, Outcome::Done);
+    for chunk in &chunks[..3] {
+        assert_eq!(write(&server, chunk).await, Outcome::Done);
     }
     cluster.crash(&first).await;
-    for piece in &pieces[3..] {
-        assert_eq!(write(&server, piece).await, Outcome::Done);
+    for chunk in &chunks[3..] {
+        assert_eq!(write(&server, chunk).await, Outcome::Done);
     }
-    assert_eq!(server.view().staged_bytes(), bytes.len() as u64, "the other servers have the first pieces, too");
+    assert_eq!(server.view().staged_bytes(), bytes.len() as u64, "the other servers also have the first chunks");
     let Outcome::Restored(restored) = write(&server, &last).await else { panic!() };
     let view = server.linearizable().await.unwrap();
     assert_eq!((view.nodes().count(), view.content_digest()), (50, restored.digest));
@@ -83,28 +83,28 @@ async fn a_restore_goes_on_when_its_leader_dies() {
         assert!(cluster.get(name).linearizable().await.unwrap().node(&"later".into()).is_some());
     }
     assert!(cluster.get("a").status().applied_index < INDEX_GAP);
-    cluster.agree(&THREE).await;
+    cluster.converge(&THREE).await;
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pieces_and_indexes_are_in_snapshots() {
+async fn snapshots_include_staged_chunks_and_indexes() {
     let bytes = backup(20).await;
-    let (pieces, last) = commands(&bytes);
-    let mut cluster = Cluster::of(&["a"]).await;
+    let (chunks, last) = restore_commands(&bytes);
+    let mut cluster = Cluster::bootstrap(&["a"]).await;
     wait_version(&cluster.get("a")).await;
-    for piece in &pieces[..3] {
-        write(&cluster.get("a"), piece).await;
+    for chunk in &chunks[..3] {
+        write(&cluster.get("a"), chunk).await;
     }
     cluster.get("a").snapshot().await.unwrap();
     cluster.stop("a").await;
     cluster.start("a").await;
-    for piece in &pieces[3..] {
-        assert_eq!(write(&cluster.get("a"), piece).await, Outcome::Done);
+    for chunk in &chunks[3..] {
+        assert_eq!(write(&cluster.get("a"), chunk).await, Outcome::Done);
     }
     let Outcome::Restored(restored) = write(&cluster.get("a"), &last).await else { panic!() };
     let id = cluster.get("a").snapshot().await.unwrap().unwrap();
-    assert_eq!(id.index, cluster.get("a").view().log_index(), "a server's snapshot is named by its place in the log");
+    assert_eq!(id.index, cluster.get("a").view().log_index(), "a snapshot is identified by its log index");
     let bytes = cluster.get("a").view().encode();
     cluster.stop("a").await;
     cluster.start("a").await;
@@ -114,7 +114,7 @@ async fn pieces_and_indexes_are_in_snapshots() {
     // A server that joins now gets everything from a snapshot or the log.
     cluster.add("b", Start::Join).await;
     cluster.get("a").add_learner(id_of("b"), address("b")).await.unwrap();
-    cluster.agree_but_for_writes(&["a", "b"]).await;
+    cluster.catch_up(&["a", "b"]).await;
     assert_eq!(cluster.get("b").view().content_digest(), restored.digest);
     cluster.close().await;
 }

@@ -2,8 +2,8 @@
 
 use crate::support::*;
 use floe_consensus::{
-    Config, Consensus, DataFolder, NoTransport, OpenError, ProposeError, ReadError, Rpc, ServerAddress, ServerId, Start, StopReason,
-    Transport, TransportError, config::ENTRY_BYTES, status::Role,
+    Config, Consensus, DataDir, NoTransport, OpenError, ProposeError, ReadError, Rpc, ServerAddress, ServerId, Start, StopReason,
+    Transport, TransportError, config::MAX_ENTRY_BYTES, status::Role,
 };
 use floe_model::Node;
 use floe_state::{
@@ -18,19 +18,19 @@ use std::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_command_of_a_cluster_is_its_version() {
+async fn first_command_sets_the_cluster_version() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
     assert_eq!(server.view().cluster_version(), CLUSTER_VERSION);
     server.shutdown().await;
     drop(server);
     open(dir.path()).await.shutdown().await;
-    let commands: Vec<Command> = log_of(dir.path()).iter().filter_map(command_of).map(|e| e.command).collect();
+    let commands: Vec<Command> = read_log(dir.path()).iter().filter_map(command_of).map(|e| e.command).collect();
     assert_eq!(commands, [Command::SetClusterVersion { version: CLUSTER_VERSION }], "once, and not again at the next start");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_done_is_seen_at_once_and_after_a_restart() {
+async fn writes_are_visible_immediately_and_after_restart() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
     let id = server.id().clone();
@@ -53,12 +53,12 @@ async fn what_was_done_is_seen_at_once_and_after_a_restart() {
     assert_eq!(server.view().nodes().count(), 20);
     server.shutdown().await;
     drop(server);
-    let records: Vec<_> = log_of(dir.path()).into_iter().filter(|r| r.index() <= before).collect();
+    let records: Vec<_> = read_log(dir.path()).into_iter().filter(|r| r.index() <= before).collect();
     assert_eq!(hash(&replay(&records)), hashed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_is_an_outcome() {
+async fn refused_command_returns_an_outcome() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
     let done = server.propose(Command::StopAlloc { id: "nope".into(), no_shutdown_delay: false }).await.unwrap();
@@ -130,7 +130,7 @@ async fn a_single_server_leads_and_reads_linearizably() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_in_no_cluster_says_what_to_do() {
+async fn unjoined_server_returns_advice() {
     let dir = tempfile::tempdir().unwrap();
     let server = Consensus::open(Config { start: Start::Join, ..config(dir.path()) }).await.unwrap();
     let refused = server.propose(register("n")).await.unwrap_err();
@@ -142,9 +142,9 @@ async fn a_server_in_no_cluster_says_what_to_do() {
 }
 
 /// A transport that reaches no server and reports a diagnosis.
-struct Troubled;
+struct FailingTransport;
 
-impl Transport for Troubled {
+impl Transport for FailingTransport {
     fn call<'a>(
         &'a self,
         target: &'a ServerId,
@@ -156,17 +156,17 @@ impl Transport for Troubled {
         NoTransport.call(target, address, rpc, body, deadline)
     }
 
-    fn trouble(&self) -> Option<String> {
+    fn diagnosis(&self) -> Option<String> {
         Some("Its clock is wrong".to_owned())
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_machine_must_set_right_is_said_where_nobody_leads() {
+async fn no_leader_errors_include_the_transport_diagnosis() {
     let dir = tempfile::tempdir().unwrap();
     let own = config(dir.path());
     let voters = [own.id.clone(), ServerId::from("other".to_owned())].map(|id| (id, own.address.clone()));
-    let config = Config { start: Start::Bootstrap { voters: voters.into() }, transport: Arc::new(Troubled), ..own };
+    let config = Config { start: Start::Bootstrap { voters: voters.into() }, transport: Arc::new(FailingTransport), ..own };
     let server = Consensus::open(config).await.unwrap();
     let refused = server.propose(register("n")).await.unwrap_err().to_string();
     assert!(refused.contains("does not respond; 1 of 2 is reachable") && refused.ends_with(". Its clock is wrong"), "{refused}");
@@ -176,32 +176,32 @@ async fn what_a_machine_must_set_right_is_said_where_nobody_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_entry_at_the_bound_is_taken_and_one_past_it_is_not() {
+async fn entry_size_limit_is_enforced() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
     let padded =
         |bytes: usize| Command::RegisterNode { node: Box::new(Node { id: "n".into(), name: "x".repeat(bytes), ..Node::default() }) };
-    let error = server.propose(padded(ENTRY_BYTES)).await.unwrap_err();
-    let ProposeError::TooLarge { bytes, limit: ENTRY_BYTES, .. } = error else { panic!("{error:?}") };
+    let error = server.propose(padded(MAX_ENTRY_BYTES)).await.unwrap_err();
+    let ProposeError::TooLarge { bytes, limit: MAX_ENTRY_BYTES, .. } = error else { panic!("{error:?}") };
     // The stamp's encoded size varies by a few bytes, so leave some slack around the limit.
-    let frame = bytes - ENTRY_BYTES;
+    let overhead = bytes - MAX_ENTRY_BYTES;
     const STAMP_SLACK: usize = 32;
-    server.propose(padded(ENTRY_BYTES - frame - STAMP_SLACK)).await.unwrap();
-    let past = server.propose(padded(ENTRY_BYTES - frame + STAMP_SLACK)).await.unwrap_err();
+    server.propose(padded(MAX_ENTRY_BYTES - overhead - STAMP_SLACK)).await.unwrap();
+    let past = server.propose(padded(MAX_ENTRY_BYTES - overhead + STAMP_SLACK)).await.unwrap_err();
     assert!(matches!(past, ProposeError::TooLarge { .. }) && past.to_string().contains("split it"), "{past}");
     server.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deadline_is_kept() {
+async fn proposal_times_out_at_its_deadline() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
     // A proposal completes only once the view is updated, and holding a borrow blocks that update.
     let watch = server.watch();
     let held = watch.borrow();
-    let late = server.propose_within(register("n"), Duration::from_millis(20)).await.unwrap_err();
+    let error = server.propose_within(register("n"), Duration::from_millis(20)).await.unwrap_err();
     drop(held);
-    assert!(matches!(late, ProposeError::Timeout { .. }) && late.to_string().contains("may still be applied"), "{late}");
+    assert!(matches!(error, ProposeError::Timeout { .. }) && error.to_string().contains("may still be applied"), "{error}");
     server.shutdown().await;
 }
 
@@ -223,13 +223,13 @@ async fn an_idle_server_writes_nothing_and_stops_quickly() {
     // More than three maximum election timeouts, so every timer has fired.
     tokio::time::sleep(Duration::from_millis(2700)).await;
     // The log may write one final deferred commit.
-    let since = server.status().log.commits - before;
-    assert!(since <= 1, "{since} commits");
+    let commits = server.status().log.commits - before;
+    assert!(commits <= 1, "{commits} commits");
     let started = Instant::now();
     server.shutdown().await;
-    let took = started.elapsed();
+    let elapsed = started.elapsed();
     // The target is 100 ms. The margin is for a loaded machine with a slow disk.
-    assert!(took < Duration::from_secs(1), "shutting down took {took:?}");
+    assert!(elapsed < Duration::from_secs(1), "shutting down took {elapsed:?}");
     server.shutdown().await;
 }
 
@@ -238,7 +238,7 @@ async fn a_second_server_on_the_same_files_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     let server = Consensus::open(config.clone()).await.unwrap();
-    assert!(DataFolder::open(dir.path()).is_err());
+    assert!(DataDir::open(dir.path()).is_err());
     let error = Consensus::open(config.clone()).await.err().unwrap();
     assert!(matches!(error, OpenError::Log(LogError::InUse { .. })), "{error:?}");
     server.shutdown().await;
@@ -247,19 +247,19 @@ async fn a_second_server_on_the_same_files_is_refused() {
 
 /// With a command unknown to this build, the server refuses to start rather than run with a wrong state, and gives advice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_entry_of_a_newer_build_stops_the_server() {
+async fn entry_from_newer_build_stops_the_server() {
     let dir = tempfile::tempdir().unwrap();
     open(dir.path()).await.shutdown().await;
-    let last = log_of(dir.path()).last().unwrap().position;
+    let last = read_log(dir.path()).last().unwrap().position;
     {
-        let log = LogStore::open(&DataFolder::open(dir.path()).unwrap()).unwrap();
+        let log = LogStore::open(&DataDir::open(dir.path()).unwrap()).unwrap();
         // {"stamp": {"now": 0, "seed": [0, 0]}, "command": {"Teleport": nil}}
         let body = b"\x82\xa5stamp\x82\xa3now\x00\xa4seed\x92\x00\x00\xa7command\x81\xa8Teleport\xc0";
         let payload = [&[1_u8], body.as_slice()].concat();
         let record = LogRecord { position: Position { term: last.term, index: last.index + 1 }, payload: payload.into() };
-        let (tell, told) = tokio::sync::oneshot::channel();
-        log.append(vec![record], Box::new(move |r| tell.send(r).unwrap())).await.unwrap();
-        told.await.unwrap().unwrap();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        log.append(vec![record], Box::new(move |r| sender.send(r).unwrap())).await.unwrap();
+        receiver.await.unwrap().unwrap();
         log.close();
     }
     let error = Consensus::open(config(dir.path())).await.err().unwrap();

@@ -4,11 +4,11 @@ use crate::support::*;
 use floe_consensus::{Config, Consensus, OpenError};
 use std::path::{Path, PathBuf};
 
-fn few(dir: &Path) -> Config {
+fn short_log(dir: &Path) -> Config {
     Config { snapshot_entries: 20, log_entries_kept: 40, ..config(dir) }
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+fn snapshot_files(dir: &Path) -> Vec<PathBuf> {
     let mut found: Vec<(u64, PathBuf)> = std::fs::read_dir(dir.join("server/snapshots"))
         .unwrap()
         .map(|e| e.unwrap().path())
@@ -21,9 +21,9 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 
 /// Proposes until the log has been purged, and returns the state's hash and index before shutdown.
 async fn fill(dir: &Path) -> (Vec<u8>, u64) {
-    let server = Consensus::open(few(dir)).await.unwrap();
+    let server = Consensus::open(short_log(dir)).await.unwrap();
     let mut n = 0;
-    while server.status().purged.is_none_or(|p| p.index < 50) || files(dir).len() < 2 {
+    while server.status().purged.is_none_or(|p| p.index < 50) || snapshot_files(dir).len() < 2 {
         server.propose(register(&format!("n{n}"))).await.unwrap();
         n += 1;
         assert!(n < 2000, "the log was never purged");
@@ -34,8 +34,8 @@ async fn fill(dir: &Path) -> (Vec<u8>, u64) {
 }
 
 /// Restarts the server and returns its node count and index. A restart adds entries that change only the index.
-async fn nodes(dir: &Path) -> (usize, u64) {
-    let server = Consensus::open(few(dir)).await.unwrap();
+async fn restart_and_count(dir: &Path) -> (usize, u64) {
+    let server = Consensus::open(short_log(dir)).await.unwrap();
     let view = server.view();
     server.shutdown().await;
     (view.nodes().count(), view.index())
@@ -45,21 +45,21 @@ async fn nodes(dir: &Path) -> (usize, u64) {
 async fn the_log_stays_short_and_two_snapshots_are_kept() {
     let dir = tempfile::tempdir().unwrap();
     let (_, index) = fill(dir.path()).await;
-    assert_eq!(files(dir.path()).len(), 2);
-    let records = log_of(dir.path());
+    assert_eq!(snapshot_files(dir.path()).len(), 2);
+    let records = read_log(dir.path());
     assert!(records[0].index() > 50);
-    let (count, again) = nodes(dir.path()).await;
-    assert!(again >= index && count > 50, "{count} nodes at {again}");
+    let (count, new_index) = restart_and_count(dir.path()).await;
+    assert!(new_index >= index && count > 50, "{count} nodes at {new_index}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_asked_for_snapshot_holds_everything() {
+async fn requested_snapshot_covers_all_entries() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
     let done = server.propose(register("n")).await.unwrap();
     let id = server.snapshot().await.unwrap().unwrap();
     assert_eq!(id.index, done.index);
-    assert_eq!(server.snapshot().await.unwrap().unwrap().index, done.index, "nothing new: the same again");
+    assert_eq!(server.snapshot().await.unwrap().unwrap().index, done.index, "without new entries the same snapshot is returned");
     server.shutdown().await;
     drop(server);
     let server = open(dir.path()).await;
@@ -69,34 +69,34 @@ async fn an_asked_for_snapshot_holds_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_and_the_log() {
+async fn damaged_snapshot_falls_back_to_previous_one_and_log() {
     let dir = tempfile::tempdir().unwrap();
     let (_, index) = fill(dir.path()).await;
-    let (whole, _) = nodes(dir.path()).await;
-    let newest = files(dir.path()).pop().unwrap();
+    let (expected, _) = restart_and_count(dir.path()).await;
+    let newest = snapshot_files(dir.path()).pop().unwrap();
     let mut bytes = std::fs::read(&newest).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&newest, bytes).unwrap();
-    let (count, again) = nodes(dir.path()).await;
-    assert!(again >= index);
-    assert_eq!(count, whole, "not one entry is missing");
+    let (count, new_index) = restart_and_count(dir.path()).await;
+    assert!(new_index >= index);
+    assert_eq!(count, expected, "not one entry is missing");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_whole_snapshot_a_purged_log_is_refused() {
+async fn purged_log_without_intact_snapshot_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     fill(dir.path()).await;
-    for file in files(dir.path()) {
+    for file in snapshot_files(dir.path()) {
         std::fs::write(file, b"rubbish").unwrap();
     }
-    let error = Consensus::open(few(dir.path())).await.err().unwrap();
-    assert!(matches!(error, OpenError::Hole { snapshot: 0, .. }), "{error:?}");
+    let error = Consensus::open(short_log(dir.path())).await.err().unwrap();
+    assert!(matches!(error, OpenError::LogGap { snapshot: 0, .. }), "{error:?}");
     assert!(error.to_string().contains("floe operator reset"), "{error}");
 }
 
 #[tokio::test]
-async fn a_log_kept_too_short_for_the_older_snapshot_is_refused() {
+async fn log_retention_below_snapshot_interval_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let short = Config { snapshot_entries: 20, log_entries_kept: 19, ..config(dir.path()) };
     let error = Consensus::open(short).await.err().unwrap();

@@ -1,7 +1,7 @@
 //! Mixed-version clusters: only commands that all servers support are written, and outdated servers get a clear error.
 
 use crate::support::{
-    net::{Cluster, address, calm, id},
+    net::{Cluster, address, id, stable_timings},
     *,
 };
 use floe_consensus::{Consensus, OpenError, ProposeError, Start, StopReason};
@@ -14,15 +14,15 @@ const THREE: [&str; 3] = ["a", "b", "c"];
 const NEWEST: u32 = 3;
 
 /// A command that only the newest version supports.
-fn newest() -> Command {
+fn newest_command() -> Command {
     let command = Command::Keyring(Box::new(KeyringChange::Publish { id: "nobody".into() }));
     assert_eq!(command.since(), NEWEST);
     command
 }
 
 /// Three servers on the previous version.
-async fn old() -> Cluster {
-    let mut cluster = Cluster { timings: calm(), ..Cluster::empty() };
+async fn old_cluster() -> Cluster {
+    let mut cluster = Cluster { timings: stable_timings(), ..Cluster::empty() };
     let voters: BTreeMap<_, _> = THREE.iter().map(|n| (id(n), address(n))).collect();
     for name in THREE {
         let start = Start::Bootstrap { voters: voters.clone() };
@@ -43,28 +43,28 @@ async fn upgrade(cluster: &mut Cluster, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_are_upgraded_one_by_one_and_the_last_one_raises_the_version() {
-    let mut cluster = old().await;
+async fn rolling_upgrade_raises_the_version_after_the_last_server() {
+    let mut cluster = old_cluster().await;
     cluster.leader().await;
     for name in THREE {
         let server = cluster.get(name);
         version(&server, NEWEST - 1).await;
-        let refused = server.propose(newest()).await.unwrap_err();
-        assert!(matches!(refused, ProposeError::NotYet { needed: NEWEST, .. }), "{refused}");
+        let refused = server.propose(newest_command()).await.unwrap_err();
+        assert!(matches!(refused, ProposeError::NotYetSupported { needed: NEWEST, .. }), "{refused}");
         assert!(refused.to_string().contains("until all of its servers are upgraded"), "{refused}");
         server.propose(register(name)).await.unwrap();
         upgrade(&mut cluster, name).await;
     }
     for name in THREE {
         version(&cluster.get(name), NEWEST).await;
-        cluster.get(name).propose(newest()).await.unwrap();
+        cluster.get(name).propose(newest_command()).await.unwrap();
     }
     cluster.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_goes_back_does_not_start_and_one_that_knows_too_little_is_not_taken_in() {
-    let mut cluster = Cluster::with(&["a"], calm()).await;
+async fn downgraded_server_cannot_start_and_outdated_one_cannot_join() {
+    let mut cluster = Cluster::with_timings(&["a"], stable_timings()).await;
     let leader = cluster.get("a");
     assert_eq!(leader.view().cluster_version(), CLUSTER_VERSION);
     cluster.add_with("x", Start::Join, |config| config.known_version = CLUSTER_VERSION - 1).await;
@@ -77,7 +77,7 @@ async fn a_server_that_goes_back_does_not_start_and_one_that_knows_too_little_is
     let reason = tokio::time::timeout(Duration::from_secs(15), cluster.get("x").stopped()).await.unwrap();
     let StopReason::Failed(reason) = reason else { panic!("{reason}") };
     assert!(reason.contains("upgrade floe on this server"), "{reason}");
-    assert_eq!(cluster.get("x").view().cluster_version(), State::default().cluster_version(), "nothing of it is shown");
+    assert_eq!(cluster.get("x").view().cluster_version(), State::default().cluster_version(), "the entry is not visible");
     cluster.stop("a").await;
     let mut config = cluster.hosts["a"].config.clone();
     config.known_version = CLUSTER_VERSION - 1;

@@ -57,7 +57,7 @@ pub enum Step {
         /// The maximum number of machines that the pool may have afterwards.
         limit: usize,
         /// The reason.
-        why: String,
+        reason: String,
     },
     /// Delete the server with this ID.
     Delete(String),
@@ -97,10 +97,10 @@ impl<'a> Round<'a> {
         Step::Change(MachineChange { pool: self.policy.pool.clone(), machine: name.to_owned(), action, message, error })
     }
 
-    pub(super) fn drain(&self, name: &str, keep: usize, why: &str) -> Step {
+    pub(super) fn drain(&self, name: &str, keep: usize, reason: &str) -> Step {
         let action =
             MachineAction::Drain { keep, deadline: self.policy.drain_deadline, ignore_system_jobs: self.policy.ignore_system_jobs };
-        self.change(name, action, format!("draining: {why}"), false)
+        self.change(name, action, format!("draining: {reason}"), false)
     }
 
     /// The next step of every machine, and of every server without one.
@@ -108,9 +108,10 @@ impl<'a> Round<'a> {
         let unrecorded =
             self.unrecorded().map(|server| match self.record.deleted.iter().any(|known| *known == server.id || *known == server.machine) {
                 true => Step::Delete(server.id.clone()),
-                false => {
-                    trouble(format!("server {} has the pool's label but no record; it counts towards max and is never deleted", server.id))
-                }
+                false => report_error(format!(
+                    "server {} has the pool's label but no record; it counts towards max and is never deleted",
+                    server.id
+                )),
             });
         self.record.machines.iter().filter_map(|(name, machine)| self.next_step(name, machine)).chain(unrecorded).collect()
     }
@@ -131,13 +132,13 @@ impl<'a> Round<'a> {
                 Some(gone("no longer managed: its node is down, and the target does not list its server", true))
             }
             (MachineState::Ready, Some(node)) => self.ready(name, node).filter(|_| server.is_some()),
-            (MachineState::Ready, None) => {
-                Some(trouble(format!("keeping {name}: its node was purged, so its host volumes are unknown; delete its server yourself")))
-            }
+            (MachineState::Ready, None) => Some(report_error(format!(
+                "keeping {name}: its node was purged, so its host volumes are unknown; delete its server yourself"
+            ))),
             (MachineState::Draining, node) => self.draining(name, machine, node.map(|node| &**node), is_absent),
             (MachineState::Deleting, _) if is_absent => Some(gone("removed", false)),
             (MachineState::Deleting, _) => match self.view.volume_with_data(&machine.node_id) {
-                Some(volume) => Some(trouble(format!("keeping {name}: its node has the host volume {volume:?}"))),
+                Some(volume) => Some(report_error(format!("keeping {name}: its node has the host volume {volume:?}"))),
                 None => server.map(|server| Step::Delete(server.id.clone())),
             },
         }
@@ -145,27 +146,27 @@ impl<'a> Round<'a> {
 
     fn joined(&self, name: &str, node: &Node) -> Step {
         let in_pool = node.node_pool == self.policy.pool;
-        let mistake = if in_pool { String::new() } else { format!(", but in the pool {:?}: set client.node_pool", node.node_pool) };
-        self.change(name, MachineAction::Joined { in_pool }, format!("joined as node {}{mistake}", node.id), !in_pool)
+        let problem = if in_pool { String::new() } else { format!(", but in the pool {:?}: set client.node_pool", node.node_pool) };
+        self.change(name, MachineAction::Joined { in_pool }, format!("joined as node {}{problem}", node.id), !in_pool)
     }
 
     fn booting(&self, name: &str, machine: &Machine, is_absent: bool) -> Option<Step> {
         let timeout = self.policy.join_timeout;
         let timed_out = self.now >= machine.created.plus(timeout);
-        let why = match timed_out {
+        let reason = match timed_out {
             true if machine.node_id.is_empty() => format!("it did not use its join token within {timeout}"),
             true => format!("it used its join token, but registered no node within {timeout}"),
             // A list may lag behind a create request.
             false if is_absent && self.listing.at > machine.created.plus(CREATE_GRACE) => "the target does not list its server".to_owned(),
             false => return None,
         };
-        Some(self.change(name, MachineAction::Delete { timed_out }, format!("deleting: {why}"), true))
+        Some(self.change(name, MachineAction::Delete { timed_out }, format!("deleting: {reason}"), true))
     }
 
     fn ready(&self, name: &str, node: &Node) -> Option<Step> {
         let timeout = self.policy.down_timeout;
         let down_since = Timestamp(Nanos::from_secs(node.status_updated_at).0);
-        let why = if node.node_pool != self.policy.pool {
+        let reason = if node.node_pool != self.policy.pool {
             format!("its node is in the pool {:?}", node.node_pool)
         } else if node.status == NodeStatus::Down && self.now >= down_since.plus(timeout) {
             format!("its node has been down for {timeout}")
@@ -173,13 +174,13 @@ impl<'a> Round<'a> {
             return None;
         };
         Some(match self.view.volume_with_data(&node.id) {
-            Some(volume) => trouble(format!("keeping {name} although {why}: it has the host volume {volume:?}")),
-            None => self.drain(name, 0, &why),
+            Some(volume) => report_error(format!("keeping {name} although {reason}: it has the host volume {volume:?}")),
+            None => self.drain(name, 0, &reason),
         })
     }
 
     fn draining(&self, name: &str, machine: &Machine, node: Option<&Node>, is_absent: bool) -> Option<Step> {
-        let keep = |why: &str| Some(self.change(name, MachineAction::Keep, format!("kept: {why}"), false));
+        let keep = |reason: &str| Some(self.change(name, MachineAction::Keep, format!("kept: {reason}"), false));
         let Some(node) = node else { return keep("its node was purged") };
         let status = node.last_drain.as_ref().map(|drain| drain.status);
         if let Some(volume) = self.view.volume_with_data(&machine.node_id) {
@@ -196,6 +197,6 @@ impl<'a> Round<'a> {
     }
 }
 
-fn trouble(message: String) -> Step {
+fn report_error(message: String) -> Step {
     Step::Report { topic: message.clone(), message, error: true }
 }

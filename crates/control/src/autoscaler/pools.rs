@@ -4,7 +4,7 @@
 //! duplicates.
 
 use super::{
-    Found, Watched,
+    CheckResult, SampleHistory,
     machines::{Round, Step},
 };
 use floe_model::{
@@ -18,7 +18,7 @@ use std::{cmp::Reverse, sync::Arc};
 /// How many machines of a pool are created, or drained, in one round.
 pub const MAX_STEP: usize = 10;
 /// Maximum number of busy nodes considered for removal in one round.
-const MAX_TRIES: usize = 20;
+const MAX_CANDIDATES: usize = 20;
 /// The longest pause after machines failed to join.
 const MAX_JOIN_PAUSE: Nanos = Nanos::from_hours(1);
 
@@ -59,43 +59,55 @@ fn has_work(view: &State, node: &Node, ignore_system: bool) -> bool {
 
 /// The samples of one pool's checks. A new leader starts without any.
 #[derive(Debug)]
-pub struct PoolScaler(Watched);
+pub struct PoolScaler(SampleHistory);
 
 impl PoolScaler {
     /// Starts sampling at `now`.
     pub fn new(now: Timestamp) -> Self {
-        Self(Watched::new(now))
+        Self(SampleHistory::new(now))
     }
 
     /// Plans this round's steps. `active` is the policy without the checks outside their schedules, and `measured` has the results of its
     /// checks. `fits_without` returns whether the allocations of the given nodes fit on the other nodes.
-    pub fn plan(&mut self, round: Round<'_>, active: &Policy, found: &[Found], fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
+    pub fn plan(
+        &mut self,
+        round: Round<'_>,
+        active: &Policy,
+        measured: &[CheckResult],
+        fits_without: &dyn Fn(&[NodeId]) -> bool,
+    ) -> Vec<Step> {
         let mut steps = round.lifecycle();
         // A change alters the counts, so sizing waits for the next round.
         if round.policy.dry_run || !steps.iter().any(|step| matches!(step, Step::Change(_))) {
-            steps.extend(self.resize(round, active, found, fits_without));
+            steps.extend(self.resize(round, active, measured, fits_without));
         }
-        if round.policy.dry_run { rehearsed(steps) } else { steps }
+        if round.policy.dry_run { to_dry_run(steps) } else { steps }
     }
 
-    fn resize(&mut self, round: Round<'_>, active: &Policy, found: &[Found], fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
+    fn resize(
+        &mut self,
+        round: Round<'_>,
+        active: &Policy,
+        measured: &[CheckResult],
+        fits_without: &dyn Fn(&[NodeId]) -> bool,
+    ) -> Vec<Step> {
         let Round { view, policy, record, now, .. } = round;
         let nodes = usable(view, &policy.pool).count();
         let is_usable = |id: &NodeId| view.node(id).is_some_and(|node| node.node_pool == policy.pool && node.is_schedulable());
         let ready = record.machines.values().filter(|m| m.state == MachineState::Ready && is_usable(&m.node_id)).count();
         let booting = record.count(&[MachineState::Booting]);
-        let vote = self.0.vote(active, i64::try_from(nodes).unwrap_or(i64::MAX), found, now);
-        let is_blind = active.needs_all_checks && !vote.troubles.is_empty();
-        let size = if is_blind { nodes } else { usize::try_from(vote.count).unwrap_or(0) };
-        let wanted = size.saturating_sub(nodes.saturating_sub(ready));
-        let cools = (record.last_scaled..record.last_scaled.plus(active.cooldown)).contains(&now);
-        let is_needed = |(check, found): (&floe_model::scaling::Check, &Found)| {
-            check.query == Query::Pool(PoolMetric::NodesNeeded) && found.value.is_some_and(|value| value > (nodes + booting) as f64)
+        let vote = self.0.vote(active, i64::try_from(nodes).unwrap_or(i64::MAX), measured, now);
+        let lacks_data = active.needs_all_checks && !vote.errors.is_empty();
+        let size = if lacks_data { nodes } else { usize::try_from(vote.count).unwrap_or(0) };
+        let desired = size.saturating_sub(nodes.saturating_sub(ready));
+        let in_cooldown = (record.last_scaled..record.last_scaled.plus(active.cooldown)).contains(&now);
+        let is_needed = |(check, measured): (&floe_model::scaling::Check, &CheckResult)| {
+            check.query == Query::Pool(PoolMetric::NodesNeeded) && measured.value.is_some_and(|value| value > (nodes + booting) as f64)
         };
-        let is_urgent = active.checks.iter().zip(found).any(is_needed);
-        let why = format!("{}; the pool needs {size} nodes and has {nodes}, with {booting} booting", vote.why);
-        let mut steps: Vec<Step> = vote.troubles.iter().map(|why| report(why, why.clone(), true)).collect();
-        let missing = if cools && !is_urgent { 0 } else { wanted.saturating_sub(ready + booting) };
+        let is_urgent = active.checks.iter().zip(measured).any(is_needed);
+        let reason = format!("{}; the pool needs {size} nodes and has {nodes}, with {booting} booting", vote.reason);
+        let mut steps: Vec<Step> = vote.errors.iter().map(|reason| report(reason, reason.clone(), true)).collect();
+        let missing = if in_cooldown && !is_urgent { 0 } else { desired.saturating_sub(ready + booting) };
         let below_min = policy.min.saturating_sub(record.active());
         let above_max = record.active().saturating_sub(policy.max);
         let is_settled = record.count(&[MachineState::Booting, MachineState::Draining]) == 0;
@@ -104,9 +116,9 @@ impl PoolScaler {
         } else if above_max > 0 && is_settled {
             steps.extend(shrink(round, above_max, &format!("max is {}", policy.max), fits_without));
         } else if missing > 0 {
-            steps.extend(grow(round, missing, &why));
-        } else if is_settled && !cools {
-            steps.extend(shrink(round, ready.saturating_sub(wanted.max(policy.min)), &why, fits_without));
+            steps.extend(grow(round, missing, &reason));
+        } else if is_settled && !in_cooldown {
+            steps.extend(shrink(round, ready.saturating_sub(desired.max(policy.min)), &reason, fits_without));
         }
         steps
     }
@@ -116,7 +128,7 @@ fn report(topic: &str, message: String, error: bool) -> Step {
     Step::Report { topic: topic.to_owned(), message, error }
 }
 
-fn grow(round: Round<'_>, missing: usize, why: &str) -> Vec<Step> {
+fn grow(round: Round<'_>, missing: usize, reason: &str) -> Vec<Step> {
     let Round { policy, record, now, .. } = round;
     if record.join_failures > 0 {
         let pause = Nanos(policy.join_timeout.0.saturating_mul(1 << (record.join_failures - 1).min(16))).min(MAX_JOIN_PAUSE);
@@ -128,15 +140,15 @@ fn grow(round: Round<'_>, missing: usize, why: &str) -> Vec<Step> {
             )];
         }
     }
-    let present = record.machines.len();
-    let count = missing.min(policy.max.saturating_sub(present + round.unrecorded().count()));
+    let current = record.machines.len();
+    let count = missing.min(policy.max.saturating_sub(current + round.unrecorded().count()));
     if count == 0 {
-        return vec![report("max", format!("not scaling out: the pool is at its max of {} machines; {why}", policy.max), false)];
+        return vec![report("max", format!("not scaling out: the pool is at its max of {} machines; {reason}", policy.max), false)];
     }
-    (1..=count.min(MAX_STEP)).map(|number| Step::Create { limit: present + number, why: why.to_owned() }).collect()
+    (1..=count.min(MAX_STEP)).map(|number| Step::Create { limit: current + number, reason: reason.to_owned() }).collect()
 }
 
-fn shrink(round: Round<'_>, surplus: usize, why: &str, fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
+fn shrink(round: Round<'_>, surplus: usize, reason: &str, fits_without: &dyn Fn(&[NodeId]) -> bool) -> Vec<Step> {
     let Round { view, policy, record, .. } = round;
     let (mut steps, mut chosen, mut obstacle, mut tries) = (Vec::new(), Vec::new(), None, 0);
     for (name, node) in candidates(round) {
@@ -151,7 +163,7 @@ fn shrink(round: Round<'_>, surplus: usize, why: &str, fits_without: &dyn Fn(&[N
             (_, Selector::EmptyIgnoreSystem) if has_work(true) => Some(format!("{name} is not empty")),
             _ => {
                 tries += usize::from(has_work(true));
-                let fits = (tries <= MAX_TRIES || !has_work(true)) && fits_without(&chosen);
+                let fits = (tries <= MAX_CANDIDATES || !has_work(true)) && fits_without(&chosen);
                 (!fits).then(|| format!("the allocations of {name} would not fit on the other nodes"))
             }
         };
@@ -160,11 +172,11 @@ fn shrink(round: Round<'_>, surplus: usize, why: &str, fits_without: &dyn Fn(&[N
                 chosen.pop();
                 obstacle.get_or_insert(refusal);
             }
-            None => steps.push(round.drain(name, record.active() - chosen.len(), &format!("{why}; selected by {}", policy.selector))),
+            None => steps.push(round.drain(name, record.active() - chosen.len(), &format!("{reason}; selected by {}", policy.selector))),
         }
     }
     match obstacle.filter(|_| steps.is_empty()) {
-        Some(obstacle) => vec![report(&obstacle, format!("not scaling in: {obstacle}; {why}"), false)],
+        Some(obstacle) => vec![report(&obstacle, format!("not scaling in: {obstacle}; {reason}"), false)],
         None => steps,
     }
 }
@@ -188,18 +200,18 @@ fn candidates(round: Round<'_>) -> Vec<(&str, &Node)> {
 }
 
 /// Turns the steps that would create, drain or delete into reports.
-fn rehearsed(steps: Vec<Step>) -> Vec<Step> {
+fn to_dry_run(steps: Vec<Step>) -> Vec<Step> {
     let creates = steps.iter().filter(|step| matches!(step, Step::Create { .. })).count();
-    let dry = |what: String, why: &str| report(&what, format!("dry run: would {what}: {why}"), false);
-    let rehearse = |step| match step {
-        Step::Create { why, .. } => dry(format!("create {creates} machine{}", if creates == 1 { "" } else { "s" }), &why),
+    let dry = |action: String, reason: &str| report(&action, format!("dry run: would {action}: {reason}"), false);
+    let convert = |step| match step {
+        Step::Create { reason, .. } => dry(format!("create {creates} machine{}", if creates == 1 { "" } else { "s" }), &reason),
         Step::Delete(id) => dry(format!("delete server {id}"), "it was released for deletion"),
         Step::Change(change) if matches!(change.action, MachineAction::Drain { .. } | MachineAction::Delete { .. }) => {
             dry(format!("remove {}", change.machine), &change.message)
         }
         step => step,
     };
-    let mut steps: Vec<Step> = steps.into_iter().map(rehearse).collect();
+    let mut steps: Vec<Step> = steps.into_iter().map(convert).collect();
     steps.dedup();
     steps
 }

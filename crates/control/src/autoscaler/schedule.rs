@@ -23,7 +23,7 @@ fn is_open(window: &Window, now: Timestamp) -> Result<bool, String> {
 pub fn problem(policy: &Policy) -> Option<String> {
     let checks = policy.checks.iter().map(|check| (format!("check {:?} -> ", check.name), &check.schedule));
     let mut windows = std::iter::once((String::new(), &policy.schedule)).chain(checks);
-    windows.find_map(|(place, window)| is_open(window.as_ref()?, Timestamp(1)).err().map(|why| format!("{place}schedule: {why}")))
+    windows.find_map(|(prefix, window)| is_open(window.as_ref()?, Timestamp(1)).err().map(|error| format!("{prefix}schedule: {error}")))
 }
 
 /// `policy` with only the checks that have effect at `now`.

@@ -3,10 +3,10 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::*;
-use crate::{config::Sink, table::tests::Fake};
+use crate::{config::Sink, table::tests::FakeAllocations};
 use tokio::net::UnixDatagram;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn messages(path: &std::path::Path) -> Vec<String> {
     let text = fs::read_to_string(path).unwrap_or_default();
@@ -15,21 +15,21 @@ fn messages(path: &std::path::Path) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_was_written_while_nobody_listened_arrives_later() {
-    let fake = Fake::new();
-    let (socket, folder) = (fake.dir.path().join("journal"), fake.dir.path().join("positions"));
-    let forwarders = Forwarders::new(Arc::new(fake.clone()), folder.clone());
+async fn lines_written_during_an_outage_are_delivered_later() {
+    let fake = FakeAllocations::new();
+    let (socket, checkpoint_dir) = (fake.dir.path().join("journal"), fake.dir.path().join("positions"));
+    let forwarders = Forwarders::new(Arc::new(fake.clone()), checkpoint_dir.clone());
     let config = Config { sink: Sink::Journald { socket: socket.clone() }, labels: BTreeMap::new() };
     fake.set("a", false);
     fake.write("a", 0, "first\n");
     forwarders.configure(&[("j".to_owned(), config)].into());
     let mut progress = forwarders.lock()["j"].progress.clone();
-    tokio::time::timeout(PATIENCE, progress.wait_for(|p| p.status.problem.is_some())).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, progress.wait_for(|p| p.status.problem.is_some())).await.unwrap().unwrap();
     fake.write("a", 0, "second");
     fake.set("a", true);
     assert!(!forwarders.finish(&["a".into()], Duration::from_millis(10)).await);
     let journal = UnixDatagram::bind(&socket).unwrap();
-    assert!(forwarders.finish(&["a".into()], PATIENCE).await);
+    assert!(forwarders.finish(&["a".into()], TIMEOUT).await);
     for text in ["first", "second"] {
         let mut buffer = vec![0; 4096];
         let length = journal.recv(&mut buffer).await.unwrap();
@@ -38,12 +38,12 @@ async fn what_was_written_while_nobody_listened_arrives_later() {
     let status = forwarders.status();
     assert_eq!((status[0].sent_lines, status[0].lost_bytes, &status[0].problem), (2, 0, &None));
     forwarders.stop().await;
-    assert!(folder.join("j.json").exists() && forwarders.status().is_empty());
+    assert!(checkpoint_dir.join("j.json").exists() && forwarders.status().is_empty());
 }
 
 #[tokio::test]
-async fn a_change_of_the_configuration_repeats_nothing() {
-    let fake = Fake::new();
+async fn reconfiguration_does_not_repeat_lines() {
+    let fake = FakeAllocations::new();
     let forwarders = Forwarders::new(Arc::new(fake.clone()), fake.dir.path().join("positions"));
     let path = |name: &str| fake.dir.path().join(name);
     let config =
@@ -52,11 +52,11 @@ async fn a_change_of_the_configuration_repeats_nothing() {
     fake.write("a", 0, "one\n");
     forwarders.configure(&[("f".to_owned(), config("old"))].into());
     let mut progress = forwarders.lock()["f"].progress.clone();
-    tokio::time::timeout(PATIENCE, progress.wait_for(|p| p.status.sent_lines == 1)).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, progress.wait_for(|p| p.status.sent_lines == 1)).await.unwrap().unwrap();
     forwarders.configure(&[("f".to_owned(), config("new"))].into());
     fake.write("a", 0, "two\n");
     fake.set("a", true);
-    assert!(forwarders.finish(&["a".into()], PATIENCE).await);
+    assert!(forwarders.finish(&["a".into()], TIMEOUT).await);
     assert_eq!((messages(&path("old")), messages(&path("new"))), (vec!["one".to_owned()], vec!["two".to_owned()]));
     forwarders.configure(&BTreeMap::new());
     assert!(forwarders.status().is_empty() && forwarders.finish(&["b".into()], Duration::ZERO).await);

@@ -1,6 +1,6 @@
 //! JSON Lines file sink with rotation: `NAME`, `NAME.1`, `NAME.2`, ..., where the highest number is the oldest.
 
-use super::Answer;
+use super::SendResult;
 use crate::{Batch, config::Sink};
 use nix::libc::{O_CLOEXEC, O_NOFOLLOW, O_NONBLOCK};
 use serde_json::{Map, Value};
@@ -12,33 +12,33 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub(super) async fn send(config: &Sink, batch: &Batch, labels: &BTreeMap<String, String>) -> Answer {
-    let Sink::File { path, max_files, max_file_bytes } = config.clone() else { return Answer::Taken };
+pub(super) async fn send(config: &Sink, batch: &Batch, labels: &BTreeMap<String, String>) -> SendResult {
+    let Sink::File { path, max_files, max_file_bytes } = config.clone() else { return SendResult::Accepted };
     let text = encode(batch, labels);
     let name = path.display().to_string();
     let written = tokio::task::spawn_blocking(move || write(&path, max_files, max_file_bytes, &text)).await;
     match written.map_err(io::Error::other).flatten() {
-        Ok(()) => Answer::Taken,
-        Err(error) => Answer::Away(format!("write {name}: {error}")),
+        Ok(()) => SendResult::Accepted,
+        Err(error) => SendResult::Unavailable(format!("write {name}: {error}")),
     }
 }
 
 fn encode(batch: &Batch, labels: &BTreeMap<String, String>) -> Vec<u8> {
     let mut text = Vec::new();
     for part in batch {
-        let about = part.about.fields().into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let about = about.chain(labels.clone()).chain([("stream".to_owned(), part.stream.as_str().to_owned())]);
-        let mut about: Map<String, Value> = about.map(|(name, value)| (name, Value::String(value))).collect();
-        if !part.about.labels.is_empty() {
-            about.insert(
+        let record = part.source.fields().into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let record = record.chain(labels.clone()).chain([("stream".to_owned(), part.stream.as_str().to_owned())]);
+        let mut record: Map<String, Value> = record.map(|(name, value)| (name, Value::String(value))).collect();
+        if !part.source.labels.is_empty() {
+            record.insert(
                 "labels".to_owned(),
-                part.about.labels.clone().into_iter().map(|(name, value)| (name, Value::String(value))).collect(),
+                part.source.labels.clone().into_iter().map(|(name, value)| (name, Value::String(value))).collect(),
             );
         }
         for line in &part.lines {
-            about.insert("time".to_owned(), Value::String(line.time.to_string()));
-            about.insert("message".to_owned(), Value::String(String::from_utf8_lossy(&line.text).into_owned()));
-            text.extend_from_slice(Value::Object(about.clone()).to_string().as_bytes());
+            record.insert("time".to_owned(), Value::String(line.time.to_string()));
+            record.insert("message".to_owned(), Value::String(String::from_utf8_lossy(&line.text).into_owned()));
+            text.extend_from_slice(Value::Object(record.clone()).to_string().as_bytes());
             text.push(b'\n');
         }
     }
@@ -54,13 +54,13 @@ fn write(path: &Path, max_files: u32, max_file_bytes: u64, text: &[u8]) -> io::R
     let mut options = OpenOptions::new();
     let options = options.append(true).create(true).mode(0o640).custom_flags(O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK);
     let mut file = options.open(path)?;
-    let about = file.metadata()?;
-    if !about.is_file() {
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
     file.write_all(text).inspect_err(|_| {
         // Undo a partial write, which the retry would duplicate.
-        let _ = file.set_len(about.len());
+        let _ = file.set_len(metadata.len());
     })
 }
 
@@ -84,13 +84,13 @@ mod tests {
     use super::{super::tests::batch, *};
 
     #[tokio::test]
-    async fn each_line_is_json_and_old_files_go() {
+    async fn writes_json_lines_and_rotates() {
         let dir = tempfile::tempdir().unwrap();
         let (path, labels) = (dir.path().join("all.json"), BTreeMap::from([("site".to_owned(), "x".to_owned())]));
         let one = encode(&batch(), &labels).len() as u64;
         let config = Sink::File { path: path.clone(), max_files: 3, max_file_bytes: 2 * one };
         for _ in 0..9 {
-            assert_eq!(send(&config, &batch(), &labels).await, Answer::Taken);
+            assert_eq!(send(&config, &batch(), &labels).await, SendResult::Accepted);
         }
         let mut found: Vec<(String, u64)> = fs::read_dir(dir.path())
             .unwrap()
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn no_link_is_followed_and_one_file_may_be_all() {
+    fn rotates_a_single_file_and_refuses_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         write(&path, 1, 5, b"abc").unwrap();

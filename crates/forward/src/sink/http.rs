@@ -1,13 +1,13 @@
 //! HTTP sinks: authentication, timeouts and classification of responses.
 
-use super::{Answer, loki, otlp, requests::Requests};
+use super::{SendResult, loki, otlp, requests::Requests};
 use crate::{
     Batch,
     config::{self, Credentials},
 };
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
-use floe_https::{Client, Settings, causes};
+use floe_https::{Client, Settings, error_chain};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
     Request, StatusCode,
@@ -16,12 +16,12 @@ use hyper::{
 use std::{collections::BTreeMap, fs, io::Read, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
 /// Timeout for a whole request, from connecting to the last byte.
-const DEADLINE: Duration = Duration::from_secs(30);
-const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_SECRET_BYTES: u64 = 16 << 10;
 /// Maximum length of the response excerpt in an error message.
-const MAX_SAID_CHARS: usize = 300;
+const MAX_EXCERPT_CHARS: usize = 300;
 /// Upper bound on a server's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
@@ -49,11 +49,11 @@ impl Http {
         Self { config: config.clone(), protocol, requests, is_throttled: false, retry_after: None, client: None }
     }
 
-    pub(super) fn pace(&self) -> (usize, Duration) {
+    pub(super) fn batch_limits(&self) -> (usize, Duration) {
         (self.config.batch_bytes, self.config.batch_wait)
     }
 
-    pub(super) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> Answer {
+    pub(super) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> SendResult {
         let is_loki = self.protocol == Protocol::Loki;
         let encode = if is_loki { loki::encode } else { otlp::encode };
         self.retry_after = None;
@@ -61,9 +61,9 @@ impl Http {
         while let Some((body, lines)) = self.requests.next(|batch| encode(batch, labels).to_string()) {
             match self.attempt(body, lines).await {
                 None => {}
-                Some(away @ Answer::Away(_)) => return away,
-                Some(answer) => {
-                    self.requests.complete(answer);
+                Some(unavailable @ SendResult::Unavailable(_)) => return unavailable,
+                Some(result) => {
+                    self.requests.complete(result);
                     self.retry_after = Some(Duration::ZERO);
                 }
             }
@@ -72,14 +72,14 @@ impl Http {
     }
 
     /// Sends one request. `None` means that it was too large, and smaller ones can follow at once.
-    async fn attempt(&mut self, body: String, lines: u64) -> Option<Answer> {
+    async fn attempt(&mut self, body: String, lines: u64) -> Option<SendResult> {
         let bytes = body.len();
-        let answer = tokio::time::timeout(DEADLINE, self.post(body.into())).await;
-        let (status, body) = match answer.unwrap_or_else(|_| Err(format!("no response within {} s", DEADLINE.as_secs()))) {
+        let result = tokio::time::timeout(REQUEST_TIMEOUT, self.post(body.into())).await;
+        let (status, body) = match result.unwrap_or_else(|_| Err(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()))) {
             Ok(response) => response,
-            Err(why) => {
+            Err(reason) => {
                 self.client = None;
-                return Some(Answer::Away(why));
+                return Some(SendResult::Unavailable(reason));
             }
         };
         // Loki always responds 429 to a request above its burst size, however long the sender waits.
@@ -91,9 +91,9 @@ impl Http {
             return None;
         }
         Some(match self.protocol {
-            protocol if !status.is_success() => refusal(protocol, status, &body, lines),
-            Protocol::Loki => Answer::Taken,
-            Protocol::Otlp => otlp::read(&body),
+            protocol if !status.is_success() => classify_failure(protocol, status, &body, lines),
+            Protocol::Loki => SendResult::Accepted,
+            Protocol::Otlp => otlp::parse_response(&body),
         })
     }
 
@@ -107,12 +107,12 @@ impl Http {
             request = request.header(AUTHORIZATION, read.await.map_err(|e| e.to_string())??);
         }
         let request = request.body(Full::new(body)).map_err(|e| e.to_string())?;
-        let response = self.client().await?.request(request).await.map_err(|e| causes(&e))?;
+        let response = self.client().await?.request(request).await.map_err(|e| error_chain(&e))?;
         let status = response.status();
-        let asked = response.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?, jiff::Timestamp::now()));
-        self.retry_after = asked.or(self.retry_after);
+        let requested = response.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?, jiff::Timestamp::now()));
+        self.retry_after = requested.or(self.retry_after);
         // An oversized body is not a valid response from such a server and is ignored; the status still counts.
-        let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
         Ok((status, body))
     }
 
@@ -121,10 +121,10 @@ impl Http {
             return Ok(client.clone());
         }
         let ca_cert = self.config.ca_cert.clone();
-        let made = tokio::task::spawn_blocking(move || {
-            floe_https::client(Settings { ca_cert: ca_cert.as_deref(), connect_deadline: CONNECT_DEADLINE, keeps_connections: true })
+        let built = tokio::task::spawn_blocking(move || {
+            floe_https::client(Settings { ca_cert: ca_cert.as_deref(), connect_timeout: CONNECT_TIMEOUT, keep_alive: true })
         });
-        let client = made.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
+        let client = built.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
         self.client = Some(client.clone());
         Ok(client)
     }
@@ -133,33 +133,33 @@ impl Http {
 /// Parses `Retry-After`, which is seconds or a date.
 fn retry_after(value: &str, now: jiff::Timestamp) -> Option<Duration> {
     let until_date = || now.duration_until(jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(value).ok()?).try_into().ok();
-    value.parse().ok().map(Duration::from_secs).or_else(until_date).map(|pause| pause.min(MAX_RETRY_AFTER))
+    value.parse().ok().map(Duration::from_secs).or_else(until_date).map(|delay| delay.min(MAX_RETRY_AFTER))
 }
 
 /// Classifies an unsuccessful response. Invalid lines stay invalid and are dropped; a request that an operator can fix is retried.
-fn refusal(protocol: Protocol, status: StatusCode, body: &[u8], lines: u64) -> Answer {
-    let said: String =
-        String::from_utf8_lossy(body).trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_SAID_CHARS).collect();
+fn classify_failure(protocol: Protocol, status: StatusCode, body: &[u8], lines: u64) -> SendResult {
+    let excerpt: String =
+        String::from_utf8_lossy(body).trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_EXCERPT_CHARS).collect();
     let advice = match status.as_u16() {
         401 | 403 => " (check token_file, or username and password_file)",
         404 | 405 => " (is this its address?)",
         413 => " (raise the server's request size limit)",
         _ => "",
     };
-    let why = format!("it returned {}{}{said}{advice}", status.as_u16(), if said.is_empty() { "" } else { ": " });
+    let reason = format!("it returned {}{}{excerpt}{advice}", status.as_u16(), if excerpt.is_empty() { "" } else { ": " });
     match status.as_u16() {
-        400 | 413 | 422 => Answer::Refused(lines, why),
+        400 | 413 | 422 => SendResult::Rejected(lines, reason),
         // A wrong address or expired credentials must not cost logs, although OTLP would not retry these.
-        300..=399 | 401 | 403..=405 | 407 => Answer::Away(why),
-        code if protocol == Protocol::Otlp && !matches!(code, 429 | 502..=504) => Answer::Refused(lines, why),
-        _ => Answer::Away(why),
+        300..=399 | 401 | 403..=405 | 407 => SendResult::Unavailable(reason),
+        code if protocol == Protocol::Otlp && !matches!(code, 429 | 502..=504) => SendResult::Rejected(lines, reason),
+        _ => SendResult::Unavailable(reason),
     }
 }
 
 fn authorization(credentials: &Credentials) -> Result<HeaderValue, String> {
     let text = match credentials {
-        Credentials::Token(file) => format!("Bearer {}", secret(file)?),
-        Credentials::Password { username, file } => format!("Basic {}", BASE64.encode(format!("{username}:{}", secret(file)?))),
+        Credentials::Token(file) => format!("Bearer {}", read_secret(file)?),
+        Credentials::Password { username, file } => format!("Basic {}", BASE64.encode(format!("{username}:{}", read_secret(file)?))),
     };
     let mut value =
         HeaderValue::from_str(&text).map_err(|_| "the secret contains characters that are invalid in an HTTP header".to_owned())?;
@@ -168,14 +168,14 @@ fn authorization(credentials: &Credentials) -> Result<HeaderValue, String> {
 }
 
 /// Reads a secret from a file, without the trailing newline that editors add.
-fn secret(path: &Path) -> Result<String, String> {
-    let failed = |why: String| format!("{}: {why}", path.display());
+fn read_secret(path: &Path) -> Result<String, String> {
+    let failed = |reason: String| format!("{}: {reason}", path.display());
     let file = fs::File::open(path).map_err(|e| failed(e.to_string()))?;
-    let about = file.metadata().map_err(|e| failed(e.to_string()))?;
-    if !about.is_file() || about.len() > MAX_SECRET_BYTES {
+    let metadata = file.metadata().map_err(|e| failed(e.to_string()))?;
+    if !metadata.is_file() || metadata.len() > MAX_SECRET_BYTES {
         return Err(failed("is not a valid secret file".to_owned()));
     }
-    if about.mode() & 0o007 != 0 {
+    if metadata.mode() & 0o007 != 0 {
         return Err(failed("is world-readable: chmod 0640 it, and replace the secret if it may have been exposed".to_owned()));
     }
     let mut text = String::new();
@@ -190,7 +190,7 @@ fn secret(path: &Path) -> Result<String, String> {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::{
-        super::tests::{NOON, batch, part},
+        super::tests::{START_TIME, batch, part},
         *,
     };
     use std::os::unix::fs::PermissionsExt;
@@ -200,22 +200,22 @@ mod tests {
     };
 
     /// Serves the given responses in order, one per connection. The task returns the requests it received.
-    async fn server(answers: &'static [&'static str]) -> (String, tokio::task::JoinHandle<Vec<String>>) {
+    async fn server(responses: &'static [&'static str]) -> (String, tokio::task::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/loki/api/v1/push", listener.local_addr().unwrap());
         let task = tokio::spawn(async move {
             let mut requests = Vec::new();
-            for answer in answers {
+            for response in responses {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut request = Vec::new();
                 // Every request body in these tests ends with these bytes.
                 while !request.ends_with(b"]}") {
-                    let mut piece = vec![0; 4096];
-                    let read = stream.read(&mut piece).await.unwrap();
-                    request.extend_from_slice(&piece[..read]);
+                    let mut chunk = vec![0; 4096];
+                    let read = stream.read(&mut chunk).await.unwrap();
+                    request.extend_from_slice(&chunk[..read]);
                 }
                 requests.push(String::from_utf8(request).unwrap());
-                let (status, body) = answer.split_once(' ').unwrap();
+                let (status, body) = response.split_once(' ').unwrap();
                 let text = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}", body.len());
                 stream.write_all(text.as_bytes()).await.unwrap();
             }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_say_whether_to_send_again() {
+    async fn status_decides_whether_to_retry() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("token");
         let (url, requests) = server(&["204 ", "429 slow\ndown", "401 ", "400 too old", "413 "]).await;
@@ -239,25 +239,25 @@ mod tests {
         };
         let mut http = Http::new(&config, Protocol::Loki);
         let (batch, labels) = (batch(), BTreeMap::new());
-        assert!(matches!(http.send(&batch, &labels).await, Answer::Away(why) if why.contains("token: No such file")));
+        assert!(matches!(http.send(&batch, &labels).await, SendResult::Unavailable(reason) if reason.contains("token: No such file")));
         fs::write(&file, "s3cret\n").unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
-        assert!(matches!(http.send(&batch, &labels).await, Answer::Away(why) if why.contains("chmod 0640")));
+        assert!(matches!(http.send(&batch, &labels).await, SendResult::Unavailable(reason) if reason.contains("chmod 0640")));
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
         let expected = [
-            Answer::Taken,
-            Answer::Away("it returned 429: slow down".to_owned()),
-            Answer::Away("it returned 401 (check token_file, or username and password_file)".to_owned()),
-            Answer::Refused(3, "it returned 400: too old".to_owned()),
-            Answer::Refused(3, "it returned 413 (raise the server's request size limit)".to_owned()),
+            SendResult::Accepted,
+            SendResult::Unavailable("it returned 429: slow down".to_owned()),
+            SendResult::Unavailable("it returned 401 (check token_file, or username and password_file)".to_owned()),
+            SendResult::Rejected(3, "it returned 400: too old".to_owned()),
+            SendResult::Rejected(3, "it returned 413 (raise the server's request size limit)".to_owned()),
         ];
-        for answer in expected {
-            assert_eq!(http.send(&batch, &labels).await, answer);
+        for result in expected {
+            assert_eq!(http.send(&batch, &labels).await, result);
         }
         let first = &requests.await.unwrap()[0].to_ascii_lowercase();
         assert!(first.starts_with("post /loki/api/v1/push http/1.1\r\n"), "{first}");
         assert!(first.contains("\r\nauthorization: bearer s3cret\r\n") && first.contains("\r\nx-scope-orgid: me\r\n"), "{first}");
-        assert!(matches!(http.send(&batch, &labels).await, Answer::Away(_)), "nobody listens any more");
+        assert!(matches!(http.send(&batch, &labels).await, SendResult::Unavailable(_)), "the server has stopped");
     }
 
     /// A Loki that responds `status` to requests above `limit` bytes, and reports the timestamps of the lines that it accepts.
@@ -286,33 +286,34 @@ mod tests {
     async fn a_batch_above_the_server_limit_arrives_once_and_in_order() {
         // 1 KB of text is 73 KB with its labels.
         let mut batch = vec![part("a1", crate::Stream::Stdout, &[b"x".as_slice(); 1000])];
-        batch[0].lines.iter_mut().for_each(|line| line.time.0 = NOON);
+        batch[0].lines.iter_mut().for_each(|line| line.time.0 = START_TIME);
         for (status, batch_bytes, retries) in [(429, 20_000, 0), (413, 1 << 20, 0), (429, 1 << 20, 3)] {
             let (url, times) = limited_loki(status, 20_000).await;
             let config =
                 config::Http { url, ca_cert: None, headers: BTreeMap::new(), credentials: None, batch_bytes, batch_wait: Duration::ZERO };
             let mut http = Http::new(&config, Protocol::Loki);
             for _ in 0..retries {
-                assert!(matches!(http.send(&batch, &BTreeMap::new()).await, Answer::Away(_)));
+                assert!(matches!(http.send(&batch, &BTreeMap::new()).await, SendResult::Unavailable(_)));
                 assert_eq!(http.retry_after, Some(Duration::from_secs(7)));
             }
-            assert_eq!(http.send(&batch, &BTreeMap::new()).await, Answer::Taken);
-            assert!(times.try_iter().eq(NOON..NOON + 1000), "{status} {batch_bytes}");
+            assert_eq!(http.send(&batch, &BTreeMap::new()).await, SendResult::Accepted);
+            assert!(times.try_iter().eq(START_TIME..START_TIME + 1000), "{status} {batch_bytes}");
         }
     }
 
     #[test]
     fn retries_depend_on_the_protocol_and_retry_after() {
-        let retried = |protocol, code| matches!(refusal(protocol, StatusCode::from_u16(code).unwrap(), b"", 1), Answer::Away(_));
+        let retried =
+            |protocol, code| matches!(classify_failure(protocol, StatusCode::from_u16(code).unwrap(), b"", 1), SendResult::Unavailable(_));
         assert!([401, 404, 429, 502, 503, 504].into_iter().all(|code| retried(Protocol::Otlp, code)));
         assert!(![400, 415, 500, 501].into_iter().any(|code| retried(Protocol::Otlp, code)));
         assert!(retried(Protocol::Loki, 500));
-        let seconds = |value: &str| retry_after(value, jiff::Timestamp::UNIX_EPOCH).map(|pause| pause.as_secs());
+        let seconds = |value: &str| retry_after(value, jiff::Timestamp::UNIX_EPOCH).map(|delay| delay.as_secs());
         assert_eq!(["Thu, 01 Jan 1970 00:01:00 GMT", "86400", "soon"].map(seconds), [Some(60), Some(300), None]);
     }
 
     #[test]
-    fn a_password_is_told_as_browsers_do() {
+    fn password_is_sent_as_basic_auth() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("password");
         fs::write(&file, "b\n").unwrap();

@@ -1,6 +1,6 @@
 //! journald sink. Uses the native protocol with one datagram per line; lines are short enough to fit.
 
-use super::Answer;
+use super::SendResult;
 use crate::{Batch, Line, Part, Stream};
 use std::{
     collections::BTreeMap,
@@ -10,65 +10,65 @@ use std::{
 use tokio::{net::UnixDatagram, time::timeout};
 
 /// Timeout for sending one line.
-const DEADLINE: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Journald {
     path: PathBuf,
     socket: Option<UnixDatagram>,
     /// Number of lines of the current batch that were already sent.
-    taken: usize,
+    sent_lines: usize,
 }
 
 impl Journald {
     pub(super) fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), socket: None, taken: 0 }
+        Self { path: path.to_owned(), socket: None, sent_lines: 0 }
     }
 
-    pub(super) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> Answer {
+    pub(super) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> SendResult {
         let socket = match self.socket.take().map_or_else(UnixDatagram::unbound, Ok) {
             Ok(socket) => socket,
-            Err(error) => return Answer::Away(format!("make a socket: {error}")),
+            Err(error) => return SendResult::Unavailable(format!("make a socket: {error}")),
         };
         let mut line_number = 0;
         for part in batch {
             for line in &part.lines {
                 line_number += 1;
-                if line_number <= self.taken {
+                if line_number <= self.sent_lines {
                     continue;
                 }
-                let sent = timeout(DEADLINE, socket.send_to(&datagram(part, line, labels), &self.path)).await;
+                let sent = timeout(SEND_TIMEOUT, socket.send_to(&datagram(part, line, labels), &self.path)).await;
                 if let Err(error) = sent.map_err(std::io::Error::from).flatten() {
-                    return Answer::Away(format!("the journal at {}: {error}", self.path.display()));
+                    return SendResult::Unavailable(format!("the journal at {}: {error}", self.path.display()));
                 }
-                self.taken = line_number;
+                self.sent_lines = line_number;
             }
         }
-        (self.taken, self.socket) = (0, Some(socket));
-        Answer::Taken
+        (self.sent_lines, self.socket) = (0, Some(socket));
+        SendResult::Accepted
     }
 }
 
 fn datagram(part: &Part, line: &Line, labels: &BTreeMap<String, String>) -> Vec<u8> {
-    let about = &part.about;
+    let source = &part.source;
     let mut text = Vec::with_capacity(512 + line.text.len());
-    field(&mut text, "MESSAGE", &line.text);
+    append_field(&mut text, "MESSAGE", &line.text);
     // As in Docker's journald log driver: 6 is info, 3 is error.
-    field(&mut text, "PRIORITY", if part.stream == Stream::Stdout { b"6" } else { b"3" });
-    field(&mut text, "SYSLOG_IDENTIFIER", format!("{}/{}", about.job, about.task).as_bytes());
-    field(&mut text, "FLOE_STREAM", part.stream.as_str().as_bytes());
-    field(&mut text, "FLOE_TIME", line.time.to_string().as_bytes());
+    append_field(&mut text, "PRIORITY", if part.stream == Stream::Stdout { b"6" } else { b"3" });
+    append_field(&mut text, "SYSLOG_IDENTIFIER", format!("{}/{}", source.job, source.task).as_bytes());
+    append_field(&mut text, "FLOE_STREAM", part.stream.as_str().as_bytes());
+    append_field(&mut text, "FLOE_TIME", line.time.to_string().as_bytes());
     let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    for (name, value) in about.fields().into_iter().chain(labels) {
-        field(&mut text, &format!("FLOE_{}", name.to_ascii_uppercase()), value.as_bytes());
+    for (name, value) in source.fields().into_iter().chain(labels) {
+        append_field(&mut text, &format!("FLOE_{}", name.to_ascii_uppercase()), value.as_bytes());
     }
-    for (name, value) in about.plain_labels() {
-        field(&mut text, &format!("FLOE_{}", name.to_ascii_uppercase()), value.as_bytes());
+    for (name, value) in source.sanitized_labels() {
+        append_field(&mut text, &format!("FLOE_{}", name.to_ascii_uppercase()), value.as_bytes());
     }
     text
 }
 
 /// Appends a field in the binary-safe format: name, 8-byte value length, value.
-fn field(text: &mut Vec<u8>, name: &str, value: &[u8]) {
+fn append_field(text: &mut Vec<u8>, name: &str, value: &[u8]) {
     text.extend_from_slice(name.as_bytes());
     text.push(b'\n');
     text.extend_from_slice(&(value.len() as u64).to_le_bytes());
@@ -94,16 +94,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_are_sent_once_each_also_when_the_journal_was_away() {
+    async fn each_line_is_sent_once_across_an_outage() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let (mut sink, labels) = (Journald::new(&path), BTreeMap::from([("site".to_owned(), "a\nb".to_owned())]));
-        assert!(matches!(sink.send(&batch(), &labels).await, Answer::Away(why) if why.contains("No such file")));
+        assert!(matches!(sink.send(&batch(), &labels).await, SendResult::Unavailable(reason) if reason.contains("No such file")));
         let journal = UnixDatagram::bind(&path).unwrap();
         // Simulates an outage after the first line.
-        sink.taken = 1;
-        assert_eq!(sink.send(&batch(), &labels).await, Answer::Taken);
-        assert_eq!(sink.send(&batch(), &labels).await, Answer::Taken);
+        sink.sent_lines = 1;
+        assert_eq!(sink.send(&batch(), &labels).await, SendResult::Accepted);
+        assert_eq!(sink.send(&batch(), &labels).await, SendResult::Accepted);
         let mut lines = Vec::new();
         for _ in 0..5 {
             let mut buffer = vec![0; 65_536];

@@ -14,13 +14,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// Result of sending a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum SendResult {
     /// All lines were accepted.
-    Taken,
+    Accepted,
     /// This many lines were permanently rejected, for the given reason.
-    Refused(u64, String),
+    Rejected(u64, String),
     /// Delivery could not be confirmed; a later retry may succeed.
-    Away(String),
+    Unavailable(String),
 }
 
 /// An active sink.
@@ -41,9 +41,9 @@ impl Sink {
     }
 
     /// The maximum batch size in bytes, and how long to wait for more lines between batches.
-    pub(crate) fn pace(&self) -> (usize, Duration) {
+    pub(crate) fn batch_limits(&self) -> (usize, Duration) {
         match self {
-            Self::Http(http) => http.pace(),
+            Self::Http(http) => http.batch_limits(),
             _ => (1 << 20, Duration::ZERO),
         }
     }
@@ -57,7 +57,7 @@ impl Sink {
     }
 
     /// Sends a batch. After `SendResult::Unavailable` the caller retries with the same batch.
-    pub(crate) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> Answer {
+    pub(crate) async fn send(&mut self, batch: &Batch, labels: &BTreeMap<String, String>) -> SendResult {
         match self {
             Self::Journald(journald) => journald.send(batch, labels).await,
             Self::File(config) => file::send(config, batch, labels).await,
@@ -68,15 +68,15 @@ impl Sink {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use crate::{About, Batch, Line, Part, Stream};
+    use crate::{Batch, Line, LogSource, Part, Stream};
     use floe_model::Timestamp;
     use std::sync::Arc;
 
     /// Timestamp of the first line of each part.
-    pub(crate) const NOON: i64 = 1_700_000_000_000_000_000;
+    pub(crate) const START_TIME: i64 = 1_700_000_000_000_000_000;
 
     pub(crate) fn part(alloc: &str, stream: Stream, lines: &[&[u8]]) -> Part {
-        let about = About {
+        let source = LogSource {
             node: "n1".to_owned(),
             namespace: "default".to_owned(),
             job: "web".to_owned(),
@@ -85,8 +85,8 @@ pub(crate) mod tests {
             alloc: alloc.into(),
             labels: [("com.example/team".to_owned(), "web".to_owned())].into(),
         };
-        let lines = lines.iter().zip(NOON..).map(|(text, time)| Line { time: Timestamp(time), text: text.to_vec() }).collect();
-        Part { about: Arc::new(about), stream, lines }
+        let lines = lines.iter().zip(START_TIME..).map(|(text, time)| Line { time: Timestamp(time), text: text.to_vec() }).collect();
+        Part { source: Arc::new(source), stream, lines }
     }
 
     pub(crate) fn batch() -> Batch {

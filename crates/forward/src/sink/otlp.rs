@@ -1,6 +1,6 @@
 //! JSON encoding for OTLP/HTTP. Attribute names follow OpenTelemetry's semantic conventions where they exist.
 
-use super::Answer;
+use super::SendResult;
 use crate::{Batch, Stream};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -9,18 +9,18 @@ use std::collections::BTreeMap;
 pub(super) fn encode(batch: &Batch, labels: &BTreeMap<String, String>) -> Value {
     let attribute = |(name, value): (&str, &str)| json!({ "key": name, "value": { "stringValue": value } });
     let parts = batch.iter().map(|part| {
-        let about = &part.about;
+        let source = &part.source;
         let known = [
-            ("service.name", about.job.as_str()),
-            ("service.namespace", &about.namespace),
-            ("service.instance.id", about.alloc.as_str()),
-            ("host.name", &about.node),
-            ("floe.group", &about.group),
-            ("floe.task", &about.task),
+            ("service.name", source.job.as_str()),
+            ("service.namespace", &source.namespace),
+            ("service.instance.id", source.alloc.as_str()),
+            ("host.name", &source.node),
+            ("floe.group", &source.group),
+            ("floe.task", &source.task),
         ];
         let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let own = about.labels.iter().map(|(name, value)| attribute((&format!("container.label.{name}"), value)));
-        let resource: Vec<Value> = known.into_iter().chain(labels).map(attribute).chain(own).collect();
+        let container_labels = source.labels.iter().map(|(name, value)| attribute((&format!("container.label.{name}"), value)));
+        let resource: Vec<Value> = known.into_iter().chain(labels).map(attribute).chain(container_labels).collect();
         // The stream says nothing about a line's severity, so no severity is set.
         let stream = attribute(("log.iostream", if part.stream == Stream::Stdout { "stdout" } else { "stderr" }));
         let lines = part.lines.iter().map(|line| {
@@ -41,24 +41,24 @@ pub(super) fn encode(batch: &Batch, labels: &BTreeMap<String, String>) -> Value 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Response {
-    partial_success: Partial,
+    partial_success: PartialSuccess,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Partial {
+struct PartialSuccess {
     /// A number or a string, because JSON numbers cannot hold the full range.
     rejected_log_records: Value,
     error_message: String,
 }
 
 /// Parses a successful response, which may still report rejected lines.
-pub(super) fn read(body: &[u8]) -> Answer {
+pub(super) fn parse_response(body: &[u8]) -> SendResult {
     let partial = serde_json::from_slice::<Response>(body).unwrap_or_default().partial_success;
     let rejected = partial.rejected_log_records;
     match rejected.as_u64().or_else(|| rejected.as_str()?.parse().ok()).unwrap_or(0) {
-        0 => Answer::Taken,
-        lines => Answer::Refused(lines, partial.error_message),
+        0 => SendResult::Accepted,
+        lines => SendResult::Rejected(lines, partial.error_message),
     }
 }
 
@@ -92,15 +92,15 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_were_not_taken_are_counted() {
-        for taken in ["", "{}", "\x0a", r#"{"partialSuccess":{}}"#, r#"{"partialSuccess":{"errorMessage":"slow down"}}"#] {
-            assert_eq!(read(taken.as_bytes()), Answer::Taken, "{taken}");
+    fn rejected_lines_are_counted() {
+        for accepted in ["", "{}", "\x0a", r#"{"partialSuccess":{}}"#, r#"{"partialSuccess":{"errorMessage":"slow down"}}"#] {
+            assert_eq!(parse_response(accepted.as_bytes()), SendResult::Accepted, "{accepted}");
         }
         for refused in [
             r#"{"partialSuccess":{"rejectedLogRecords":"3","errorMessage":"no"}}"#,
             r#"{"partialSuccess":{"rejectedLogRecords":3,"errorMessage":"no"}}"#,
         ] {
-            assert_eq!(read(refused.as_bytes()), Answer::Refused(3, "no".to_owned()));
+            assert_eq!(parse_response(refused.as_bytes()), SendResult::Rejected(3, "no".to_owned()));
         }
     }
 }

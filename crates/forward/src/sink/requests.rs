@@ -1,7 +1,7 @@
 //! Divides a batch into requests that the server accepts, and remembers which of them are done. Does no I/O.
 
-use super::Answer;
-use crate::{Batch, Part, count};
+use super::SendResult;
+use crate::{Batch, Part, line_count};
 
 /// Requests of this size are not divided further.
 const MIN_REQUEST_BYTES: usize = 4 << 10;
@@ -14,13 +14,13 @@ pub(super) struct Requests {
     configured_bytes: usize,
     limit_bytes: usize,
     completed: u32,
-    refused: Option<(u64, String)>,
+    rejected: Option<(u64, String)>,
 }
 
 impl Requests {
     pub(super) fn new(max_bytes: usize) -> Self {
         let bytes = max_bytes.max(MIN_REQUEST_BYTES);
-        Self { pending: Vec::new(), configured_bytes: bytes, limit_bytes: bytes, completed: 0, refused: None }
+        Self { pending: Vec::new(), configured_bytes: bytes, limit_bytes: bytes, completed: 0, rejected: None }
     }
 
     /// Starts a batch, unless this is a retry of one that is partly sent.
@@ -34,7 +34,7 @@ impl Requests {
     pub(super) fn next(&mut self, encode: impl Fn(&Batch) -> String) -> Option<(String, u64)> {
         loop {
             let batch = self.pending.last()?;
-            let (body, lines) = (encode(batch), count(batch));
+            let (body, lines) = (encode(batch), line_count(batch));
             if body.len() <= self.limit_bytes || lines <= 1 {
                 return Some((body, lines));
             }
@@ -54,10 +54,10 @@ impl Requests {
     }
 
     /// Completes the current request, which was accepted or permanently rejected.
-    pub(super) fn complete(&mut self, answer: Answer) {
+    pub(super) fn complete(&mut self, result: SendResult) {
         self.pending.pop();
-        if let Answer::Refused(lines, why) = answer {
-            self.refused.get_or_insert((0, why)).0 += lines;
+        if let SendResult::Rejected(lines, reason) = result {
+            self.rejected.get_or_insert((0, reason)).0 += lines;
         }
         self.completed += 1;
         if self.completed == REQUESTS_BEFORE_GROWTH {
@@ -66,15 +66,15 @@ impl Requests {
     }
 
     /// The result for the whole batch.
-    pub(super) fn finish(&mut self) -> Answer {
-        self.refused.take().map_or(Answer::Taken, |(lines, why)| Answer::Refused(lines, why))
+    pub(super) fn finish(&mut self) -> SendResult {
+        self.rejected.take().map_or(SendResult::Accepted, |(lines, reason)| SendResult::Rejected(lines, reason))
     }
 }
 
 /// The same lines in the same order, at most `size` to a batch.
 fn chunks(batch: Batch, size: usize) -> Vec<Batch> {
     let (mut chunks, mut current, mut free) = (Vec::new(), Batch::new(), size);
-    for Part { about, stream, lines } in batch {
+    for Part { source, stream, lines } in batch {
         let mut rest = lines.into_iter();
         while !rest.as_slice().is_empty() {
             if free == 0 {
@@ -83,7 +83,7 @@ fn chunks(batch: Batch, size: usize) -> Vec<Batch> {
             }
             let lines: Vec<_> = rest.by_ref().take(free).collect();
             free -= lines.len();
-            current.push(Part { about: about.clone(), stream, lines });
+            current.push(Part { source: source.clone(), stream, lines });
         }
     }
     chunks.push(current);

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::*;
-use crate::{About, TaskOutput, lines::MAX_LINE_BYTES};
+use crate::{LogSource, TaskOutput, lines::MAX_LINE_BYTES};
 use std::{
     fs::OpenOptions,
     io::Write,
@@ -15,33 +15,33 @@ use std::{
 
 /// Allocations controlled by a test.
 #[derive(Clone)]
-pub(crate) struct Fake {
+pub(crate) struct FakeAllocations {
     pub(crate) dir: Arc<tempfile::TempDir>,
     allocs: Arc<Mutex<BTreeMap<AllocId, bool>>>,
     /// Makes opening any log directory fail.
     is_broken: Arc<AtomicBool>,
 }
 
-impl Allocations for Fake {
+impl Allocations for FakeAllocations {
     fn all(&self) -> BTreeMap<AllocId, bool> {
         self.allocs.lock().unwrap().clone()
     }
     fn outputs(&self, alloc: &AllocId) -> Option<Outputs> {
-        let about = Arc::new(About { alloc: alloc.clone(), task: "t".to_owned(), ..About::default() });
-        let task = TaskOutput { stem: "t".to_owned(), max_file_bytes: 1_000, about };
-        let folder = if self.is_broken.load(Ordering::Relaxed) { "x".repeat(300) } else { alloc.to_string() };
-        Some(Outputs { root: self.dir.path().to_owned(), folder: folder.into(), tasks: vec![task] })
+        let source = Arc::new(LogSource { alloc: alloc.clone(), task: "t".to_owned(), ..LogSource::default() });
+        let task = TaskOutput { stem: "t".to_owned(), max_file_bytes: 1_000, source };
+        let log_dir = if self.is_broken.load(Ordering::Relaxed) { "x".repeat(300) } else { alloc.to_string() };
+        Some(Outputs { root: self.dir.path().to_owned(), log_dir: log_dir.into(), tasks: vec![task] })
     }
 }
 
-impl Fake {
+impl FakeAllocations {
     pub(crate) fn new() -> Self {
         Self { dir: Arc::new(tempfile::tempdir().unwrap()), allocs: Arc::default(), is_broken: Arc::default() }
     }
     pub(crate) fn set(&self, alloc: &str, has_ended: bool) {
         self.allocs.lock().unwrap().insert(alloc.into(), has_ended);
     }
-    pub(crate) fn forget(&self, alloc: &str) {
+    pub(crate) fn remove(&self, alloc: &str) {
         self.allocs.lock().unwrap().remove(&AllocId::from(alloc));
     }
     pub(crate) fn path(&self, alloc: &str, file: u64) -> PathBuf {
@@ -52,106 +52,106 @@ impl Fake {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         OpenOptions::new().create(true).append(true).open(path).unwrap().write_all(text.as_bytes()).unwrap();
     }
-    fn table(&self) -> Table {
-        Table::open(Arc::new(self.clone()), self.dir.path().join("positions/x.json"))
+    fn table(&self) -> LogTable {
+        LogTable::open(Arc::new(self.clone()), self.dir.path().join("positions/x.json"))
     }
 }
 
-fn soon() -> Timestamp {
+fn now() -> Timestamp {
     crate::timestamp(std::time::SystemTime::now())
 }
 
 /// Scans, gathers a batch and returns its lines as text.
-fn next(table: &mut Table) -> Vec<String> {
-    table.look();
-    let batch = table.gather(1 << 20, soon());
+fn next(table: &mut LogTable) -> Vec<String> {
+    table.scan();
+    let batch = table.gather(1 << 20, now());
     batch.iter().flat_map(|part| &part.lines).map(|line| String::from_utf8_lossy(&line.text).into_owned()).collect()
 }
 
 #[test]
 fn lines_are_read_once_across_rotation_and_restarts() {
-    let fake = Fake::new();
-    fake.table().look();
+    let fake = FakeAllocations::new();
+    fake.table().scan();
     fake.set("a", false);
     fake.write("a", 0, "one\ntw");
     let mut table = fake.table();
     assert_eq!(next(&mut table), ["one"]);
-    table.settle();
-    assert!(next(&mut table).is_empty(), "the second has no end yet");
+    table.commit();
+    assert!(next(&mut table).is_empty(), "the second line is unterminated");
     fake.write("a", 0, "o\n");
     fake.write("a", 1, "three\n");
     assert_eq!(next(&mut table), ["two", "three"]);
     // The forwarder stopped before the lines were committed.
     let mut table = fake.table();
     assert_eq!(next(&mut table), ["two", "three"]);
-    table.settle();
+    table.commit();
     let mut table = fake.table();
     assert!(next(&mut table).is_empty());
     fake.write("a", 1, "four\nfi");
     fake.set("a", true);
     assert_eq!(next(&mut table), ["four", "fi"]);
-    assert!(table.over.is_empty(), "they are on their way");
-    table.settle();
-    table.look();
-    assert_eq!((table.over.len(), table.lost_bytes), (1, 0));
+    assert!(table.finished.is_empty(), "the lines are still in flight");
+    table.commit();
+    table.scan();
+    assert_eq!((table.finished.len(), table.lost_bytes), (1, 0));
     let mut table = fake.table();
-    assert!(next(&mut table).is_empty() && table.over.len() == 1);
-    fake.forget("a");
-    table.look();
-    assert!(table.over.is_empty());
+    assert!(next(&mut table).is_empty() && table.finished.len() == 1);
+    fake.remove("a");
+    table.scan();
+    assert!(table.finished.is_empty());
 }
 
 #[test]
-fn what_is_removed_unread_is_counted_and_told() {
-    let fake = Fake::new();
-    fake.table().look();
+fn unread_output_that_is_removed_is_counted_and_reported() {
+    let fake = FakeAllocations::new();
+    fake.table().scan();
     fake.set("a", false);
     fake.write("a", 0, "12345678\nabc\n");
     let mut table = fake.table();
     assert_eq!(next(&mut table).len(), 2);
-    table.settle();
+    table.commit();
     fake.write("a", 0, "lost\n");
     fake.write("a", 1, "lost, too\n");
-    table.look();
-    assert_eq!(table.behind(), 15);
+    table.scan();
+    assert_eq!(table.backlog(), 15);
     fake.write("a", 3, "there\n");
     [0, 1].iter().for_each(|file| fs::remove_file(fake.path("a", *file)).unwrap());
     // No scan saw the third file, so it counts as full.
-    let told = "[floe: 1015 bytes of output were lost here: rotation removed them before they were forwarded]";
-    assert_eq!(next(&mut table), [told, "there"]);
+    let marker = "[floe: 1015 bytes of output were lost here: rotation removed them before they were forwarded]";
+    assert_eq!(next(&mut table), [marker, "there"]);
     assert_eq!(table.lost_bytes, 1_015);
-    table.settle();
+    table.commit();
     fake.write("a", 3, "rest\n");
-    table.look();
-    fake.forget("a");
-    table.look();
-    assert_eq!((table.lost_bytes, table.behind()), (1_020, 0));
+    table.scan();
+    fake.remove("a");
+    table.scan();
+    assert_eq!((table.lost_bytes, table.backlog()), (1_020, 0));
 }
 
 #[test]
-fn what_is_on_its_way_is_not_lost_when_its_file_goes() {
-    let fake = Fake::new();
-    fake.table().look();
+fn in_flight_lines_survive_removal_of_their_file() {
+    let fake = FakeAllocations::new();
+    fake.table().scan();
     fake.set("a", false);
     fake.write("a", 0, "sent\n");
     let mut table = fake.table();
     assert_eq!(next(&mut table), ["sent"]);
     fake.write("a", 1, "next\n");
     fs::remove_file(fake.path("a", 0)).unwrap();
-    table.look();
-    table.settle();
+    table.scan();
+    table.commit();
     assert_eq!((next(&mut table), table.lost_bytes), (vec!["next".to_owned()], 0));
 }
 
 #[test]
-fn a_folder_that_cannot_be_opened_for_a_while_is_neither_lost_nor_begun_anew() {
-    let fake = Fake::new();
-    fake.table().look();
+fn transient_open_failure_keeps_the_position() {
+    let fake = FakeAllocations::new();
+    fake.table().scan();
     fake.set("a", false);
     fake.write("a", 0, "one\n");
     let mut table = fake.table();
     assert_eq!(next(&mut table), ["one"]);
-    table.settle();
+    table.commit();
     fake.write("a", 0, "two\n");
     for is_broken in [true, false] {
         fake.is_broken.store(is_broken, Ordering::Relaxed);
@@ -162,8 +162,8 @@ fn a_folder_that_cannot_be_opened_for_a_while_is_neither_lost_nor_begun_anew() {
 }
 
 #[test]
-fn a_new_forwarder_begins_with_what_is_there_of_what_runs() {
-    let fake = Fake::new();
+fn new_forwarder_sends_existing_logs_of_running_allocs() {
+    let fake = FakeAllocations::new();
     fake.set("runs", false);
     fake.set("over", true);
     fake.write("runs", 7, "seven\n");
@@ -176,42 +176,42 @@ fn a_new_forwarder_begins_with_what_is_there_of_what_runs() {
 }
 
 #[test]
-fn a_loud_log_keeps_nobody_waiting() {
-    let fake = Fake::new();
-    fake.table().look();
+fn busy_log_does_not_starve_others() {
+    let fake = FakeAllocations::new();
+    fake.table().scan();
     for alloc in ["a", "b", "c"] {
         fake.set(alloc, false);
         fake.write(alloc, 0, &format!("{}\n", "x".repeat(99)).repeat(if alloc == "a" { 10_000 } else { 2_000 }));
     }
     let mut table = fake.table();
-    table.look();
-    let mut turns = Vec::new();
+    table.scan();
+    let mut served = Vec::new();
     for _ in 0..3 {
-        let batch = table.gather(2 * MIN_SHARE_BYTES, soon());
+        let batch = table.gather(2 * MIN_SHARE_BYTES, now());
         let bytes: usize = batch.iter().flat_map(|part| &part.lines).map(|line| line.text.len()).sum();
         assert!(bytes <= 2 * MIN_SHARE_BYTES);
-        turns.extend(batch.iter().map(|part| part.about.alloc.to_string()));
-        table.settle();
+        served.extend(batch.iter().map(|part| part.source.alloc.to_string()));
+        table.commit();
     }
-    assert!(["a", "b", "c"].iter().all(|alloc| turns.iter().filter(|turn| turn == alloc).count() == 2), "{turns:?}");
+    assert!(["a", "b", "c"].iter().all(|alloc| served.iter().filter(|id| id == alloc).count() == 2), "{served:?}");
 }
 
 #[test]
 fn hostile_files_do_no_harm() {
-    let fake = Fake::new();
-    fake.table().look();
+    let fake = FakeAllocations::new();
+    fake.table().scan();
     fake.set("a", false);
     fake.write("a", 0, &"y".repeat(MAX_LINE_BYTES + 1));
     std::os::unix::fs::symlink("/etc/passwd", fake.path("a", 1)).unwrap();
     fs::create_dir(fake.path("a", 2)).unwrap();
     let mut table = fake.table();
     assert_eq!(next(&mut table).iter().map(String::len).collect::<Vec<_>>(), [MAX_LINE_BYTES]);
-    table.settle();
+    table.commit();
     fake.write("a", u64::MAX, "far\n");
     fs::remove_file(fake.path("a", 0)).unwrap();
     assert_eq!(next(&mut table).last().map(String::as_str), Some("far"));
-    assert!(table.lost_bytes > u64::MAX / 2, "nobody counts up to there");
-    table.settle();
+    assert!(table.lost_bytes > u64::MAX / 2, "skipped files are counted without iterating over them");
+    table.commit();
     // The task truncates the file and writes again.
     fs::write(fake.path("a", u64::MAX), "a\n").unwrap();
     assert_eq!(next(&mut table), ["a"]);

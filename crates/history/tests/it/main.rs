@@ -1,5 +1,5 @@
 //! The integration tests of floe-history, in one binary so that they are compiled and linked once.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
-mod against_all_orders;
-mod planted;
+mod brute_force;
+mod violations;

@@ -3,8 +3,8 @@
 use super::*;
 use std::os::unix::fs::PermissionsExt;
 
-fn error(status: u16, message: &str) -> Answer {
-    Answer { body: serde_json::json!({ "errors": [{ "message": message }] }).to_string().into(), ..Answer::status(status) }
+fn error(status: u16, message: &str) -> Response {
+    Response { body: serde_json::json!({ "errors": [{ "message": message }] }).to_string().into(), ..Response::status(status) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -12,12 +12,12 @@ async fn an_unchanged_latest_image_costs_one_head_request() {
     let (registry, node) = (Registry::start(), Node::new(Settings::default()));
     registry.push("web", "latest", &image());
     node.pull(&registry.name("web"), "one").await.unwrap();
-    registry.forget();
+    registry.clear_log();
     assert_eq!(node.pull(&registry.name("web"), "two").await.unwrap().warning, None);
-    assert_eq!(registry.asked("").iter().map(|request| request.is_head).collect::<Vec<_>>(), [true]);
+    assert_eq!(registry.requests("").iter().map(|request| request.is_head).collect::<Vec<_>>(), [true]);
     // Without a digest from HEAD, updates are still found.
     for status in [200, 404, 405, 501] {
-        registry.rule(move |request, _| request.is_head.then(|| Answer::status(status)));
+        registry.rule(move |request, _| request.is_head.then(|| Response::status(status)));
         let digest = registry.push("web", "latest", &Image::new(vec![layer(&[("status", &status.to_string())])]));
         assert_eq!(node.pull(&registry.name("web"), "two").await.unwrap().digest, digest);
     }
@@ -27,10 +27,10 @@ async fn an_unchanged_latest_image_costs_one_head_request() {
 async fn an_exhausted_pull_limit_is_explained_and_not_retried() {
     let (registry, node) = (Registry::start(), Node::new(Settings::default()));
     registry.rule(|_, _| Some(error(429, "You have reached your\npull rate limit").header("ratelimit-remaining", "0;w=21600")));
-    let refusal = node.refusal(&registry.name("web")).await;
-    let message = refusal.to_string();
-    assert!(message.contains("your pull rate limit") && message.contains("use a mirror") && !refusal.is_fatal(), "{message}");
-    assert_eq!(registry.asked("").len(), 1);
+    let failure = node.pull_error(&registry.name("web")).await;
+    let message = failure.to_string();
+    assert!(message.contains("your pull rate limit") && message.contains("use a mirror") && !failure.is_fatal(), "{message}");
+    assert_eq!(registry.requests("").len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,7 +42,8 @@ async fn an_expired_password_falls_back_to_the_cache_until_its_file_is_renewed()
         let denied = error(401, "secret has expired").header("www-authenticate", "Basic realm=\"it\"");
         registry.rule(move |request, _| (request.authorization.as_deref() != Some(header)).then(|| denied.clone()));
     };
-    let settings = RegistrySettings { credentials: me(), password_file: Some(file.path().to_owned()), ..RegistrySettings::default() };
+    let settings =
+        RegistrySettings { credentials: test_credentials(), password_file: Some(file.path().to_owned()), ..RegistrySettings::default() };
     let node = Node::new(Settings { registries: [(registry.address.to_string(), settings)].into(), ..Settings::default() });
     registry.push("web", "latest", &image());
     require(BASIC);
@@ -60,13 +61,13 @@ async fn a_mirror_may_have_a_prefix_relative_redirects_and_a_busy_token_service(
     let digest = mirror.push("cache/hub/web", "moved", &image());
     let challenge = format!("Bearer realm=\"http://{}/token\"", tokens.address);
     mirror.rule(move |request, _| match request.authorization {
-        None => Some(Answer::status(401).header("www-authenticate", challenge.clone())),
-        Some(_) => request.path.ends_with("/v1").then(|| Answer::status(307).header("location", "../manifests/moved")),
+        None => Some(Response::status(401).header("www-authenticate", challenge.clone())),
+        Some(_) => request.path.ends_with("/v1").then(|| Response::status(307).header("location", "../manifests/moved")),
     });
     tokens.put("/token", r#"{"token":"good"}"#);
-    tokens.rule(|_, before| (before < 2).then(|| Answer::status(503)));
+    tokens.rule(|_, attempt| (attempt < 2).then(|| Response::status(503)));
     let settings = RegistrySettings { mirrors: vec![format!("http://{}/cache/hub/", mirror.address)], ..RegistrySettings::default() };
     let node = Node::new(Settings { registries: [(origin.address.to_string(), settings)].into(), ..Settings::default() });
     assert_eq!(node.pull(&origin.name("web:v1"), "one").await.unwrap().digest, digest);
-    assert!(tokens.asked("scope=repository:cache/hub/web:pull")[2].user_agent.as_ref().unwrap().starts_with("floe/"));
+    assert!(tokens.requests("scope=repository:cache/hub/web:pull")[2].user_agent.as_ref().unwrap().starts_with("floe/"));
 }

@@ -7,7 +7,7 @@ mod support {
     pub(crate) mod registry;
 }
 
-use floe_images::{Credentials, Digest, Image as Pulled, ImageError, Images, Keep, Pull, RegistrySettings, Settings};
+use floe_images::{Credentials, Digest, Image as Pulled, ImageError, Images, PullRequest, RegistrySettings, Retention, Settings};
 use std::{
     fs,
     path::Path,
@@ -17,7 +17,7 @@ use std::{
     },
     time::Duration,
 };
-use support::registry::{Answer, Gate, Image, Layer, Registry};
+use support::registry::{Gate, Image, Layer, Registry, Response};
 
 fn layer(files: &[(&str, &str)]) -> Layer {
     let mut builder = tar::Builder::new(Vec::new());
@@ -37,35 +37,35 @@ fn image() -> Image {
 }
 
 struct Node {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     images: Images,
 }
 
 impl Node {
     fn new(settings: Settings) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let images = Images::open(folder.path(), settings).unwrap();
-        Self { folder, images }
+        let dir = tempfile::tempdir().unwrap();
+        let images = Images::open(dir.path(), settings).unwrap();
+        Self { dir, images }
     }
 
     async fn pull(&self, name: &str, user: &str) -> Result<Pulled, ImageError> {
         self.images.acquire(&pull(name, user), |_| {}).await
     }
 
-    async fn refusal(&self, name: &str) -> ImageError {
+    async fn pull_error(&self, name: &str) -> ImageError {
         self.pull(name, "nobody").await.unwrap_err()
     }
 
-    fn count(&self, folder: &str) -> usize {
-        fs::read_dir(self.folder.path().join(folder)).unwrap().count()
+    fn count(&self, dir: &str) -> usize {
+        fs::read_dir(self.dir.path().join(dir)).unwrap().count()
     }
 }
 
-fn pull(name: &str, user: &str) -> Pull {
-    Pull { source: name.parse().unwrap(), credentials: None, force: false, deadline: Duration::from_secs(120), user: user.to_owned() }
+fn pull(name: &str, user: &str) -> PullRequest {
+    PullRequest { source: name.parse().unwrap(), credentials: None, force: false, timeout: Duration::from_secs(120), user: user.to_owned() }
 }
 
-fn me() -> Option<Credentials> {
+fn test_credentials() -> Option<Credentials> {
     Some(Credentials { username: "me".to_owned(), password: "secret".to_owned() })
 }
 
@@ -77,24 +77,24 @@ fn read(image: &Pulled, layer: usize, file: &str) -> String {
 const BASIC: &str = "Basic bWU6c2VjcmV0";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_is_pulled_once_and_found_again() {
+async fn image_is_pulled_once_and_cached() {
     let registry = Registry::start();
     let digest = registry.push("team/web", "v1", &image());
     let node = Node::new(Settings::default());
     let pulled = node.pull(&registry.name("team/web:v1"), "one").await.unwrap();
     assert_eq!((pulled.digest, pulled.name.as_str()), (digest, registry.name("team/web:v1").as_str()));
     assert_eq!((read(&pulled, 0, "b"), read(&pulled, 1, "a")), ("below".to_owned(), "above".to_owned()));
-    assert_eq!(node.count("blobs"), 0, "what is unpacked is not kept packed");
-    registry.forget();
-    let again = node.pull(&registry.name("team/web:v1"), "two").await.unwrap();
-    assert_eq!((again.layers, registry.asked("").len()), (pulled.layers.clone(), 0));
+    assert_eq!(node.count("blobs"), 0, "blobs are deleted once unpacked");
+    registry.clear_log();
+    let cached = node.pull(&registry.name("team/web:v1"), "two").await.unwrap();
+    assert_eq!((cached.layers, registry.requests("").len()), (pulled.layers.clone(), 0));
     // A digest reference is a separate cache entry that shares the layers.
     let pinned = node.pull(&format!("{}@{digest}", registry.name("team/web")), "three").await.unwrap();
-    assert_eq!((pinned.layers, registry.asked("/blobs/").len()), (pulled.layers, 1));
+    assert_eq!((pinned.layers, registry.requests("/blobs/").len()), (pulled.layers, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_moving_name_is_asked_for_again_and_works_without_its_registry() {
+async fn latest_is_refreshed_and_falls_back_to_the_cache() {
     let registry = Registry::start();
     let first = registry.push("web", "latest", &image());
     let node = Node::new(Settings::default());
@@ -103,15 +103,15 @@ async fn a_moving_name_is_asked_for_again_and_works_without_its_registry() {
     let second = registry.push("web", "latest", &Image::new(vec![layer(&[("new", "new")])]));
     let moved = node.pull(&name, "one").await.unwrap();
     assert_eq!((moved.digest, moved.warning.is_none()), (second, true));
-    registry.rule(|_, _| Some(Answer::status(500)));
+    registry.rule(|_, _| Some(Response::status(500)));
     let kept = node.pull(&name, "one").await.unwrap();
     assert!(kept.digest == second && kept.warning.is_some_and(|w| w.contains("status 500")));
-    let forced = Pull { force: true, ..pull(&name, "one") };
-    assert!(node.images.acquire(&forced, |_| {}).await.is_err(), "who wants the newest gets no other");
+    let forced = PullRequest { force: true, ..pull(&name, "one") };
+    assert!(node.images.acquire(&forced, |_| {}).await.is_err(), "a forced pull does not fall back to the cache");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_and_passwords_go_to_their_registry_alone() {
+async fn credentials_go_only_to_their_registry() {
     let (registry, tokens, elsewhere) = (Registry::start(), Registry::start(), Registry::start());
     registry.push("web", "v1", &image());
     elsewhere.push("web", "v1", &image());
@@ -119,114 +119,117 @@ async fn tokens_and_passwords_go_to_their_registry_alone() {
     let (to, serving) = (elsewhere.address, registry.clone());
     registry.rule(move |request, _| match request.authorization.as_deref() {
         Some("Bearer good") if request.path.contains("/blobs/") => {
-            Some(Answer::status(307).header("location", format!("http://{to}{}", request.path)))
+            Some(Response::status(307).header("location", format!("http://{to}{}", request.path)))
         }
         Some("Bearer good") => Some(serving.content(request)),
-        _ => Some(Answer::status(401).header("www-authenticate", realm.clone())),
+        _ => Some(Response::status(401).header("www-authenticate", realm.clone())),
     });
     tokens.rule(|request, _| {
         let body = if request.authorization.as_deref() == Some(BASIC) { r#"{"token":"good"}"# } else { r#"{"access_token":"bad"}"# };
-        Some(Answer { body: body.as_bytes().to_vec(), ..Answer::status(200) })
+        Some(Response { body: body.as_bytes().to_vec(), ..Response::status(200) })
     });
     let node = Node::new(Settings::default());
     let name = registry.name("web:v1");
-    let with = Pull { credentials: me(), ..pull(&name, "one") };
-    node.images.acquire(&with, |_| {}).await.unwrap();
-    assert!(tokens.asked("/token")[0].path.contains("service=it&scope=repository:web:pull"), "{:?}", tokens.asked(""));
-    assert!(elsewhere.asked("").iter().all(|r| r.authorization.is_none()) && elsewhere.asked("/blobs/").len() == 3);
+    let authenticated = PullRequest { credentials: test_credentials(), ..pull(&name, "one") };
+    node.images.acquire(&authenticated, |_| {}).await.unwrap();
+    assert!(tokens.requests("/token")[0].path.contains("service=it&scope=repository:web:pull"), "{:?}", tokens.requests(""));
+    assert!(elsewhere.requests("").iter().all(|r| r.authorization.is_none()) && elsewhere.requests("/blobs/").len() == 3);
     // What one got with its password another does not get without.
-    assert!(matches!(node.refusal(&name).await.own(), ImageError::Missing { .. }));
+    assert!(matches!(node.pull_error(&name).await.inner(), ImageError::NotFound { .. }));
     let wrong = Some(Credentials { username: "me".to_owned(), password: "wrong".to_owned() });
-    let denied = node.images.acquire(&Pull { credentials: wrong, ..pull(&name, "two") }, |_| {}).await.unwrap_err();
-    assert!(matches!(denied.own(), ImageError::Denied { status: 401, .. }) && denied.is_fatal(), "{denied}");
+    let denied = node.images.acquire(&PullRequest { credentials: wrong, ..pull(&name, "two") }, |_| {}).await.unwrap_err();
+    assert!(matches!(denied.inner(), ImageError::Denied { status: 401, .. }) && denied.is_fatal(), "{denied}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_may_want_a_password_itself() {
+async fn registry_may_require_basic_auth() {
     let registry = Registry::start();
     registry.push("web", "v1", &image());
     registry.rule(|request, _| match request.authorization.as_deref() {
         Some(BASIC) => None,
-        _ => Some(Answer::status(401).header("www-authenticate", "Basic realm=\"it\"")),
+        _ => Some(Response::status(401).header("www-authenticate", "Basic realm=\"it\"")),
     });
-    let known = RegistrySettings { credentials: me(), ..RegistrySettings::default() };
+    let known = RegistrySettings { credentials: test_credentials(), ..RegistrySettings::default() };
     let node = Node::new(Settings { registries: [(registry.address.to_string(), known)].into(), ..Settings::default() });
     node.pull(&registry.name("web:v1"), "one").await.unwrap();
-    assert!(matches!(Node::new(Settings::default()).refusal(&registry.name("web:v1")).await.own(), ImageError::Missing { .. }));
+    assert!(matches!(Node::new(Settings::default()).pull_error(&registry.name("web:v1")).await.inner(), ImageError::NotFound { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_is_asked_first_and_missed_by_nobody() {
+async fn mirror_is_tried_first_with_fallback_to_the_registry() {
     let (registry, mirror) = (Registry::start(), Registry::start());
     registry.push("web", "v1", &image());
-    let mirrored =
-        RegistrySettings { mirrors: vec![format!("http://{}", mirror.address)], credentials: me(), ..RegistrySettings::default() };
+    let mirrored = RegistrySettings {
+        mirrors: vec![format!("http://{}", mirror.address)],
+        credentials: test_credentials(),
+        ..RegistrySettings::default()
+    };
     let settings = Settings { registries: [(registry.address.to_string(), mirrored)].into(), ..Settings::default() };
     Node::new(settings.clone()).pull(&registry.name("web:v1"), "one").await.unwrap();
-    assert_eq!((mirror.asked("").len(), registry.asked("/manifests/").len()), (1, 1));
+    assert_eq!((mirror.requests("").len(), registry.requests("/manifests/").len()), (1, 1));
     mirror.push("web", "v1", &image());
-    registry.forget();
+    registry.clear_log();
     Node::new(settings).pull(&registry.name("web:v1"), "one").await.unwrap();
-    assert_eq!(registry.asked("").len(), 0);
-    assert!(mirror.asked("").iter().all(|r| r.authorization.is_none()));
+    assert_eq!(registry.requests("").len(), 0);
+    assert!(mirror.requests("").iter().all(|r| r.authorization.is_none()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_breaks_is_tried_again_and_gone_on_with() {
+async fn failed_downloads_are_retried_and_resumed() {
     let registry = Registry::start();
     registry.push("web", "v1", &image());
     let serving = registry.clone();
     // The first request for each path gets a 503, and each blob download then breaks off halfway twice.
-    registry.rule(move |request, before| match before {
-        0 => Some(Answer::status(503)),
+    registry.rule(move |request, attempt| match attempt {
+        0 => Some(Response::status(503)),
         1 | 2 if request.path.contains("/blobs/") => {
-            let honest = serving.content(request);
-            Some(Answer { cut: Some(honest.body.len() / 2), ..honest })
+            let valid = serving.content(request);
+            Some(Response { cut: Some(valid.body.len() / 2), ..valid })
         }
         _ => None,
     });
     let node = Node::new(Settings::default());
     let pulled = node.pull(&registry.name("web:v1"), "one").await.unwrap();
     assert_eq!(read(&pulled, 1, "a"), "above");
-    assert!(registry.asked("/blobs/").iter().any(|r| r.from > 0));
+    assert!(registry.requests("/blobs/").iter().any(|r| r.from > 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_is_refused() {
+async fn corrupt_and_malicious_images_are_refused() {
     let registry = Registry::start();
     let node = Node::new(Settings::default());
-    let honest = image();
-    registry.push("web", "v1", &honest);
-    let top = format!("/v2/web/blobs/{}", Digest::of(&honest.layers[1].packed));
+    let valid = image();
+    registry.push("web", "v1", &valid);
+    let top = format!("/v2/web/blobs/{}", Digest::of(&valid.layers[1].packed));
     let name = registry.name("web:v1");
-    registry.put(&top, vec![0; honest.layers[1].packed.len()]);
-    assert!(matches!(node.refusal(&name).await.own(), ImageError::Digest { what, .. } if what.starts_with("layer sha256:")));
-    registry.put(&top, [honest.layers[1].packed.clone(), vec![0]].concat());
-    assert!(node.refusal(&name).await.to_string().contains("more than the"));
-    assert!(matches!(node.refusal(&registry.name("none:v1")).await.own(), ImageError::Missing { .. }));
+    registry.put(&top, vec![0; valid.layers[1].packed.len()]);
+    assert!(matches!(node.pull_error(&name).await.inner(), ImageError::Digest { what, .. } if what.starts_with("layer sha256:")));
+    registry.put(&top, [valid.layers[1].packed.clone(), vec![0]].concat());
+    assert!(node.pull_error(&name).await.to_string().contains("more than the"));
+    assert!(matches!(node.pull_error(&registry.name("none:v1")).await.inner(), ImageError::NotFound { .. }));
     let large = vec![b' '; floe_images::MAX_MANIFEST_BYTES + 1];
     registry.put("/v2/web/manifests/large", large.clone());
-    assert!(node.refusal(&registry.name("web:large")).await.to_string().contains("larger than"));
+    assert!(node.pull_error(&registry.name("web:large")).await.to_string().contains("larger than"));
     registry.put("/v2/web/manifests/bound", &large[1..]);
-    assert!(node.refusal(&registry.name("web:bound")).await.to_string().contains("cannot be read"));
+    assert!(node.pull_error(&registry.name("web:bound")).await.to_string().contains("cannot be read"));
     let pinned = format!("{}@{}", registry.name("web"), Digest::of(b"other"));
-    registry.put(&format!("/v2/web/manifests/{}", Digest::of(b"other")), honest.manifest());
-    assert!(matches!(node.refusal(&pinned).await.own(), ImageError::Digest { .. }));
+    registry.put(&format!("/v2/web/manifests/{}", Digest::of(b"other")), valid.manifest());
+    assert!(matches!(node.pull_error(&pinned).await.inner(), ImageError::Digest { .. }));
     // The layers do not match the configuration's diff IDs.
-    let mut liar = honest.clone();
-    liar.layers[1].packed = layer(&[("c", "other")]).packed;
-    registry.push("liar", "v1", &liar);
-    assert!(matches!(node.refusal(&registry.name("liar:v1")).await.own(), ImageError::Digest { .. }));
-    let mut climber = honest.clone();
-    climber.layers[1] = hostile("../escaped");
-    registry.push("climber", "v1", &climber);
-    let refused = node.refusal(&registry.name("climber:v1")).await;
-    assert!(matches!(refused.own(), ImageError::Hostile { .. }) && refused.is_fatal(), "{refused}");
+    let mut mismatched = valid.clone();
+    mismatched.layers[1].packed = layer(&[("c", "other")]).packed;
+    registry.push("liar", "v1", &mismatched);
+    assert!(matches!(node.pull_error(&registry.name("liar:v1")).await.inner(), ImageError::Digest { .. }));
+    let mut escaping = valid.clone();
+    escaping.layers[1] = malicious_layer("../escaped");
+    registry.push("climber", "v1", &escaping);
+    let refused = node.pull_error(&registry.name("climber:v1")).await;
+    assert!(matches!(refused.inner(), ImageError::BadLayer { .. }) && refused.is_fatal(), "{refused}");
     assert_eq!(node.count("images"), 0);
-    assert!(fs::read_dir(node.folder.path().join("layers")).unwrap().flatten().all(|e| !e.file_name().to_string_lossy().contains('.')));
+    assert!(fs::read_dir(node.dir.path().join("layers")).unwrap().flatten().all(|e| !e.file_name().to_string_lossy().contains('.')));
 }
 
-fn hostile(path: &str) -> Layer {
+fn malicious_layer(path: &str) -> Layer {
     let mut header = tar::Header::new_gnu();
     header.as_gnu_mut().unwrap().name[..path.len()].copy_from_slice(path.as_bytes());
     header.set_size(0);
@@ -240,26 +243,26 @@ fn hostile(path: &str) -> Layer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redirects_lead_to_no_place_in_the_clear() {
+async fn redirects_to_plaintext_hosts_are_refused() {
     let registry = Registry::start();
     for to in ["http://192.0.2.1/x", "ftp://x/y", "http://127.0.0.1@192.0.2.1/x", "//192.0.2.1/x"] {
-        registry.rule(move |_, _| Some(Answer::status(302).header("location", to)));
-        let refused = Node::new(Settings::default()).refusal(&registry.name("web:v1")).await.to_string();
+        registry.rule(move |_, _| Some(Response::status(302).header("location", to)));
+        let refused = Node::new(Settings::default()).pull_error(&registry.name("web:v1")).await.to_string();
         assert!(refused.contains("redirects to"), "{to}: {refused}");
     }
-    registry.rule(|request, _| Some(Answer::status(302).header("location", request.path.clone())));
-    assert!(Node::new(Settings::default()).refusal(&registry.name("web:v1")).await.to_string().contains("more than 5 times"));
+    registry.rule(|request, _| Some(Response::status(302).header("location", request.path.clone())));
+    assert!(Node::new(Settings::default()).pull_error(&registry.name("web:v1")).await.to_string().contains("more than 5 times"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_pull_serves_all_who_wait_and_ends_with_the_last_of_them() {
+async fn pull_is_shared_and_cancelled_with_its_last_waiter() {
     let registry = Registry::start();
     registry.push("web", "v1", &image());
     let gate = Arc::new(Gate::default());
     let (held, serving) = (gate.clone(), registry.clone());
-    registry.rule(move |request, before| {
-        let hold = before == 0 && request.path.contains("/blobs/");
-        hold.then(|| Answer { gate: Some(held.clone()), ..serving.content(request) })
+    registry.rule(move |request, attempt| {
+        let hold = attempt == 0 && request.path.contains("/blobs/");
+        hold.then(|| Response { gate: Some(held.clone()), ..serving.content(request) })
     });
     let node = Arc::new(Node::new(Settings::default()));
     let name = registry.name("web:v1");
@@ -268,18 +271,18 @@ async fn one_pull_serves_all_who_wait_and_ends_with_the_last_of_them() {
         let (node, pull, waiting) = (node.clone(), pull(&name, user), waiting.clone());
         tokio::spawn(async move {
             let mut first = true;
-            let told = |_| {
+            let on_progress = |_| {
                 if std::mem::take(&mut first) {
                     waiting.fetch_add(1, Ordering::SeqCst);
                 }
             };
-            node.images.acquire(&pull, told).await
+            node.images.acquire(&pull, on_progress).await
         })
     };
     let (one, two, three) = (start("one"), start("two"), start("three"));
     tokio::task::spawn_blocking({
         let gate = gate.clone();
-        move || gate.wait_for_guest()
+        move || gate.wait_for_waiter()
     })
     .await
     .unwrap();
@@ -289,30 +292,30 @@ async fn one_pull_serves_all_who_wait_and_ends_with_the_last_of_them() {
     three.abort();
     gate.open();
     assert_eq!(one.await.unwrap().unwrap().layers, two.await.unwrap().unwrap().layers);
-    assert_eq!((registry.asked("/manifests/").len(), registry.asked("/blobs/").len()), (1, 3));
+    assert_eq!((registry.requests("/manifests/").len(), registry.requests("/blobs/").len()), (1, 3));
     // The only waiter times out: the pull is cancelled, and the next call starts a new one.
     registry.push("other", "v1", &Image::new(vec![layer(&[("x", "y")])]));
     let gate = Arc::new(Gate::default());
     let (held, serving) = (gate.clone(), registry.clone());
-    registry.rule(move |request, before| {
-        let hold = before == 0 && request.path.contains("/other/manifests/");
-        hold.then(|| Answer { gate: Some(held.clone()), ..serving.content(request) })
+    registry.rule(move |request, attempt| {
+        let hold = attempt == 0 && request.path.contains("/other/manifests/");
+        hold.then(|| Response { gate: Some(held.clone()), ..serving.content(request) })
     });
     let other = pull(&registry.name("other:v1"), "one");
-    let short = Pull { deadline: Duration::from_millis(50), ..other.clone() };
-    let late = node.images.acquire(&short, |_| {}).await.unwrap_err();
-    assert!(matches!(late, ImageError::Timeout { .. }) && !late.is_fatal(), "{late}");
+    let short = PullRequest { timeout: Duration::from_millis(50), ..other.clone() };
+    let timed_out = node.images.acquire(&short, |_| {}).await.unwrap_err();
+    assert!(matches!(timed_out, ImageError::Timeout { .. }) && !timed_out.is_fatal(), "{timed_out}");
     gate.open();
     node.images.acquire(&other, |_| {}).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_nobody_uses_goes_and_what_is_used_stays_over_a_restart() {
+async fn gc_keeps_only_images_in_use_across_a_restart() {
     let registry = Registry::start();
     registry.push("one", "v1", &image());
     let base = image().layers[0].clone();
     registry.push("two", "v1", &Image::new(vec![base, layer(&[("c", "own")])]));
-    let settings = Settings { keep: Keep { delay: Duration::ZERO, max_bytes: u64::MAX }, ..Settings::default() };
+    let settings = Settings { retention: Retention { delay: Duration::ZERO, max_bytes: u64::MAX }, ..Settings::default() };
     let node = Node::new(settings.clone());
     node.pull(&registry.name("one:v1"), "alpha.t").await.unwrap();
     node.pull(&registry.name("two:v1"), "beta.t").await.unwrap();
@@ -322,32 +325,35 @@ async fn what_nobody_uses_goes_and_what_is_used_stays_over_a_restart() {
     assert_eq!(node.images.collect_garbage().unwrap(), [registry.name("one:v1")]);
     assert_eq!((node.count("layers"), node.count("images"), node.count("users")), (2, 1, 1));
     // A restarted agent still knows the users, and removes unfinished layers.
-    fs::create_dir_all(node.folder.path().join("layers/x.new/fs")).unwrap();
-    let again = Images::open(node.folder.path(), settings.clone()).unwrap();
-    assert!(again.collect_garbage().unwrap().is_empty() && node.count("layers") == 2);
-    again.keep_only(|user| user == "gamma.t");
-    assert_eq!(again.collect_garbage().unwrap(), [registry.name("two:v1")]);
+    fs::create_dir_all(node.dir.path().join("layers/x.new/fs")).unwrap();
+    let reopened = Images::open(node.dir.path(), settings.clone()).unwrap();
+    assert!(reopened.collect_garbage().unwrap().is_empty() && node.count("layers") == 2);
+    reopened.retain_users(|user| user == "gamma.t");
+    assert_eq!(reopened.collect_garbage().unwrap(), [registry.name("two:v1")]);
     assert_eq!((node.count("layers"), node.count("images"), node.count("users")), (0, 0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn layouts_are_read_from_the_folders_that_are_named() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = folder.path().canonicalize().unwrap();
-    image().write_layout(&at.join("web"), "v1");
-    let settings = Settings { sources: vec![at.clone()], ..Settings::default() };
+async fn layouts_are_read_only_from_allowed_dirs() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
+    image().write_layout(&root.join("web"), "v1");
+    let settings = Settings { sources: vec![root.clone()], ..Settings::default() };
     let node = Node::new(settings);
-    for name in [format!("oci:{}:v1", at.join("web").display()), format!("oci:{}", at.join("web").display())] {
+    for name in [format!("oci:{}:v1", root.join("web").display()), format!("oci:{}", root.join("web").display())] {
         assert_eq!(read(&node.pull(&name, "one").await.unwrap(), 1, "a"), "above");
     }
-    assert!(matches!(node.refusal("oci:/etc").await.own(), ImageError::Folder { .. }));
-    std::os::unix::fs::symlink("/etc", at.join("out")).unwrap();
-    assert!(matches!(node.refusal(&format!("oci:{}", at.join("out").display())).await.own(), ImageError::Folder { .. }));
-    assert!(matches!(node.refusal(&format!("oci:{}", at.join("none").display())).await.own(), ImageError::Missing { .. }));
+    assert!(matches!(node.pull_error("oci:/etc").await.inner(), ImageError::PathNotAllowed { .. }));
+    std::os::unix::fs::symlink("/etc", root.join("out")).unwrap();
+    assert!(matches!(node.pull_error(&format!("oci:{}", root.join("out").display())).await.inner(), ImageError::PathNotAllowed { .. }));
+    assert!(matches!(node.pull_error(&format!("oci:{}", root.join("none").display())).await.inner(), ImageError::NotFound { .. }));
     assert!(matches!(
-        node.refusal(&format!("docker-archive:{}", Path::new("/etc/passwd").display())).await.own(),
-        ImageError::Folder { .. }
+        node.pull_error(&format!("docker-archive:{}", Path::new("/etc/passwd").display())).await.inner(),
+        ImageError::PathNotAllowed { .. }
     ));
-    fs::write(at.join("bad.tar"), "no archive").unwrap();
-    assert!(matches!(node.refusal(&format!("docker-archive:{}", at.join("bad.tar").display())).await.own(), ImageError::Unusable { .. }));
+    fs::write(root.join("bad.tar"), "no archive").unwrap();
+    assert!(matches!(
+        node.pull_error(&format!("docker-archive:{}", root.join("bad.tar").display())).await.inner(),
+        ImageError::Unusable { .. }
+    ));
 }

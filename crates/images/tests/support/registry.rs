@@ -23,7 +23,7 @@ pub struct Request {
 
 /// An HTTP response.
 #[derive(Clone, Default)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
@@ -33,7 +33,7 @@ pub struct Answer {
     pub gate: Option<Arc<Gate>>,
 }
 
-impl Answer {
+impl Response {
     pub fn status(status: u16) -> Self {
         Self { status, ..Self::default() }
     }
@@ -56,7 +56,7 @@ impl Gate {
         self.changed.notify_all();
     }
     /// Blocks until a response is waiting at the gate.
-    pub fn wait_for_guest(&self) {
+    pub fn wait_for_waiter(&self) {
         drop(self.changed.wait_while(self.state.lock().unwrap(), |s| s.1 == 0).unwrap());
     }
     fn pass(&self) {
@@ -67,7 +67,7 @@ impl Gate {
     }
 }
 
-type Rule = dyn Fn(&Request, usize) -> Option<Answer> + Send + Sync;
+type Rule = dyn Fn(&Request, usize) -> Option<Response> + Send + Sync;
 
 struct State {
     content: Mutex<HashMap<String, Vec<u8>>>,
@@ -104,7 +104,7 @@ impl Registry {
     }
 
     /// Overrides responses. The rule also receives the number of earlier requests for the same path.
-    pub fn rule(&self, rule: impl Fn(&Request, usize) -> Option<Answer> + Send + Sync + 'static) {
+    pub fn rule(&self, rule: impl Fn(&Request, usize) -> Option<Response> + Send + Sync + 'static) {
         *self.state.rule.lock().unwrap() = Arc::new(rule);
     }
 
@@ -113,11 +113,11 @@ impl Registry {
     }
 
     /// The logged requests whose path contains `pattern`.
-    pub fn asked(&self, words: &str) -> Vec<Request> {
-        self.state.log.lock().unwrap().iter().filter(|r| r.path.contains(words)).cloned().collect()
+    pub fn requests(&self, pattern: &str) -> Vec<Request> {
+        self.state.log.lock().unwrap().iter().filter(|r| r.path.contains(pattern)).cloned().collect()
     }
 
-    pub fn forget(&self) {
+    pub fn clear_log(&self) {
         self.state.log.lock().unwrap().clear();
     }
 
@@ -137,24 +137,25 @@ impl Registry {
         let mut reader = BufReader::new(stream.try_clone().unwrap());
         let mut stream = stream;
         while let Some(request) = read(&mut reader) {
-            let before = self.asked("").iter().filter(|r| r.path == request.path).count();
+            let attempt = self.requests("").iter().filter(|r| r.path == request.path).count();
             self.state.log.lock().unwrap().push(request.clone());
             let rule = self.state.rule.lock().unwrap().clone();
-            let answer = rule(&request, before).unwrap_or_else(|| self.content(&request));
-            let answer = if request.is_head { Answer { headers: answer.headers, ..Answer::status(answer.status) } } else { answer };
-            if !send(&mut stream, &answer) {
+            let response = rule(&request, attempt).unwrap_or_else(|| self.content(&request));
+            let response =
+                if request.is_head { Response { headers: response.headers, ..Response::status(response.status) } } else { response };
+            if !send(&mut stream, &response) {
                 return;
             }
         }
     }
 
     /// The response of a well-behaved registry.
-    pub fn content(&self, request: &Request) -> Answer {
+    pub fn content(&self, request: &Request) -> Response {
         match self.state.content.lock().unwrap().get(request.path.split('?').next().unwrap()) {
-            None => Answer::status(404),
-            Some(body) if request.is_head => Answer::status(200).header("docker-content-digest", Digest::of(body).to_string()),
-            Some(body) if request.from > 0 => Answer { body: body[request.from..].to_vec(), ..Answer::status(206) },
-            Some(body) => Answer { body: body.clone(), ..Answer::status(200) },
+            None => Response::status(404),
+            Some(body) if request.is_head => Response::status(200).header("docker-content-digest", Digest::of(body).to_string()),
+            Some(body) if request.from > 0 => Response { body: body[request.from..].to_vec(), ..Response::status(206) },
+            Some(body) => Response { body: body.clone(), ..Response::status(200) },
         }
     }
 }
@@ -183,20 +184,20 @@ fn read(reader: &mut BufReader<TcpStream>) -> Option<Request> {
 }
 
 /// Writes a response and returns whether the connection stays open.
-fn send(stream: &mut TcpStream, answer: &Answer) -> bool {
-    let mut head = format!("HTTP/1.1 {} X\r\ncontent-length: {}\r\n", answer.status, answer.body.len());
-    for (name, value) in &answer.headers {
+fn send(stream: &mut TcpStream, response: &Response) -> bool {
+    let mut head = format!("HTTP/1.1 {} X\r\ncontent-length: {}\r\n", response.status, response.body.len());
+    for (name, value) in &response.headers {
         head += &format!("{name}: {value}\r\n");
     }
     head += "\r\n";
-    let half = answer.gate.as_ref().map_or(0, |_| answer.body.len() / 2);
-    let end = answer.cut.unwrap_or(answer.body.len());
-    let mut sent = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&answer.body[..half]));
-    if let Some(gate) = &answer.gate {
+    let half = response.gate.as_ref().map_or(0, |_| response.body.len() / 2);
+    let end = response.cut.unwrap_or(response.body.len());
+    let mut sent = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&response.body[..half]));
+    if let Some(gate) = &response.gate {
         sent = sent.and_then(|()| stream.flush());
         gate.pass();
     }
-    sent.and_then(|()| stream.write_all(&answer.body[half..end])).is_ok() && answer.cut.is_none()
+    sent.and_then(|()| stream.write_all(&response.body[half..end])).is_ok() && response.cut.is_none()
 }
 
 /// A layer: the tar `archive`, and the `packed` blob as it is transferred.
@@ -241,8 +242,8 @@ impl Image {
     }
 
     /// Writes the image as an OCI layout, under a tag.
-    pub fn write_layout(&self, folder: &std::path::Path, tag: &str) {
-        let blobs = folder.join("blobs/sha256");
+    pub fn write_layout(&self, dir: &std::path::Path, tag: &str) {
+        let blobs = dir.join("blobs/sha256");
         std::fs::create_dir_all(&blobs).unwrap();
         let manifest = self.manifest();
         for content in self.layers.iter().map(|l| &l.packed).chain([&self.config(), &manifest]) {
@@ -250,7 +251,7 @@ impl Image {
         }
         let kind = "application/vnd.oci.image.manifest.v1+json";
         let entry = json!({ "mediaType": kind, "digest": Digest::of(&manifest), "size": manifest.len(), "annotations": { "org.opencontainers.image.ref.name": tag } });
-        std::fs::write(folder.join("index.json"), json!({ "schemaVersion": 2, "manifests": [entry] }).to_string()).unwrap();
-        std::fs::write(folder.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#).unwrap();
+        std::fs::write(dir.join("index.json"), json!({ "schemaVersion": 2, "manifests": [entry] }).to_string()).unwrap();
+        std::fs::write(dir.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#).unwrap();
     }
 }

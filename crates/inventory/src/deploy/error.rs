@@ -19,7 +19,7 @@ pub enum DeployError {
     )]
     Quorum { host: String, healthy: usize, voters: usize, needed: usize },
     #[error("{host} cannot be skipped: all servers are needed to bootstrap the cluster")]
-    SkippedFounder { host: String },
+    SkippedInitialServer { host: String },
     #[error(
         "{host} must join the cluster, but the inventory has no host secrets: set cluster.secrets = \"files\", or follow floe cluster plan"
     )]

@@ -71,10 +71,10 @@ impl Facts {
 
     /// Whether a switch to `target` restarts the agent, and does not just reload it.
     pub fn restarts_agent(&self, target: &Target) -> bool {
-        fn fixed(unit: &str) -> impl Iterator<Item = &str> {
+        fn restart_relevant_lines(unit: &str) -> impl Iterator<Item = &str> {
             unit.lines().filter(|line| !line.is_empty() && !line.starts_with("X-Reload-Triggers="))
         }
-        !fixed(&self.current.agent_unit).eq(fixed(&target.system.agent_unit))
+        !restart_relevant_lines(&self.current.agent_unit).eq(restart_relevant_lines(&target.system.agent_unit))
     }
 
     /// The space that `target` needs in `/boot`.

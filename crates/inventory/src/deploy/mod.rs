@@ -17,11 +17,11 @@ pub use facts::{Facts, System, Target};
 pub use step::{Activation, Step};
 
 use crate::{
-    Declared, Host, Role, Running,
-    declared::{is_same_place, majority},
+    DeclaredCluster, Host, Role, RunningCluster,
+    declared::{is_same_endpoint, majority},
     diff::address_of,
-    matching::{Matched, Pair},
-    plan::{check, host_of},
+    matching::{HostPair, Matches},
+    plan::{check_cluster, host_of},
 };
 use std::collections::BTreeMap;
 
@@ -47,23 +47,28 @@ pub struct Deployment {
 ///
 /// # Errors
 /// When a step would do harm, or is not supported.
-pub fn deploy(declared: &Declared, running: Option<&Running>, machines: &BTreeMap<String, Machine>) -> Result<Deployment, DeployError> {
-    let nothing = Running::default();
+pub fn deploy(
+    declared: &DeclaredCluster,
+    running: Option<&RunningCluster>,
+    machines: &BTreeMap<String, Machine>,
+) -> Result<Deployment, DeployError> {
+    let empty = RunningCluster::default();
     match running {
-        Some(running) => check(declared, running)?,
-        None => check_first_start(declared, machines)?,
+        Some(running) => check_cluster(declared, running)?,
+        None => check_bootstrap(declared, machines)?,
     }
-    let running = running.unwrap_or(&nothing);
-    let matched = Matched::new(declared, running);
-    let hosts: Vec<(&Pair<'_>, &Machine)> = matched.pairs.iter().filter_map(|pair| Some((pair, machines.get(&pair.host.name)?))).collect();
+    let running = running.unwrap_or(&empty);
+    let matched = Matches::new(declared, running);
+    let hosts: Vec<(&HostPair<'_>, &Machine)> =
+        matched.pairs.iter().filter_map(|pair| Some((pair, machines.get(&pair.host.name)?))).collect();
     hosts.iter().try_for_each(|(pair, machine)| check_host(declared, pair, machine))?;
     let (members, new): (Vec<_>, Vec<_>) = hosts.into_iter().partition(|(_, machine)| machine.facts.has_joined);
     let mut planner = Planner::new(declared, running);
-    let leavers = leavers(running, &matched, machines);
-    let (late, early): (Vec<_>, Vec<_>) = leavers.into_iter().partition(|l| !new.is_empty() && (l.is_alive || !l.is_server));
+    let departing = departing_members(running, &matched, machines);
+    let (late, early): (Vec<_>, Vec<_>) = departing.into_iter().partition(|l| !new.is_empty() && (l.is_alive || !l.is_server));
     let keep_open = keep_open(declared, &late)?;
 
-    early.iter().try_for_each(|leaver| planner.remove(leaver))?;
+    early.iter().try_for_each(|member| planner.remove(member))?;
     new.iter().for_each(|(pair, machine)| planner.prepare(pair.host, machine));
     let servers = || members.iter().filter(|(pair, _)| pair.host.role.is_server());
     // A host that the servers already declare can join at once, which restores a wiped server's vote before another one restarts.
@@ -76,35 +81,35 @@ pub fn deploy(declared: &Declared, running: Option<&Running>, machines: &BTreeMa
     order.sort_by_key(|(pair, m)| (m.facts.on_trial.is_none(), is_healthy(pair), pair.server.map(|server| server.is_leader)));
     order.iter().try_for_each(|(pair, machine)| planner.upgrade(pair, machine))?;
     planner.join(&waiting);
-    late.iter().try_for_each(|leaver| planner.remove(leaver))?;
+    late.iter().try_for_each(|member| planner.remove(member))?;
     Ok(Deployment { steps: planner.steps, keep_open })
 }
 
 /// Whether the server with this ID can stop briefly. Also true in a healthy cluster of one or two voters, which has no alternative.
-pub fn may_stop(running: &Running, id: &str) -> bool {
+pub fn may_stop(running: &RunningCluster, id: &str) -> bool {
     let voters = running.voters().count();
     let healthy = running.voters().filter(|server| server.is_healthy).count();
-    let counts = running.voters().any(|server| server.id == id && server.is_healthy);
-    !counts || healthy > majority(voters) || (healthy == voters && voters <= 2)
+    let is_healthy_voter = running.voters().any(|server| server.id == id && server.is_healthy);
+    !is_healthy_voter || healthy > majority(voters) || (healthy == voters && voters <= 2)
 }
 
 fn join_role(host: &Host) -> String {
     if host.role.is_server() { Role::Server } else { Role::Client }.to_string()
 }
 
-fn is_healthy(pair: &Pair<'_>) -> bool {
-    pair.server.is_none_or(|server| server.is_healthy) && (!pair.host.role.is_client() || pair.node.is_some_and(crate::Node::answers))
+fn is_healthy(pair: &HostPair<'_>) -> bool {
+    pair.server.is_none_or(|server| server.is_healthy) && (!pair.host.role.is_client() || pair.node.is_some_and(crate::Node::is_reachable))
 }
 
-fn check_first_start(declared: &Declared, machines: &BTreeMap<String, Machine>) -> Result<(), DeployError> {
+fn check_bootstrap(declared: &DeclaredCluster, machines: &BTreeMap<String, Machine>) -> Result<(), DeployError> {
     if let Some((host, _)) = machines.iter().find(|(_, machine)| machine.facts.has_joined) {
         return Err(DeployError::NoCluster { host: host.clone() });
     }
     let skipped = declared.servers().find(|host| !machines.contains_key(&host.name));
-    skipped.map_or(Ok(()), |host| Err(DeployError::SkippedFounder { host: host.name.clone() }))
+    skipped.map_or(Ok(()), |host| Err(DeployError::SkippedInitialServer { host: host.name.clone() }))
 }
 
-fn check_host(declared: &Declared, pair: &Pair<'_>, Machine { facts, target }: &Machine) -> Result<(), DeployError> {
+fn check_host(declared: &DeclaredCluster, pair: &HostPair<'_>, Machine { facts, target }: &Machine) -> Result<(), DeployError> {
     let host = pair.host.name.clone();
     let needed = facts.boot_bytes_needed(target);
     if let Some(free) = facts.boot_free_bytes.filter(|free| facts.is_installed && !facts.runs(target) && *free < needed) {
@@ -113,14 +118,14 @@ fn check_host(declared: &Declared, pair: &Pair<'_>, Machine { facts, target }: &
     if facts.has_joined {
         return check_member(declared, pair, facts);
     }
-    if pair.server.is_some_and(|server| server.is_healthy) || pair.node.is_some_and(crate::Node::answers) {
+    if pair.server.is_some_and(|server| server.is_healthy) || pair.node.is_some_and(crate::Node::is_reachable) {
         return Err(DeployError::StillAlive { host });
     }
     let is_only_server = pair.host.role.is_server() && declared.servers().count() == 1;
     if declared.cluster.host_secret_file.is_none() && !is_only_server { Err(DeployError::NoHostSecrets { host }) } else { Ok(()) }
 }
 
-fn check_member(declared: &Declared, pair: &Pair<'_>, facts: &Facts) -> Result<(), DeployError> {
+fn check_member(declared: &DeclaredCluster, pair: &HostPair<'_>, facts: &Facts) -> Result<(), DeployError> {
     let (host, role) = (pair.host.name.clone(), pair.host.role);
     let member = pair.server.map(|server| &server.name).or(pair.node.map(|node| &node.name));
     if !facts.is_installed {
@@ -135,15 +140,15 @@ fn check_member(declared: &Declared, pair: &Pair<'_>, facts: &Facts) -> Result<(
     if role.is_server() != pair.server.is_some() {
         return Err(DeployError::RoleChange { host, role });
     }
-    let to = declared.place(pair.host);
-    match address_of(pair.server, pair.node).filter(|from| !is_same_place(from, &to) && !declared.enters_tunnels(pair.host, from)) {
+    let to = declared.endpoint(pair.host);
+    match address_of(pair.server, pair.node).filter(|from| !is_same_endpoint(from, &to) && !declared.enters_tunnels(pair.host, from)) {
         Some(from) => Err(DeployError::AddressChange { host, from: from.to_owned(), to }),
         None => Ok(()),
     }
 }
 
 /// A member that is not declared, or whose machine has lost its state.
-struct Leaver<'a> {
+struct DepartingMember<'a> {
     name: &'a str,
     id: &'a str,
     address: Option<&'a str>,
@@ -152,37 +157,38 @@ struct Leaver<'a> {
 }
 
 /// The members to remove, in order: dead ones, then clients, which still need the servers, and the leader last.
-fn leavers<'a>(running: &'a Running, matched: &Matched<'a>, machines: &BTreeMap<String, Machine>) -> Vec<Leaver<'a>> {
-    let stays = |pair: &&Pair<'_>| machines.get(&pair.host.name).is_none_or(|machine| machine.facts.has_joined);
-    let ids = |pair: &Pair<'a>| pair.server.map(|s| s.id.as_str()).into_iter().chain(pair.node.map(|n| n.id.as_str()));
+fn departing_members<'a>(
+    running: &'a RunningCluster,
+    matched: &Matches<'a>,
+    machines: &BTreeMap<String, Machine>,
+) -> Vec<DepartingMember<'a>> {
+    let stays = |pair: &&HostPair<'_>| machines.get(&pair.host.name).is_none_or(|machine| machine.facts.has_joined);
+    let ids = |pair: &HostPair<'a>| pair.server.map(|s| s.id.as_str()).into_iter().chain(pair.node.map(|n| n.id.as_str()));
     let staying: Vec<&str> = matched.pairs.iter().filter(stays).flat_map(ids).collect();
-    let servers = running
-        .servers
-        .iter()
-        .map(|s| (s.is_leader, Leaver { name: &s.name, id: &s.id, address: Some(&s.address), is_server: true, is_alive: s.is_healthy }));
-    let clients = running
-        .nodes
-        .iter()
-        .filter(|n| running.servers.iter().all(|s| s.id != n.id))
-        .map(|n| (false, Leaver { name: &n.name, id: &n.id, address: n.address.as_deref(), is_server: false, is_alive: n.answers() }));
-    let mut all: Vec<_> = servers.chain(clients).filter(|(_, leaver)| !staying.contains(&leaver.id)).collect();
-    all.sort_by_key(|(is_leader, leaver)| (leaver.is_alive, leaver.is_server, *is_leader, leaver.name));
-    all.into_iter().map(|(_, leaver)| leaver).collect()
+    let servers = running.servers.iter().map(|s| {
+        (s.is_leader, DepartingMember { name: &s.name, id: &s.id, address: Some(&s.address), is_server: true, is_alive: s.is_healthy })
+    });
+    let clients = running.nodes.iter().filter(|n| running.servers.iter().all(|s| s.id != n.id)).map(|n| {
+        (false, DepartingMember { name: &n.name, id: &n.id, address: n.address.as_deref(), is_server: false, is_alive: n.is_reachable() })
+    });
+    let mut all: Vec<_> = servers.chain(clients).filter(|(_, member)| !staying.contains(&member.id)).collect();
+    all.sort_by_key(|(is_leader, member)| (member.is_alive, member.is_server, *is_leader, member.name));
+    all.into_iter().map(|(_, member)| member).collect()
 }
 
-fn keep_open(declared: &Declared, late: &[Leaver<'_>]) -> Result<Vec<String>, DeployError> {
-    let mut alive = late.iter().filter(|leaver| leaver.is_alive).peekable();
+fn keep_open(declared: &DeclaredCluster, late: &[DepartingMember<'_>]) -> Result<Vec<String>, DeployError> {
+    let mut alive = late.iter().filter(|member| member.is_alive).peekable();
     match alive.peek() {
-        Some(leaver) if declared.hosts.values().any(|host| host.address != host.outer_address) => {
-            Err(DeployError::TunnelClosesEarly { host: leaver.name.to_owned() })
+        Some(member) if declared.hosts.values().any(|host| host.address != host.outer_address) => {
+            Err(DeployError::TunnelClosesEarly { host: member.name.to_owned() })
         }
-        _ => Ok(alive.filter_map(|leaver| leaver.address).map(host_of).collect()),
+        _ => Ok(alive.filter_map(|member| member.address).map(host_of).collect()),
     }
 }
 
 /// The steps planned so far, and the voter counts after them.
 struct Planner<'a> {
-    running: &'a Running,
+    running: &'a RunningCluster,
     steps: Vec<Step>,
     voters: usize,
     healthy: usize,
@@ -191,14 +197,14 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(declared: &Declared, running: &'a Running) -> Self {
+    fn new(declared: &DeclaredCluster, running: &'a RunningCluster) -> Self {
         let (voters, healthy) = (running.voters().count(), running.voters().filter(|server| server.is_healthy).count());
         Self { running, steps: Vec::new(), voters, healthy, is_small: voters.min(declared.servers().count()) <= 2 }
     }
 
     /// Whether the node is up and another node can take its allocations.
     fn can_drain(&self, id: &str) -> bool {
-        let ready = || self.running.nodes.iter().filter(|node| node.answers());
+        let ready = || self.running.nodes.iter().filter(|node| node.is_reachable());
         ready().any(|node| node.id == id) && ready().any(|node| node.id != id)
     }
 
@@ -206,16 +212,16 @@ impl<'a> Planner<'a> {
         DeployError::Quorum { host: host.to_owned(), healthy: self.healthy.saturating_sub(1), voters, needed: majority(voters) }
     }
 
-    fn remove(&mut self, leaver: &Leaver<'_>) -> Result<(), DeployError> {
-        if self.running.voters().any(|server| server.id == leaver.id) {
-            if leaver.is_alive && self.healthy <= majority(self.voters - 1) {
-                return Err(self.quorum_error(leaver.name, self.voters - 1));
+    fn remove(&mut self, member: &DepartingMember<'_>) -> Result<(), DeployError> {
+        if self.running.voters().any(|server| server.id == member.id) {
+            if member.is_alive && self.healthy <= majority(self.voters - 1) {
+                return Err(self.quorum_error(member.name, self.voters - 1));
             }
             self.voters -= 1;
-            self.healthy -= usize::from(leaver.is_alive);
+            self.healthy -= usize::from(member.is_alive);
         }
-        let drain = self.running.nodes.iter().any(|node| node.id == leaver.id && node.answers());
-        self.steps.push(Step::Remove { host: leaver.name.to_owned(), id: leaver.id.to_owned(), is_server: leaver.is_server, drain });
+        let drain = self.running.nodes.iter().any(|node| node.id == member.id && node.is_reachable());
+        self.steps.push(Step::Remove { host: member.name.to_owned(), id: member.id.to_owned(), is_server: member.is_server, drain });
         Ok(())
     }
 
@@ -235,7 +241,7 @@ impl<'a> Planner<'a> {
         self.steps.extend(servers.into_iter().chain(clients).map(|host| Step::Join { host: host.name.clone() }));
     }
 
-    fn upgrade(&mut self, pair: &Pair<'_>, Machine { facts, target }: &Machine) -> Result<(), DeployError> {
+    fn upgrade(&mut self, pair: &HostPair<'_>, Machine { facts, target }: &Machine) -> Result<(), DeployError> {
         let host = pair.host.name.clone();
         let Some(id) = pair.server.map(|server| &server.id).or(pair.node.map(|node| &node.id)).cloned() else { return Ok(()) };
         if facts.runs(target) && !facts.lacks_secrets && is_healthy(pair) {

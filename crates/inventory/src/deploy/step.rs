@@ -76,21 +76,21 @@ impl Step {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let first = |drain: bool| if drain { "drain, " } else { "" };
+        let prefix = |drain: bool| if drain { "drain, " } else { "" };
         match self {
             Step::Install { host } => write!(f, "{host}: ERASE its disks and install NixOS"),
             Step::Activate(Activation { host, drain, reboot: true, .. }) => {
-                write!(f, "{host}: {}reboot into the new generation", first(*drain))
+                write!(f, "{host}: {}reboot into the new generation", prefix(*drain))
             }
             Step::Activate(Activation { host, drain, id, restarts_agent, .. }) => {
                 let agent = if *restarts_agent && id.is_some() { " (the agent restarts)" } else { "" };
-                write!(f, "{host}: {}switch to the new generation{agent}", first(*drain))
+                write!(f, "{host}: {}switch to the new generation{agent}", prefix(*drain))
             }
             Step::Join { host } => write!(f, "{host}: join the cluster"),
             Step::Undrain { host, .. } => write!(f, "{host}: make the node eligible again"),
             Step::Remove { host, id, is_server, drain } => {
                 let role = if *is_server { "server" } else { "client" };
-                write!(f, "{host}: {}remove {role} {}", first(*drain), floe_model::ids::short(id))
+                write!(f, "{host}: {}remove {role} {}", prefix(*drain), floe_model::ids::short(id))
             }
             Step::Jobs => f.write_str("submit the declared jobs"),
         }

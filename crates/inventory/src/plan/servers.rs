@@ -1,7 +1,7 @@
 //! The part of a plan that changes the servers, one at a time.
 
-use super::{Action, Planner, ids_of, joins, words};
-use crate::{declared::Host, matching::Matched, running::Running};
+use super::{Action, Planner, ids_of, must_join, text};
+use crate::{declared::Host, matching::Matches, running::RunningCluster};
 
 /// A Raft member, in its state after the steps planned so far.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub(super) fn new(running: &Running, matched: &Matched<'_>) -> Self {
+    pub(super) fn new(running: &RunningCluster, matched: &Matches<'_>) -> Self {
         let host_of = |id: &str| {
             let mut stays = matched.pairs.iter().filter(|p| p.host.role.is_server());
             stays.find(|p| p.server.is_some_and(|s| s.id == id)).map(|p| p.host.name.clone())
@@ -51,17 +51,17 @@ impl Members {
     }
 
     /// Members that the inventory does not declare as servers.
-    pub(super) fn leavers(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn departing(&self) -> impl Iterator<Item = &Member> {
         self.all.iter().filter(|m| m.host.is_none())
     }
 
     /// Marks a host's member as healthy, with its declared name and endpoint.
-    pub(super) fn settle(&mut self, host: &Host, place: &str) {
-        self.change(&host.name, |m| (m.name, m.address, m.is_healthy) = (host.name.clone(), place.to_owned(), true));
+    pub(super) fn mark_switched(&mut self, host: &Host, endpoint: &str) {
+        self.update(&host.name, |m| (m.name, m.address, m.is_healthy) = (host.name.clone(), endpoint.to_owned(), true));
     }
 
-    fn change(&mut self, host: &str, change: impl Fn(&mut Member)) {
-        self.all.iter_mut().filter(|m| m.host.as_deref() == Some(host)).for_each(change);
+    fn update(&mut self, host: &str, update: impl Fn(&mut Member)) {
+        self.all.iter_mut().filter(|m| m.host.as_deref() == Some(host)).for_each(update);
     }
 
     fn remove(&mut self, member: &Member) {
@@ -69,9 +69,9 @@ impl Members {
     }
 
     /// Transfers leadership to the first remaining healthy voter that satisfies `is_preferred`, and returns that voter.
-    fn hand_over(&mut self, is_good: impl Fn(&Member) -> bool) -> Option<Member> {
-        let can = |m: &&Member| m.is_voter && m.is_healthy && !m.is_leader && m.host.is_some() && is_good(m);
-        let to = self.all.iter().find(can)?.clone();
+    fn transfer_leadership(&mut self, is_preferred: impl Fn(&Member) -> bool) -> Option<Member> {
+        let is_candidate = |m: &&Member| m.is_voter && m.is_healthy && !m.is_leader && m.host.is_some() && is_preferred(m);
+        let to = self.all.iter().find(is_candidate)?.clone();
         for member in &mut self.all {
             member.is_leader = member.id == to.id && member.host == to.host;
         }
@@ -82,19 +82,19 @@ impl Members {
 impl Planner<'_> {
     /// Removes undeclared members that do not respond. They go first, because they count towards the quorum size.
     pub(super) fn remove_dead(&mut self) {
-        let dead: Vec<Member> = self.members.leavers().filter(|m| !m.is_healthy).cloned().collect();
+        let dead: Vec<Member> = self.members.departing().filter(|m| !m.is_healthy).cloned().collect();
         for member in dead {
             self.remove(&member);
         }
     }
 
     /// Waits for joined servers to become voters.
-    pub(super) fn await_votes(&mut self) {
+    pub(super) fn await_voters(&mut self) {
         for server in self.declared.servers() {
-            let waits = |m: &&Member| m.host.as_deref() == Some(&server.name) && !m.is_voter;
-            if let Some(id) = self.members.all.iter().find(waits).and_then(|m| m.id.clone()) {
-                self.members.change(&server.name, |m| m.is_voter = true);
-                self.push(Action::AwaitVote { host: server.name.clone(), id }, words::await_vote(server));
+            let is_non_voter = |m: &&Member| m.host.as_deref() == Some(&server.name) && !m.is_voter;
+            if let Some(id) = self.members.all.iter().find(is_non_voter).and_then(|m| m.id.clone()) {
+                self.members.update(&server.name, |m| m.is_voter = true);
+                self.push(Action::AwaitVote { host: server.name.clone(), id }, text::await_voter(server));
             }
         }
     }
@@ -103,10 +103,10 @@ impl Planner<'_> {
     /// address go first, because they must learn the others' new addresses; among them, the leader goes last.
     pub(super) fn switch_servers(&mut self) {
         let is_server = |n: usize| self.matched.pairs.get(n).is_some_and(|p| p.host.role.is_server());
-        let comes = self.matched.pairs.iter().any(|p| p.host.role.is_server() && joins(p));
-        let lists = comes || self.changes().iter().any(|(n, changes)| is_server(*n) && self.moves(*n, changes));
-        let stays = |n: &usize| self.matched.pairs.get(*n).is_some_and(|p| p.host.role.is_server() && !joins(p));
-        let mut switched: Vec<_> = self.changes().into_iter().filter(|(n, c)| stays(n) && (lists || !c.is_empty())).collect();
+        let has_joins = self.matched.pairs.iter().any(|p| p.host.role.is_server() && must_join(p));
+        let peers_change = has_joins || self.changes().iter().any(|(n, changes)| is_server(*n) && self.moves(*n, changes));
+        let stays = |n: &usize| self.matched.pairs.get(*n).is_some_and(|p| p.host.role.is_server() && !must_join(p));
+        let mut switched: Vec<_> = self.changes().into_iter().filter(|(n, c)| stays(n) && (peers_change || !c.is_empty())).collect();
         let leader = self.members.leader().and_then(|m| m.host.clone());
         let name = |n: usize| self.matched.pairs.get(n).map(|p| p.host.name.as_str());
         switched.sort_by_key(|(n, c)| (self.moves(*n, c), name(*n) == leader.as_deref(), *n));
@@ -115,16 +115,16 @@ impl Planner<'_> {
             let (host, ids, old) = (pair.host, ids_of(pair), pair.server.map(|s| s.address.as_str()));
             if self.members.leader().is_some_and(|m| m.host.as_deref() == Some(&host.name)) {
                 // Prefer a server that is already switched, so that it can stay leader.
-                let done = self.done.clone();
-                let has_been = |m: &Member| m.host.as_deref().is_some_and(|h| done.contains(h));
-                if let Some(to) = self.members.hand_over(has_been).or_else(|| self.members.hand_over(|_| true)) {
-                    self.push(Action::HandOver { to: to.name.clone() }, words::hand_over(&host.name, &to, "restarts"));
+                let handled = self.handled.clone();
+                let is_switched = |m: &Member| m.host.as_deref().is_some_and(|h| handled.contains(h));
+                if let Some(to) = self.members.transfer_leadership(is_switched).or_else(|| self.members.transfer_leadership(|_| true)) {
+                    self.push(Action::HandOver { to: to.name.clone() }, text::transfer_leadership(&host.name, &to, "restarts"));
                 }
             }
-            let words = words::switch(self.declared, host, &changes, old);
-            self.members.settle(host, &self.declared.place(host));
-            self.done.insert(&host.name);
-            self.push(Action::Switch { host: host.name.clone(), ids, changes }, words);
+            let text = text::switch(self.declared, host, &changes, old);
+            self.members.mark_switched(host, &self.declared.endpoint(host));
+            self.handled.insert(&host.name);
+            self.push(Action::Switch { host: host.name.clone(), ids, changes }, text);
         }
     }
 
@@ -133,19 +133,19 @@ impl Planner<'_> {
     pub(super) fn grow_and_shrink(&mut self) {
         let target = self.declared.servers().count();
         let mut joining: Vec<usize> = (0..self.matched.pairs.len()).collect();
-        joining.retain(|n| self.matched.pairs.get(*n).is_some_and(|p| p.host.role.is_server() && joins(p)));
+        joining.retain(|n| self.matched.pairs.get(*n).is_some_and(|p| p.host.role.is_server() && must_join(p)));
         // New machines join first: existing clients would lose their allocations.
         joining.sort_by_key(|n| self.matched.pairs.get(*n).is_some_and(|p| p.node.is_some()));
         let mut joining = joining.into_iter().peekable();
         loop {
             let voters = self.members.voters().count();
-            let leaver = self.members.leavers().min_by_key(|m| (m.is_leader, m.is_voter)).cloned();
-            match (joining.peek().copied(), leaver) {
-                (Some(n), leaver) if voters <= target || leaver.is_none() => {
+            let departing = self.members.departing().min_by_key(|m| (m.is_leader, m.is_voter)).cloned();
+            match (joining.peek().copied(), departing) {
+                (Some(n), departing) if voters <= target || departing.is_none() => {
                     joining.next();
                     self.join(n);
                 }
-                (_, Some(leaver)) => self.remove(&leaver),
+                (_, Some(departing)) => self.remove(&departing),
                 (_, None) => return,
             }
         }
@@ -154,31 +154,31 @@ impl Planner<'_> {
     fn join(&mut self, n: usize) {
         let Some(pair) = self.matched.pairs.get(n) else { return };
         let (host, was_client) = (pair.host, pair.node.filter(|n| n.is_live()));
-        let forgets = was_client.map(|n| n.id.clone()).into_iter().collect();
-        let words = words::join_server(self.declared, host, was_client);
+        let old_ids = was_client.map(|n| n.id.clone()).into_iter().collect();
+        let text = text::join_server(self.declared, host, was_client);
         self.members.all.push(Member {
             id: None,
             name: host.name.clone(),
-            address: self.declared.place(host),
+            address: self.declared.endpoint(host),
             is_voter: true,
             is_leader: false,
             is_healthy: true,
             host: Some(host.name.clone()),
         });
-        self.done.insert(&host.name);
-        self.push(Action::Join { host: host.name.clone(), role: host.role, forgets }, words);
+        self.handled.insert(&host.name);
+        self.push(Action::Join { host: host.name.clone(), role: host.role, forgets: old_ids }, text);
     }
 
     /// Removes a member permanently, after transferring leadership away from it.
     fn remove(&mut self, member: &Member) {
         let Some(id) = member.id.clone() else { return };
         if member.is_leader
-            && let Some(to) = self.members.hand_over(|_| true)
+            && let Some(to) = self.members.transfer_leadership(|_| true)
         {
-            self.push(Action::HandOver { to: to.name.clone() }, words::hand_over(&member.name, &to, "will be removed"));
+            self.push(Action::HandOver { to: to.name.clone() }, text::transfer_leadership(&member.name, &to, "will be removed"));
         }
         self.members.remove(member);
-        let comes_back = self.declared.hosts.get(&member.name).filter(|host| member.is_healthy && !host.role.is_server());
-        self.push(Action::RemoveServer { id, name: member.name.clone() }, words::remove_server(member, comes_back));
+        let rejoins_as = self.declared.hosts.get(&member.name).filter(|host| member.is_healthy && !host.role.is_server());
+        self.push(Action::RemoveServer { id, name: member.name.clone() }, text::remove_server(member, rejoins_as));
     }
 }

@@ -4,6 +4,6 @@
 mod support;
 
 mod deployments;
+mod plan_text;
 mod plans;
 mod rules;
-mod words;

@@ -3,7 +3,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use num_bigint::BigUint;
 
-use super::{Call, Done, Failure, Function, function};
+use super::{Call, FnResult, Function, ValueError, function};
 
 pub(super) const FUNCTIONS: &[Function] = &[function("bcrypt", 1, 2, hash_password), function("rsadecrypt", 2, 2, rsa_decrypt)];
 
@@ -12,7 +12,7 @@ const MAX_COST: u32 = 14;
 const MAX_PASSWORD_BYTES: usize = 72;
 const MAX_RSA_BITS: u64 = 8192;
 
-fn hash_password(c: &Call<'_>) -> Done {
+fn hash_password(c: &Call<'_>) -> FnResult {
     let cost = match if c.len() > 1 { c.int(1)? } else { 0 } {
         ..4 => DEFAULT_COST,
         cost => u32::try_from(cost).ok().filter(|cost| *cost <= MAX_COST).ok_or_else(|| format!("the cost must be at most {MAX_COST}"))?,
@@ -21,18 +21,18 @@ fn hash_password(c: &Call<'_>) -> Done {
     if password.len() > MAX_PASSWORD_BYTES {
         return Err(format!("the password has more than {MAX_PASSWORD_BYTES} bytes").into());
     }
-    c.budget.work(200 << cost)?;
+    c.budget.charge(200 << cost)?;
     let (salt, key) = (c.random()?, password.bytes().chain([0]).take(MAX_PASSWORD_BYTES).collect::<Vec<_>>());
     let [hash @ .., _] = bcrypt::bcrypt(cost, salt, &key);
     c.make_text(format!("$2a${cost:02}${}{}", bcrypt::BASE_64.encode(salt), bcrypt::BASE_64.encode(hash)))
 }
 
 /// PKCS #1 v1.5. It need not take constant time: the caller supplies both the key and the ciphertext.
-fn rsa_decrypt(c: &Call<'_>) -> Done {
+fn rsa_decrypt(c: &Call<'_>) -> FnResult {
     let ciphertext = decode_base64(&c.text(0)?).ok_or("the ciphertext is not base64")?;
     let (modulus, exponent) = private_key(&c.text(1)?)?;
     let size = modulus.to_bytes_be().len();
-    c.budget.work(1_000 + size.pow(3) / 512)?;
+    c.budget.charge(1_000 + size.pow(3) / 512)?;
     let ciphertext = Some(BigUint::from_bytes_be(&ciphertext)).filter(|number| *number < modulus);
     // The number lacks the block's leading zero.
     let block = ciphertext.map(|number| number.modpow(&exponent, &modulus).to_bytes_be()).filter(|block| block.len() + 1 == size);
@@ -50,7 +50,7 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
 }
 
 /// The modulus and the private exponent.
-fn private_key(pem: &str) -> Result<(BigUint, BigUint), Failure> {
+fn private_key(pem: &str) -> Result<(BigUint, BigUint), ValueError> {
     let der = pem.split_once("-----BEGIN RSA PRIVATE KEY-----").and_then(|(_, rest)| decode_base64(rest.split_once("-----END")?.0));
     let numbers = der.and_then(|der| yasna::parse_der(&der, |key| key.collect_sequence_of(|number| number.read_bigint_bytes())).ok());
     let Some([_version, (modulus, _), _public, (exponent, _), ..]) = numbers.as_deref() else {

@@ -2,7 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use super::{Call, Done, Failure, Function, function};
+use super::{Call, FnResult, Function, ValueError, function};
 use crate::value::{Entries, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -14,7 +14,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("urlencode", 1, 1, url_encode),
 ];
 
-fn base64_decode(c: &Call<'_>) -> Done {
+fn base64_decode(c: &Call<'_>) -> FnResult {
     let bytes = STANDARD.decode(c.text(0)?.as_bytes()).map_err(|e| format!("invalid base64: {e}"))?;
     match String::from_utf8(bytes) {
         Ok(text) => c.make_text(text),
@@ -22,19 +22,19 @@ fn base64_decode(c: &Call<'_>) -> Done {
     }
 }
 
-fn json_decode(c: &Call<'_>) -> Done {
+fn json_decode(c: &Call<'_>) -> FnResult {
     let json: serde_json::Value = serde_json::from_str(&c.text(0)?).map_err(|e| format!("invalid JSON: {e}"))?;
     Ok(Value::from_json(&json, c.budget)?)
 }
 
 /// Encodes JSON with Go's HTML-safe escaping.
-pub(super) fn json_text(c: &Call<'_>, value: &Value) -> Result<String, Failure> {
-    c.room(value.bytes())?;
+pub(super) fn json_text(c: &Call<'_>, value: &Value) -> Result<String, ValueError> {
+    c.reserve(value.bytes())?;
     let text = value.to_json().to_string();
     if !text.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         return Ok(text);
     }
-    c.room(text.len().saturating_mul(2))?;
+    c.reserve(text.len().saturating_mul(2))?;
     let mut out = String::with_capacity(text.len() + 64);
     for x in text.chars() {
         match x {
@@ -45,10 +45,10 @@ pub(super) fn json_text(c: &Call<'_>, value: &Value) -> Result<String, Failure> 
     Ok(out)
 }
 
-fn url_encode(c: &Call<'_>) -> Done {
+fn url_encode(c: &Call<'_>) -> FnResult {
     use std::fmt::Write as _;
     let text = c.text(0)?;
-    c.room(text.len().saturating_mul(3))?;
+    c.reserve(text.len().saturating_mul(3))?;
     let mut out = String::new();
     for byte in text.bytes() {
         match byte {
@@ -61,7 +61,7 @@ fn url_encode(c: &Call<'_>) -> Done {
     c.make_text(out)
 }
 
-fn csv_decode(c: &Call<'_>) -> Done {
+fn csv_decode(c: &Call<'_>) -> FnResult {
     let text = c.text(0)?;
     let mut rows = csv_rows(&text)?.into_iter();
     let header = rows.next().ok_or("the first line must name the columns")?;
@@ -80,7 +80,7 @@ fn csv_decode(c: &Call<'_>) -> Done {
 }
 
 /// Parses RFC 4180 CSV, where a quote inside a quoted field is doubled. Empty lines are skipped.
-fn csv_rows(text: &str) -> Result<Vec<Vec<String>>, Failure> {
+fn csv_rows(text: &str) -> Result<Vec<Vec<String>>, ValueError> {
     let mut rows = Vec::new();
     let mut row = Vec::new();
     let mut field = String::new();

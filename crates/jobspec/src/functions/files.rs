@@ -2,7 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use super::{Call, Done, Failure, Function, function};
+use super::{Call, FnResult, Function, ValueError, function};
 use crate::{
     FilesError,
     limits::{MAX_ELEMENTS, MAX_REGEX_BYTES},
@@ -36,41 +36,41 @@ fn basename(path: &str) -> &str {
 fn dirname(path: &str) -> &str {
     match path.rsplit_once('/') {
         Some(("", _)) => "/",
-        Some((folder, _)) => folder,
+        Some((dir, _)) => dir,
         None => ".",
     }
 }
 
-fn path(c: &Call<'_>, text: &str) -> Result<String, Failure> {
-    c.files.locate(text).ok_or_else(|| {
-        let shown = crate::diagnostic::quoted(text);
-        Failure::Message(format!("the path {shown} is refused: name a file in the job file's directory, relative to it"))
+fn path(c: &Call<'_>, text: &str) -> Result<String, ValueError> {
+    c.files.resolve(text).ok_or_else(|| {
+        let quoted_path = crate::diagnostic::quoted(text);
+        ValueError::Message(format!("the path {quoted_path} is refused: name a file in the job file's directory, relative to it"))
     })
 }
 
-fn read(c: &Call<'_>) -> Result<Vec<u8>, Failure> {
+fn read(c: &Call<'_>) -> Result<Vec<u8>, ValueError> {
     let text = c.text(0)?;
     // A file costs a system call or two even when it is empty.
-    c.budget.work(1_000)?;
+    c.budget.charge(1_000)?;
     let bytes = c.files.read(&path(c, &text)?, c.budget.limits().source_bytes);
     let bytes = bytes.map_err(|e| format!("cannot read {}: {e}", crate::diagnostic::quoted(&text)))?;
-    c.room(bytes.len())?;
+    c.reserve(bytes.len())?;
     Ok(bytes)
 }
 
-fn file(c: &Call<'_>) -> Done {
+fn file(c: &Call<'_>) -> FnResult {
     match crate::decode_text(read(c)?) {
         Ok(text) => c.make_text(text),
-        Err(why) => Err(format!("{} is not UTF-8 text: use filebase64 ({why})", c.arg(0).describe()).into()),
+        Err(error) => Err(format!("{} is not UTF-8 text: use filebase64 ({error})", c.arg(0).describe()).into()),
     }
 }
 
-fn fileset(c: &Call<'_>) -> Done {
-    c.budget.work(10_000)?;
+fn fileset(c: &Call<'_>) -> FnResult {
+    c.budget.charge(10_000)?;
     let (directory, pattern) = (path(c, &c.text(0)?)?, glob(&c.text(1)?)?);
     let mut found = Vec::new();
     for file in c.files.list_below(&directory, MAX_ELEMENTS).map_err(|e| format!("cannot list files: {e}"))? {
-        c.budget.work(1 + file.len() * pattern.as_str().len() / 256)?;
+        c.budget.charge(1 + file.len() * pattern.as_str().len() / 256)?;
         if pattern.is_match(&file) {
             found.push(c.make_text(file)?);
         }
@@ -79,7 +79,7 @@ fn fileset(c: &Call<'_>) -> Done {
 }
 
 /// Compiles a pattern with `*`, `**`, `?`, `[a-z]` and `{a,b}`.
-fn glob(pattern: &str) -> Result<regex::Regex, Failure> {
+fn glob(pattern: &str) -> Result<regex::Regex, ValueError> {
     if pattern.len() > MAX_REGEX_BYTES {
         return Err(format!("the pattern has more than {MAX_REGEX_BYTES} bytes").into());
     }
@@ -102,7 +102,7 @@ fn glob(pattern: &str) -> Result<regex::Regex, Failure> {
     regex::Regex::new(&format!("(?s)^{out}$")).map_err(|_| "the pattern is invalid: check its brackets and braces".into())
 }
 
-fn absolute(c: &Call<'_>) -> Done {
+fn absolute(c: &Call<'_>) -> FnResult {
     let (base, path) = (c.files.working_directory().ok_or_else(|| FilesError::Refused.to_string())?, c.text(0)?);
     let mut parts = Vec::new();
     for part in base.split('/').filter(|_| !path.starts_with('/')).chain(path.split('/')) {
@@ -115,7 +115,7 @@ fn absolute(c: &Call<'_>) -> Done {
     c.make_text(format!("/{}", parts.join("/")))
 }
 
-fn expand_home(c: &Call<'_>) -> Done {
+fn expand_home(c: &Call<'_>) -> FnResult {
     let path = c.text(0)?;
     let Some(rest) = path.strip_prefix('~') else { return c.make_text(path) };
     if !rest.is_empty() && !rest.starts_with('/') {

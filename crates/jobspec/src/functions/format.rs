@@ -1,19 +1,20 @@
 //! `format` and `formatlist`, with Go-style printf verbs.
 
-use super::{Call, Done, Failure, Function, function};
+use super::{Call, FnResult, Function, ValueError, function};
 use crate::value::{Number, Value};
 
-pub(super) const FUNCTIONS: &[Function] = &[function("format", 1, super::ANY, format), function("formatlist", 1, super::ANY, format_list)];
+pub(super) const FUNCTIONS: &[Function] =
+    &[function("format", 1, super::VARIADIC, format), function("formatlist", 1, super::VARIADIC, format_list)];
 
 /// The maximum field width and precision.
 const MAX_WIDTH: usize = 1_024;
 
-fn format(c: &Call<'_>) -> Done {
+fn format(c: &Call<'_>) -> FnResult {
     let text = c.text(0)?;
     c.make_text(render(c, &text, c.args.get(1..).unwrap_or(&[]))?)
 }
 
-fn format_list(c: &Call<'_>) -> Done {
+fn format_list(c: &Call<'_>) -> FnResult {
     let text = c.text(0)?;
     let args = c.args.get(1..).unwrap_or(&[]);
     let mut lengths = args.iter().filter_map(|arg| if let Value::List(list) = arg { Some(list.items.len()) } else { None });
@@ -46,7 +47,7 @@ struct Verb {
     precision: Option<usize>,
 }
 
-fn render(c: &Call<'_>, text: &str, args: &[Value]) -> Result<String, Failure> {
+fn render(c: &Call<'_>, text: &str, args: &[Value]) -> Result<String, ValueError> {
     let mut out = String::new();
     let mut chars = text.chars().peekable();
     let mut next = 0;
@@ -83,11 +84,11 @@ fn render(c: &Call<'_>, text: &str, args: &[Value]) -> Result<String, Failure> {
         }
         let arg = args.get(next).ok_or_else(|| format!("there is no argument for %{letter}: {} are given", args.len()))?;
         next += 1;
-        let field = padded(&verb, letter, one(c, &verb, letter, arg)?);
-        c.budget.work(1 + field.len() / 64)?;
+        let field = padded(&verb, letter, format_arg(c, &verb, letter, arg)?);
+        c.budget.charge(1 + field.len() / 64)?;
         out.push_str(&field);
         if out.len() > c.budget.limits().value_bytes {
-            c.room(out.len())?;
+            c.reserve(out.len())?;
         }
     }
     let used_index = text.contains("[");
@@ -97,7 +98,7 @@ fn render(c: &Call<'_>, text: &str, args: &[Value]) -> Result<String, Failure> {
     Ok(out)
 }
 
-fn digits(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<usize, Failure> {
+fn digits(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<usize, ValueError> {
     let mut number = 0_usize;
     while let Some(x) = chars.next_if(char::is_ascii_digit) {
         number = number.saturating_mul(10).saturating_add(x.to_digit(10).unwrap_or(0) as usize);
@@ -123,21 +124,21 @@ fn padded(verb: &Verb, letter: char, field: String) -> String {
     " ".repeat(missing) + &field
 }
 
-fn one(c: &Call<'_>, verb: &Verb, letter: char, arg: &Value) -> Result<String, Failure> {
-    let wrong = |expected: &str| Failure::Message(format!("%{letter} needs {expected}, found {}", arg.describe()));
+fn format_arg(c: &Call<'_>, verb: &Verb, letter: char, arg: &Value) -> Result<String, ValueError> {
+    let type_error = |expected: &str| ValueError::Message(format!("%{letter} needs {expected}, found {}", arg.describe()));
     match letter {
         'v' | 's' => {
             let text = match arg.to_text() {
                 Some(text) => text.to_string(),
                 None if letter == 'v' => super::encoding::json_text(c, arg)?,
-                None => return Err(wrong("text")),
+                None => return Err(type_error("text")),
             };
-            Ok(verb.precision.map_or_else(|| text.clone(), |most| text.chars().take(most).collect()))
+            Ok(verb.precision.map_or_else(|| text.clone(), |max| text.chars().take(max).collect()))
         }
-        'q' => Ok(serde_json::Value::from(&*arg.to_text().ok_or_else(|| wrong("text"))?).to_string()),
-        't' => Ok(arg.to_bool().ok_or_else(|| wrong("true or false"))?.to_string()),
+        'q' => Ok(serde_json::Value::from(&*arg.to_text().ok_or_else(|| type_error("text"))?).to_string()),
+        't' => Ok(arg.to_bool().ok_or_else(|| type_error("true or false"))?.to_string()),
         'd' | 'b' | 'o' | 'x' | 'X' => {
-            let Some(Number::Int(n)) = arg.to_number().map(whole) else { return Err(wrong("a whole number")) };
+            let Some(Number::Int(n)) = arg.to_number().map(truncate) else { return Err(type_error("a whole number")) };
             let digits = match letter {
                 'd' => n.unsigned_abs().to_string(),
                 'b' => format!("{:b}", n.unsigned_abs()),
@@ -148,7 +149,7 @@ fn one(c: &Call<'_>, verb: &Verb, letter: char, arg: &Value) -> Result<String, F
             Ok(sign(verb, n < 0) + &digits)
         }
         'f' | 'F' | 'e' | 'E' | 'g' | 'G' => {
-            let number = arg.to_number().ok_or_else(|| wrong("a number"))?.as_f64();
+            let number = arg.to_number().ok_or_else(|| type_error("a number"))?.as_f64();
             Ok(sign(verb, number < 0.0) + &float(letter, verb.precision, number.abs()))
         }
         _ => Err(format!("unknown verb %{letter}: use %s, %d, %f, %v, %q, %t, %x, %o, %b, %e or %g").into()),
@@ -156,7 +157,7 @@ fn one(c: &Call<'_>, verb: &Verb, letter: char, arg: &Value) -> Result<String, F
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "the fraction is dropped on purpose, the range is checked by from_f64")]
-fn whole(number: Number) -> Number {
+fn truncate(number: Number) -> Number {
     match number {
         Number::Float(f) => Number::from_f64(f.trunc()).unwrap_or(number),
         int => int,

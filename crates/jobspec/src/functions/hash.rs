@@ -2,7 +2,7 @@
 
 use sha1::Digest as _;
 
-use super::{Call, Done, Failure, Function, function};
+use super::{Call, FnResult, Function, ValueError, function};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("sha256", 1, 1, |c| c.make_text(hex(&sha2::Sha256::digest(c.text(0)?.as_bytes())))),
@@ -18,7 +18,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Resolves a UUID or an RFC 4122 namespace name. The predefined namespaces differ in one digit.
-fn namespace(name: &str) -> Result<Vec<u8>, Failure> {
+fn namespace(name: &str) -> Result<Vec<u8>, ValueError> {
     let digit = match name {
         "dns" => '0',
         "url" => '1',
@@ -40,14 +40,14 @@ fn unhex(uuid: &str) -> Option<Vec<u8>> {
     (bytes.len() == 16).then_some(bytes)
 }
 
-fn uuid_v5(c: &Call<'_>) -> Done {
+fn uuid_v5(c: &Call<'_>) -> FnResult {
     let mut hash = sha1::Sha1::new();
     hash.update(namespace(&c.text(0)?)?);
     hash.update(c.text(1)?.as_bytes());
     uuid(c, 5, hash.finalize().iter().copied().take(16).collect())
 }
 
-fn uuid(c: &Call<'_>, number: u8, mut bytes: Vec<u8>) -> Done {
+fn uuid(c: &Call<'_>, number: u8, mut bytes: Vec<u8>) -> FnResult {
     if let Some(version) = bytes.get_mut(6) {
         *version = (*version & 0x0f) | (number << 4);
     }

@@ -16,13 +16,13 @@ mod yaml;
 use std::rc::Rc;
 
 use crate::{
-    budget::{Budget, Failure},
+    budget::{Budget, ValueError},
     files::Files,
     hcl::eval::Context,
     value::{List, Map, Number, Value},
 };
 
-pub(crate) type Done = Result<Value, Failure>;
+pub(crate) type FnResult = Result<Value, ValueError>;
 
 /// A built-in function: its name, arity and implementation.
 #[derive(Clone, Copy)]
@@ -30,15 +30,15 @@ pub(crate) struct Function {
     name: &'static str,
     min: usize,
     max: usize,
-    run: fn(&Call<'_>) -> Done,
+    run: fn(&Call<'_>) -> FnResult,
 }
 
-const fn function(name: &'static str, min: usize, max: usize, run: fn(&Call<'_>) -> Done) -> Function {
+const fn function(name: &'static str, min: usize, max: usize, run: fn(&Call<'_>) -> FnResult) -> Function {
     Function { name, min, max, run }
 }
 
 /// Any number of arguments.
-const ANY: usize = usize::MAX;
+const VARIADIC: usize = usize::MAX;
 
 const TABLES: &[&[Function]] = &[
     strings::FUNCTIONS,
@@ -56,7 +56,7 @@ const TABLES: &[&[Function]] = &[
 ];
 
 /// Special forms, which do not evaluate all their arguments.
-const FORMS: &[&str] = &["try", "can", "convert"];
+const SPECIAL_FORMS: &[&str] = &["try", "can", "convert"];
 
 /// Looks up a function by name, or returns an error message.
 pub(crate) fn find(name: &str) -> Result<Function, String> {
@@ -64,28 +64,28 @@ pub(crate) fn find(name: &str) -> Result<Function, String> {
     if let Some(found) = all().find(|f| f.name == name) {
         return Ok(*found);
     }
-    if FORMS.contains(&name) {
+    if SPECIAL_FORMS.contains(&name) {
         let count = if name == "convert" { "a value and a type" } else { "one expression" };
         return Err(format!("{name} takes {count}"));
     }
-    let names: Vec<&str> = all().map(|f| f.name).chain(FORMS.iter().copied()).collect();
+    let names: Vec<&str> = all().map(|f| f.name).chain(SPECIAL_FORMS.iter().copied()).collect();
     let near = floe_model::wire::nearest(name, &names).map(|n| format!(": did you mean {n}?")).unwrap_or_default();
     Err(format!("unknown function {name}{near}"))
 }
 
 /// Checks the arity, charges the budget for the arguments and calls the function.
-pub(crate) fn call(function: Function, args: &[Value], cx: &Context<'_>) -> Done {
+pub(crate) fn call(function: Function, args: &[Value], cx: &Context<'_>) -> FnResult {
     if args.len() < function.min || args.len() > function.max {
-        let wanted = match (function.min, function.max) {
-            (min, ANY) => format!("at least {min}"),
+        let expected = match (function.min, function.max) {
+            (min, VARIADIC) => format!("at least {min}"),
             (min, max) if min == max => min.to_string(),
             (min, max) => format!("{min} to {max}"),
         };
-        return Err(format!("{} takes {wanted} arguments, {} are given", function.name, args.len()).into());
+        return Err(format!("{} takes {expected} arguments, {} are given", function.name, args.len()).into());
     }
     let bytes: usize = args.iter().map(Value::bytes).sum();
-    cx.budget.work(args.len() + bytes / 64)?;
-    (function.run)(&Call { args, budget: cx.budget, files: cx.files }).map_err(|e| e.within(function.name))
+    cx.budget.charge(args.len() + bytes / 64)?;
+    (function.run)(&Call { args, budget: cx.budget, files: cx.files }).map_err(|e| e.context(function.name))
 }
 
 /// The arguments of one call.
@@ -102,64 +102,64 @@ impl<'c> Call<'c> {
     fn arg(&self, i: usize) -> &'c Value {
         self.args.get(i).unwrap_or(&Value::Null)
     }
-    fn wrong(&self, i: usize, expected: &str) -> Failure {
-        Failure::Message(format!("argument {}: expected {expected}, found {}", i + 1, self.arg(i).describe()))
+    fn type_error(&self, i: usize, expected: &str) -> ValueError {
+        ValueError::Message(format!("argument {}: expected {expected}, found {}", i + 1, self.arg(i).describe()))
     }
-    fn text(&self, i: usize) -> Result<Rc<str>, Failure> {
-        self.arg(i).to_text().ok_or_else(|| self.wrong(i, "text"))
+    fn text(&self, i: usize) -> Result<Rc<str>, ValueError> {
+        self.arg(i).to_text().ok_or_else(|| self.type_error(i, "text"))
     }
-    fn number(&self, i: usize) -> Result<Number, Failure> {
-        self.arg(i).to_number().ok_or_else(|| self.wrong(i, "a number"))
+    fn number(&self, i: usize) -> Result<Number, ValueError> {
+        self.arg(i).to_number().ok_or_else(|| self.type_error(i, "a number"))
     }
-    fn int(&self, i: usize) -> Result<i64, Failure> {
+    fn int(&self, i: usize) -> Result<i64, ValueError> {
         match self.arg(i).to_number() {
             Some(Number::Int(int)) => Ok(int),
-            _ => Err(self.wrong(i, "a whole number")),
+            _ => Err(self.type_error(i, "a whole number")),
         }
     }
-    fn count(&self, i: usize) -> Result<usize, Failure> {
-        usize::try_from(self.int(i)?).map_err(|_| self.wrong(i, "a number that is not negative"))
+    fn count(&self, i: usize) -> Result<usize, ValueError> {
+        usize::try_from(self.int(i)?).map_err(|_| self.type_error(i, "a number that is not negative"))
     }
-    fn list(&self, i: usize) -> Result<&'c List, Failure> {
+    fn list(&self, i: usize) -> Result<&'c List, ValueError> {
         match self.arg(i) {
             Value::List(list) => Ok(list),
-            _ => Err(self.wrong(i, "a list")),
+            _ => Err(self.type_error(i, "a list")),
         }
     }
-    fn map(&self, i: usize) -> Result<&'c Map, Failure> {
+    fn map(&self, i: usize) -> Result<&'c Map, ValueError> {
         match self.arg(i) {
             Value::Map(map) => Ok(map),
-            _ => Err(self.wrong(i, "a map")),
+            _ => Err(self.type_error(i, "a map")),
         }
     }
     /// The elements of a list argument as strings.
-    fn texts(&self, i: usize) -> Result<Vec<Rc<str>>, Failure> {
-        self.list(i)?.items.iter().map(|item| item.to_text().ok_or_else(|| self.wrong(i, "a list of text"))).collect()
+    fn text_list(&self, i: usize) -> Result<Vec<Rc<str>>, ValueError> {
+        self.list(i)?.items.iter().map(|item| item.to_text().ok_or_else(|| self.type_error(i, "a list of text"))).collect()
     }
-    fn make_text(&self, text: impl Into<Rc<str>>) -> Done {
+    fn make_text(&self, text: impl Into<Rc<str>>) -> FnResult {
         Ok(Value::text(text, self.budget)?)
     }
-    fn make_list(&self, items: Vec<Value>) -> Done {
+    fn make_list(&self, items: Vec<Value>) -> FnResult {
         Ok(Value::list(items, self.budget)?)
     }
-    fn make_set(&self, items: Vec<Value>) -> Done {
+    fn make_set(&self, items: Vec<Value>) -> FnResult {
         Ok(Value::set(items, self.budget)?)
     }
-    fn random(&self) -> Result<[u8; 16], Failure> {
+    fn random(&self) -> Result<[u8; 16], ValueError> {
         self.files.random().ok_or_else(|| "random values are not available in this kind of file".into())
     }
-    fn make_map(&self, entries: crate::value::Entries) -> Done {
+    fn make_map(&self, entries: crate::value::Entries) -> FnResult {
         Ok(Value::map(entries, self.budget)?)
     }
-    fn make_texts(&self, texts: impl Iterator<Item = impl Into<Rc<str>>>) -> Done {
-        let items = texts.map(|text| self.make_text(text)).collect::<Result<Vec<_>, _>>()?;
+    fn make_text_list(&self, strings: impl Iterator<Item = impl Into<Rc<str>>>) -> FnResult {
+        let items = strings.map(|text| self.make_text(text)).collect::<Result<Vec<_>, _>>()?;
         self.make_list(items)
     }
     /// Charges `bytes` up front, so that an oversized result is rejected before it is built.
-    fn room(&self, bytes: usize) -> Result<(), Failure> {
+    fn reserve(&self, bytes: usize) -> Result<(), ValueError> {
         Ok(self.budget.allocate(bytes)?)
     }
-    fn same(&self, a: &Value, b: &Value) -> Result<bool, Failure> {
+    fn equals(&self, a: &Value, b: &Value) -> Result<bool, ValueError> {
         Ok(a.equals(b, self.budget)?)
     }
 }

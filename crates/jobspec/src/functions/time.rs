@@ -6,43 +6,44 @@ use jiff::{
     tz::{Offset, TimeZone},
 };
 
-use super::{Call, Done, Failure, Function, function};
+use super::{Call, FnResult, Function, ValueError, function};
 
 pub(super) const FUNCTIONS: &[Function] = &[function("formatdate", 2, 2, format_date), function("timeadd", 2, 2, time_add)];
 
 /// Parses a timestamp, keeping its UTC offset.
-fn moment(text: &str) -> Result<Zoned, Failure> {
-    let wrong =
-        || Failure::Message(format!("{} is not a timestamp: write for example \"2024-05-01T12:00:00Z\"", crate::diagnostic::quoted(text)));
-    let timestamp: Timestamp = text.parse().map_err(|_| wrong())?;
+fn parse_timestamp(text: &str) -> Result<Zoned, ValueError> {
+    let invalid = || {
+        ValueError::Message(format!("{} is not a timestamp: write for example \"2024-05-01T12:00:00Z\"", crate::diagnostic::quoted(text)))
+    };
+    let timestamp: Timestamp = text.parse().map_err(|_| invalid())?;
     let offset = if text.ends_with(['Z', 'z']) {
         Offset::UTC
     } else {
-        let tail = text.len().checked_sub(6).and_then(|at| text.get(at..)).ok_or_else(wrong)?;
+        let tail = text.len().checked_sub(6).and_then(|at| text.get(at..)).ok_or_else(invalid)?;
         let (sign, hours, minutes) = match (tail.get(..1), tail.get(1..3), tail.get(4..6)) {
             (Some(sign), Some(hours), Some(minutes)) => (sign, hours, minutes),
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
-        let seconds = hours.parse::<i32>().map_err(|_| wrong())? * 3_600 + minutes.parse::<i32>().map_err(|_| wrong())? * 60;
-        Offset::from_seconds(if sign == "-" { -seconds } else { seconds }).map_err(|_| wrong())?
+        let seconds = hours.parse::<i32>().map_err(|_| invalid())? * 3_600 + minutes.parse::<i32>().map_err(|_| invalid())? * 60;
+        Offset::from_seconds(if sign == "-" { -seconds } else { seconds }).map_err(|_| invalid())?
     };
     Ok(timestamp.to_zoned(TimeZone::fixed(offset)))
 }
 
-fn time_add(c: &Call<'_>) -> Done {
-    let at = moment(&c.text(0)?)?;
+fn time_add(c: &Call<'_>) -> FnResult {
+    let at = parse_timestamp(&c.text(0)?)?;
     let span = floe_model::Nanos::parse(&c.text(1)?).map_err(|e| e.to_string())?;
     let sum = at.checked_add(jiff::SignedDuration::from_nanos(span.0)).map_err(|_| "the result is out of range")?;
-    let zone = if sum.offset() == Offset::UTC { "Z".to_owned() } else { part(&sum, "%:z")? };
-    c.make_text(part(&sum, "%Y-%m-%dT%H:%M:%S")? + &zone)
+    let zone = if sum.offset() == Offset::UTC { "Z".to_owned() } else { strftime(&sum, "%:z")? };
+    c.make_text(strftime(&sum, "%Y-%m-%dT%H:%M:%S")? + &zone)
 }
 
-fn part(at: &Zoned, format: &str) -> Result<String, Failure> {
-    strtime::format(format, at).map_err(|e| Failure::Message(format!("cannot format the timestamp: {e}")))
+fn strftime(at: &Zoned, format: &str) -> Result<String, ValueError> {
+    strtime::format(format, at).map_err(|e| ValueError::Message(format!("cannot format the timestamp: {e}")))
 }
 
 /// HCL date format tokens and their strftime equivalents.
-const PARTS: &[(&str, &str)] = &[
+const FORMAT_TOKENS: &[(&str, &str)] = &[
     ("YYYY", "%Y"),
     ("YY", "%y"),
     ("MMMM", "%B"),
@@ -67,12 +68,12 @@ const PARTS: &[(&str, &str)] = &[
     ("ZZZZ", "%z"),
 ];
 
-fn format_date(c: &Call<'_>) -> Done {
-    let (format, at) = (c.text(0)?, moment(&c.text(1)?)?);
+fn format_date(c: &Call<'_>) -> FnResult {
+    let (format, at) = (c.text(0)?, parse_timestamp(&c.text(1)?)?);
     let mut out = String::new();
     let mut rest: &str = &format;
     while let Some(first) = rest.chars().next() {
-        c.budget.work(1)?;
+        c.budget.charge(1)?;
         if let Some(tail) = rest.strip_prefix('\'') {
             let end = tail.find('\'').ok_or("the format has an opening ' without a closing one")?;
             out.push_str(if end == 0 { "'" } else { tail.get(..end).unwrap_or("") });
@@ -86,11 +87,11 @@ fn format_date(c: &Call<'_>) -> Done {
             out.push_str(letters);
             continue;
         }
-        match (letters, PARTS.iter().find(|(name, _)| *name == letters)) {
-            (_, Some((_, format))) => out.push_str(&part(&at, format)?),
+        match (letters, FORMAT_TOKENS.iter().find(|(name, _)| *name == letters)) {
+            (_, Some((_, format))) => out.push_str(&strftime(&at, format)?),
             ("Z" | "ZZZ", None) if at.offset() == Offset::UTC => out.push_str(if letters == "Z" { "Z" } else { "UTC" }),
-            ("Z", None) => out.push_str(&part(&at, "%:z")?),
-            ("ZZZ", None) => out.push_str(&part(&at, "%z")?),
+            ("Z", None) => out.push_str(&strftime(&at, "%:z")?),
+            ("ZZZ", None) => out.push_str(&strftime(&at, "%z")?),
             _ => return Err(format!("unknown letters {letters:?} in the format: quote literal text with '...'").into()),
         }
     }

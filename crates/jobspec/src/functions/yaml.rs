@@ -1,37 +1,37 @@
 //! `yamldecode` and `yamlencode`. The encoder uses Nomad's layout, with all strings quoted, but does not fold long lines.
 
-use super::{Call, Done, Failure, Function, function};
+use super::{Call, FnResult, Function, ValueError, function};
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: &[Function] = &[function("yamldecode", 1, 1, decode), function("yamlencode", 1, 1, encode)];
 
-fn decode(c: &Call<'_>) -> Done {
+fn decode(c: &Call<'_>) -> FnResult {
     let text = c.text(0)?;
     // Aliases can expand a short text up to the library's own limits, even if it then fails.
-    c.budget.work(text.len() + if text.contains('&') && text.contains('*') { 250_000 } else { 0 })?;
+    c.budget.charge(text.len() + if text.contains('&') && text.contains('*') { 250_000 } else { 0 })?;
     let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
     let json: serde_json::Value =
         serde_saphyr::from_str_with_options(&text, options).map_err(|e| format!("invalid YAML: {}", e.without_snippet()))?;
     Ok(Value::from_json(&json, c.budget)?)
 }
 
-fn encode(c: &Call<'_>) -> Done {
+fn encode(c: &Call<'_>) -> FnResult {
     let mut out = String::new();
     node(c, c.arg(0), 0, &mut out)?;
     out.push_str(if matches!(c.arg(0), Value::Null | Value::Bool(_) | Value::Number(_)) { "\n...\n" } else { "\n" });
     c.make_text(out)
 }
 
-fn new_line(c: &Call<'_>, indent: usize, out: &mut String) -> Result<(), Failure> {
-    c.room(indent + 1)?;
+fn new_line(c: &Call<'_>, indent: usize, out: &mut String) -> Result<(), ValueError> {
+    c.reserve(indent + 1)?;
     out.push('\n');
     out.extend(std::iter::repeat_n(' ', indent));
     Ok(())
 }
 
 /// Continues the current line with `value`, whose further lines start at `indent`.
-fn node(c: &Call<'_>, value: &Value, indent: usize, out: &mut String) -> Result<(), Failure> {
-    c.budget.work(1)?;
+fn node(c: &Call<'_>, value: &Value, indent: usize, out: &mut String) -> Result<(), ValueError> {
+    c.budget.charge(1)?;
     match value {
         Value::List(list) if !list.items.is_empty() => {
             for (nth, item) in list.items.iter().enumerate() {
@@ -77,7 +77,7 @@ fn fits_block(text: &str) -> bool {
     text.contains('\n') && text.split('\n').all(|line| !line.ends_with(' ') && !line.contains(needs_escape))
 }
 
-fn block(c: &Call<'_>, text: &str, indent: usize, out: &mut String) -> Result<(), Failure> {
+fn block(c: &Call<'_>, text: &str, indent: usize, out: &mut String) -> Result<(), ValueError> {
     out.push_str(if text.starts_with([' ', '\n']) { "|2" } else { "|" });
     out.push_str(match text.strip_suffix('\n') {
         None => "-",

@@ -12,8 +12,8 @@ use hcl_edit::{
 
 use super::{operators, scope::Scope, template};
 use crate::{
-    budget::{Budget, Spent},
-    diagnostic::{At, Fallible, Fault, Span},
+    budget::{Budget, BudgetResult},
+    diagnostic::{Error, Fallible, Location, Span},
     files::Files,
     functions,
     limits::{MAX_EVAL_DEPTH, MAX_WARNINGS},
@@ -30,22 +30,22 @@ pub(crate) fn is_runtime_root(name: &str) -> bool {
 
 /// A source text that contains expressions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Unit<'a> {
+pub(crate) struct SourceUnit<'a> {
     pub(crate) source: u32,
     pub(crate) text: &'a str,
     /// If the text is embedded in a string literal, the span of that literal. All errors point there.
-    pub(crate) fixed: Option<Span>,
+    pub(crate) error_span: Option<Span>,
 }
 
-impl Unit<'_> {
-    pub(crate) fn at(&self, range: Option<std::ops::Range<usize>>) -> At {
-        match (self.fixed, range) {
-            (Some(span), _) => At::Text(span),
-            (None, Some(range)) => At::Text(Span::new(self.source, range)),
-            (None, None) => At::File(self.source),
+impl SourceUnit<'_> {
+    pub(crate) fn at(&self, range: Option<std::ops::Range<usize>>) -> Location {
+        match (self.error_span, range) {
+            (Some(span), _) => Location::Text(span),
+            (None, Some(range)) => Location::Text(Span::new(self.source, range)),
+            (None, None) => Location::File(self.source),
         }
     }
-    pub(crate) fn at_node(&self, node: &impl hcl_edit::Span) -> At {
+    pub(crate) fn at_node(&self, node: &impl hcl_edit::Span) -> Location {
         self.at(node.span())
     }
 }
@@ -65,11 +65,11 @@ impl<'e> Env<'e> {
     }
     pub(crate) fn get(&self, name: &str) -> Option<&Value> {
         let mut env = Some(self);
-        while let Some(here) = env {
-            if let Some((_, value)) = here.names.iter().find(|(n, _)| *n == name) {
+        while let Some(current) = env {
+            if let Some((_, value)) = current.names.iter().find(|(n, _)| *n == name) {
                 return Some(value);
             }
-            env = here.outer;
+            env = current.outer;
         }
         None
     }
@@ -83,39 +83,39 @@ pub(crate) struct Context<'a> {
     /// The current evaluation depth.
     pub(crate) depth: Cell<usize>,
     /// At most [`MAX_WARNINGS`] warnings.
-    pub(crate) warnings: RefCell<Vec<Fault>>,
+    pub(crate) warnings: RefCell<Vec<Error>>,
 }
 
 /// Converts an exceeded limit into a fatal error at `at`.
-pub(crate) fn spend<T>(at: &At, spent: Spent<T>) -> Fallible<T> {
-    spent.map_err(|exhausted| Fault::fatal(at, exhausted.0))
+pub(crate) fn check_limit<T>(at: &Location, result: BudgetResult<T>) -> Fallible<T> {
+    result.map_err(|exceeded| Error::fatal(at, exceeded.0))
 }
 
 impl<'a> Context<'a> {
     /// Evaluates `expression`, which was parsed from `unit`.
-    pub(crate) fn eval(&self, expression: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
+    pub(crate) fn eval(&self, expression: &Expression, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Value> {
         let depth = self.depth.get();
         if depth >= MAX_EVAL_DEPTH {
             let message = format!("evaluating nests deeper than {MAX_EVAL_DEPTH} levels: shorten the chain of locals or the expression");
-            return Err(Fault::fatal(&unit.at_node(expression), message));
+            return Err(Error::fatal(&unit.at_node(expression), message));
         }
         self.depth.set(depth + 1);
-        let result = self.step(expression, unit, env);
+        let result = self.eval_inner(expression, unit, env);
         self.depth.set(depth);
         result
     }
 
     /// Records a warning, at most one per location.
-    pub(crate) fn warn(&self, at: &At, message: String) {
+    pub(crate) fn warn(&self, at: &Location, message: String) {
         let mut warnings = self.warnings.borrow_mut();
         if warnings.len() < MAX_WARNINGS && !warnings.iter().any(|w| w.at == *at) {
-            warnings.push(*Fault::new(at, message));
+            warnings.push(*Error::new(at, message));
         }
     }
 
-    fn step(&self, expression: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
-        if let Err(exhausted) = self.budget.work(1) {
-            return Err(Fault::fatal(&unit.at_node(expression), exhausted.0));
+    fn eval_inner(&self, expression: &Expression, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Value> {
+        if let Err(exceeded) = self.budget.charge(1) {
+            return Err(Error::fatal(&unit.at_node(expression), exceeded.0));
         }
         match expression {
             Expression::Null(_) => Ok(Value::Null),
@@ -140,16 +140,22 @@ impl<'a> Context<'a> {
         }
     }
 
-    pub(crate) fn text(&self, text: impl Into<Rc<str>>, at: &At) -> Fallible<Value> {
-        spend(at, Value::text(text, self.budget))
+    pub(crate) fn text(&self, text: impl Into<Rc<str>>, at: &Location) -> Fallible<Value> {
+        check_limit(at, Value::text(text, self.budget))
     }
 
-    fn array<'x>(&self, items: impl Iterator<Item = &'x Expression>, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
+    fn array<'x>(
+        &self,
+        items: impl Iterator<Item = &'x Expression>,
+        unit: SourceUnit<'_>,
+        env: &Env<'_>,
+        at: &Location,
+    ) -> Fallible<Value> {
         let items = items.map(|item| self.eval(item, unit, env)).collect::<Fallible<Vec<_>>>()?;
-        spend(at, Value::list(items, self.budget))
+        check_limit(at, Value::list(items, self.budget))
     }
 
-    fn object(&self, object: &Object, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
+    fn object(&self, object: &Object, unit: SourceUnit<'_>, env: &Env<'_>, at: &Location) -> Fallible<Value> {
         let mut entries = Entries::new();
         for (key, value) in object.iter() {
             let (key, key_at) = match key {
@@ -158,34 +164,34 @@ impl<'a> Context<'a> {
             };
             let value = self.eval(value.expr(), unit, env)?;
             if entries.insert(key.clone(), value).is_some() {
-                return Err(Fault::new(&key_at, format!("the key {key:?} is set twice: remove one")));
+                return Err(Error::new(&key_at, format!("the key {key:?} is set twice: remove one")));
             }
         }
-        spend(at, Value::map(entries, self.budget))
+        check_limit(at, Value::map(entries, self.budget))
     }
 
-    fn key(&self, expression: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Rc<str>> {
+    fn key(&self, expression: &Expression, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Rc<str>> {
         let value = self.eval(expression, unit, env)?;
         value
             .to_text()
-            .ok_or_else(|| Fault::new(&unit.at_node(expression), format!("a key of a map must be text, found {}", value.describe())))
+            .ok_or_else(|| Error::new(&unit.at_node(expression), format!("a key of a map must be text, found {}", value.describe())))
     }
 
-    fn conditional(&self, c: &hcl_edit::expr::Conditional, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
+    fn conditional(&self, c: &hcl_edit::expr::Conditional, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Value> {
         let condition = self.condition(&c.cond_expr, unit, env)?;
         self.eval(if condition { &c.true_expr } else { &c.false_expr }, unit, env)
     }
 
     /// Evaluates an expression that must be a boolean.
-    pub(crate) fn condition(&self, expression: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<bool> {
+    pub(crate) fn condition(&self, expression: &Expression, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<bool> {
         let value = self.eval(expression, unit, env)?;
         value
             .to_bool()
-            .ok_or_else(|| Fault::new(&unit.at_node(expression), format!("a condition must be true or false, found {}", value.describe())))
+            .ok_or_else(|| Error::new(&unit.at_node(expression), format!("a condition must be true or false, found {}", value.describe())))
     }
 
     /// Evaluates a bare name: a loop binding, `var` or `local`, a run-time reference, or else an error.
-    fn name(&self, name: &str, expression: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
+    fn name(&self, name: &str, expression: &Expression, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Value> {
         if let Some(value) = env.get(name) {
             return Ok(value.clone());
         }
@@ -193,31 +199,31 @@ impl<'a> Context<'a> {
         if let Some(map) = self.scope.root(self, name, &at)? {
             return Ok(map);
         }
-        if self.is_left_for_node(name, &at) {
+        if self.defer_to_runtime(name, &at) {
             return self.text(format!("${{{name}}}"), &at);
         }
-        Err(Fault::new(&at, unknown_name(name)))
+        Err(Error::new(&at, unknown_name(name)))
     }
 
     /// Whether an undefined name becomes `${name}`. It may also be a typo or lack its quotes, hence the warning.
-    fn is_left_for_node(&self, name: &str, at: &At) -> bool {
+    fn defer_to_runtime(&self, name: &str, at: &Location) -> bool {
         if self.scope.is_job && !is_runtime_root(name) && self.warnings.borrow().len() < MAX_WARNINGS {
             self.warn(at, format!("{} (it is left for the node to interpolate)", unknown_name(name)));
         }
         self.scope.is_job || is_runtime_root(name)
     }
 
-    fn traversal(&self, t: &Traversal, whole: &Expression, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
+    fn traversal(&self, t: &Traversal, expression: &Expression, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Value> {
         if let Expression::Variable(root) = &t.expr {
             let root_name = root.as_str();
             let bound = env.get(root_name).is_some();
             if !bound && Scope::is_root(root_name) {
                 if let Some(TraversalOperator::GetAttr(name)) = t.operators.first().map(|op| op.value()) {
-                    let value = self.scope.member(self, root_name, name.as_str(), &unit.at(merge(root.span(), name.span())))?;
+                    let value = self.scope.member(self, root_name, name.as_str(), &unit.at(merge_ranges(root.span(), name.span())))?;
                     return self.operators(value, t.operators.get(1..).unwrap_or(&[]), unit, env);
                 }
-            } else if !bound && self.is_left_for_node(root_name, &unit.at_node(root)) {
-                return self.text(format!("${{{}}}", source_text(whole, unit)), &unit.at_node(whole));
+            } else if !bound && self.defer_to_runtime(root_name, &unit.at_node(root)) {
+                return self.text(format!("${{{}}}", source_text(expression, unit)), &unit.at_node(expression));
             }
         }
         let value = self.eval(&t.expr, unit, env)?;
@@ -228,14 +234,14 @@ impl<'a> Context<'a> {
         &self,
         value: Value,
         operators: &[hcl_edit::Decorated<TraversalOperator>],
-        unit: Unit<'_>,
+        unit: SourceUnit<'_>,
         env: &Env<'_>,
     ) -> Fallible<Value> {
         let mut value = value;
         let mut rest = operators;
         while let Some((operator, tail)) = rest.split_first() {
             let at = unit.at_node(operator);
-            spend(&at, self.budget.work(1))?;
+            check_limit(&at, self.budget.charge(1))?;
             rest = tail;
             value = match operator.value() {
                 TraversalOperator::GetAttr(name) => attribute(&value, name.as_str(), &at, self.budget)?,
@@ -243,8 +249,8 @@ impl<'a> Context<'a> {
                 TraversalOperator::Index(key) => index(&value, &self.eval(key, unit, env)?, &at, self.budget)?,
                 TraversalOperator::AttrSplat(_) | TraversalOperator::FullSplat(_) => {
                     let full = matches!(operator.value(), TraversalOperator::FullSplat(_));
-                    let each = tail.iter().take_while(|op| is_splatted(op.value(), full)).count();
-                    let (inner, outer) = tail.split_at(each);
+                    let inner_len = tail.iter().take_while(|op| is_splatted(op.value(), full)).count();
+                    let (inner, outer) = tail.split_at(inner_len);
                     rest = outer;
                     self.splat(value, inner, unit, env, &at)?
                 }
@@ -257,9 +263,9 @@ impl<'a> Context<'a> {
         &self,
         value: Value,
         inner: &[hcl_edit::Decorated<TraversalOperator>],
-        unit: Unit<'_>,
+        unit: SourceUnit<'_>,
         env: &Env<'_>,
-        at: &At,
+        at: &Location,
     ) -> Fallible<Value> {
         let items = match value {
             Value::Null => Vec::new(),
@@ -267,19 +273,19 @@ impl<'a> Context<'a> {
             other => vec![other],
         };
         let items = items.into_iter().map(|item| self.operators(item, inner, unit, env)).collect::<Fallible<Vec<_>>>()?;
-        spend(at, Value::list(items, self.budget))
+        check_limit(at, Value::list(items, self.budget))
     }
 
-    fn call(&self, call: &FuncCall, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
+    fn call(&self, call: &FuncCall, unit: SourceUnit<'_>, env: &Env<'_>, at: &Location) -> Fallible<Value> {
         let name = call.name.name.as_str();
         let name_at = unit.at_node(&call.name.name);
         if call.name.is_namespaced() {
-            return Err(Fault::new(&name_at, format!("unknown function {name}: functions have no namespaces here")));
+            return Err(Error::new(&name_at, format!("unknown function {name}: functions have no namespaces here")));
         }
         let args: Vec<&Expression> = call.args.iter().collect();
         match (name, args.as_slice()) {
-            ("try", args) => return self.attempt(args, unit, env, at),
-            ("can", [arg]) => return self.attempt(&[arg], unit, env, at).map(|_| true).or_else(caught).map(Value::Bool),
+            ("try", args) => return self.try_first(args, unit, env, at),
+            ("can", [arg]) => return self.try_first(&[arg], unit, env, at).map(|_| true).or_else(catch_as_false).map(Value::Bool),
             ("convert", [arg, kind]) => {
                 let value = self.eval(arg, unit, env)?;
                 let kind = super::types::parse(kind, unit)?;
@@ -287,32 +293,32 @@ impl<'a> Context<'a> {
             }
             _ => {}
         }
-        let function = functions::find(name).map_err(|message| Fault::new(&name_at, message))?;
+        let function = functions::find(name).map_err(|message| Error::new(&name_at, message))?;
         let mut values = args.iter().map(|arg| self.eval(arg, unit, env)).collect::<Fallible<Vec<_>>>()?;
         if call.args.expand_final()
             && let Some(last) = values.pop()
         {
             match last {
                 Value::List(list) => values.extend(list.items.iter().cloned()),
-                other => return Err(Fault::new(at, format!("... needs a list, found {}", other.describe()))),
+                other => return Err(Error::new(at, format!("... needs a list, found {}", other.describe()))),
             }
         }
         functions::call(function, &values, self).map_err(|e| e.at(at))
     }
 
     /// Implements `try`: returns the first argument that evaluates successfully. Limit errors are not caught.
-    fn attempt(&self, args: &[&Expression], unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
+    fn try_first(&self, args: &[&Expression], unit: SourceUnit<'_>, env: &Env<'_>, at: &Location) -> Fallible<Value> {
         let mut last = None;
         for arg in args {
             match self.eval(arg, unit, env) {
-                Err(fault) if !fault.fatal => last = Some(fault),
-                done => return done,
+                Err(error) if !error.fatal => last = Some(error),
+                result => return result,
             }
         }
-        Err(last.unwrap_or_else(|| Fault::new(at, "try needs at least one argument")))
+        Err(last.unwrap_or_else(|| Error::new(at, "try needs at least one argument")))
     }
 
-    fn for_expression(&self, f: &ForExpr, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
+    fn for_expression(&self, f: &ForExpr, unit: SourceUnit<'_>, env: &Env<'_>, at: &Location) -> Fallible<Value> {
         let collection = self.eval(&f.intro.collection_expr, unit, env)?;
         let pairs = pairs(&collection, &unit.at_node(&f.intro.collection_expr))?;
         let key_name = f.intro.key_var.as_ref().map(|k| k.as_str());
@@ -334,27 +340,27 @@ impl<'a> Context<'a> {
             };
             let key = self.key(key_expr, unit, &inner)?;
             let value = self.eval(&f.value_expr, unit, &inner)?;
-            spend(at, self.budget.allocate(key.len()))?;
+            check_limit(at, self.budget.allocate(key.len()))?;
             if f.grouping {
                 groups.entry(key).or_default().push(value);
             } else if entries.insert(key.clone(), value).is_some() {
                 let message = format!("two elements have the key {key:?}: add ... after the value to group them");
-                return Err(Fault::new(&unit.at_node(key_expr), message));
+                return Err(Error::new(&unit.at_node(key_expr), message));
             }
         }
         if f.key_expr.is_none() {
-            return spend(at, Value::list(items, self.budget));
+            return check_limit(at, Value::list(items, self.budget));
         }
         for (key, values) in groups {
-            entries.insert(key, spend(at, Value::list(values, self.budget))?);
+            entries.insert(key, check_limit(at, Value::list(values, self.budget))?);
         }
-        spend(at, Value::map(entries, self.budget))
+        check_limit(at, Value::map(entries, self.budget))
     }
 }
 
 /// Maps a non-fatal error to `false`, for `can`.
-fn caught(fault: Box<Fault>) -> Fallible<bool> {
-    if fault.fatal { Err(fault) } else { Ok(false) }
+fn catch_as_false(error: Box<Error>) -> Fallible<bool> {
+    if error.fatal { Err(error) } else { Ok(false) }
 }
 
 fn is_splatted(operator: &TraversalOperator, full: bool) -> bool {
@@ -366,7 +372,7 @@ fn is_splatted(operator: &TraversalOperator, full: bool) -> bool {
 }
 
 /// The key-value pairs that `for` iterates over.
-pub(crate) fn pairs(collection: &Value, at: &At) -> Fallible<Vec<(Value, Value)>> {
+pub(crate) fn pairs(collection: &Value, at: &Location) -> Fallible<Vec<(Value, Value)>> {
     match collection {
         Value::List(set) if set.is_set => Ok(set.items.iter().map(|item| (item.clone(), item.clone())).collect()),
         Value::List(list) => {
@@ -374,52 +380,52 @@ pub(crate) fn pairs(collection: &Value, at: &At) -> Fallible<Vec<(Value, Value)>
             Ok(list.items.iter().enumerate().map(|(i, v)| (index(i), v.clone())).collect())
         }
         Value::Map(map) => Ok(map.entries.iter().map(|(k, v)| (Value::Text(k.clone()), v.clone())).collect()),
-        other => Err(Fault::new(at, format!("expected a list or a map to iterate over, found {}", other.describe()))),
+        other => Err(Error::new(at, format!("expected a list or a map to iterate over, found {}", other.describe()))),
     }
 }
 
-fn number(n: &hcl_edit::Number, at: &At) -> Fallible<Value> {
+fn number(n: &hcl_edit::Number, at: &Location) -> Fallible<Value> {
     let number = match n.as_i64() {
         Some(int) => Some(Number::Int(int)),
         None => n.as_f64().and_then(Number::from_f64),
     };
-    number.map(Value::Number).ok_or_else(|| Fault::new(at, "this number is too large"))
+    number.map(Value::Number).ok_or_else(|| Error::new(at, "this number is too large"))
 }
 
-fn attribute(value: &Value, name: &str, at: &At, budget: &Budget) -> Fallible<Value> {
+fn attribute(value: &Value, name: &str, at: &Location, budget: &Budget) -> Fallible<Value> {
     let Value::Map(map) = value else {
-        return Err(Fault::new(at, format!("only a map has attributes like {name}, found {}", value.describe())));
+        return Err(Error::new(at, format!("only a map has attributes like {name}, found {}", value.describe())));
     };
     map.entries.get(name).cloned().ok_or_else(|| {
         let near = budget.nearest(name, map.entries.keys().map(|k| &**k)).map(|n| format!("; did you mean {n}?")).unwrap_or_default();
-        Fault::new(at, format!("the map has no attribute {name}{near}"))
+        Error::new(at, format!("the map has no attribute {name}{near}"))
     })
 }
 
-fn element(value: &Value, index: i64, at: &At) -> Fallible<Value> {
+fn element(value: &Value, index: i64, at: &Location) -> Fallible<Value> {
     let Value::List(list) = value else {
-        return Err(Fault::new(at, format!("only a list can be indexed by number, found {}", value.describe())));
+        return Err(Error::new(at, format!("only a list can be indexed by number, found {}", value.describe())));
     };
     let found = usize::try_from(index).ok().and_then(|i| list.items.get(i));
     found
         .cloned()
-        .ok_or_else(|| Fault::new(at, format!("the list has {} elements, there is none at {index} (the first is 0)", list.items.len())))
+        .ok_or_else(|| Error::new(at, format!("the list has {} elements, there is none at {index} (the first is 0)", list.items.len())))
 }
 
-fn index(value: &Value, key: &Value, at: &At, budget: &Budget) -> Fallible<Value> {
+fn index(value: &Value, key: &Value, at: &Location, budget: &Budget) -> Fallible<Value> {
     match (value, key) {
         (Value::Map(_), key) => match key.to_text() {
             Some(name) => attribute(value, &name, at, budget),
-            None => Err(Fault::new(at, format!("a key of a map must be text, found {}", key.describe()))),
+            None => Err(Error::new(at, format!("a key of a map must be text, found {}", key.describe()))),
         },
         (_, key) => match key.to_number() {
             Some(Number::Int(i)) => element(value, i, at),
-            _ => Err(Fault::new(at, format!("an index must be an integer, found {}", key.describe()))),
+            _ => Err(Error::new(at, format!("an index must be an integer, found {}", key.describe()))),
         },
     }
 }
 
-pub(crate) fn merge(a: Option<std::ops::Range<usize>>, b: Option<std::ops::Range<usize>>) -> Option<std::ops::Range<usize>> {
+pub(crate) fn merge_ranges(a: Option<std::ops::Range<usize>>, b: Option<std::ops::Range<usize>>) -> Option<std::ops::Range<usize>> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.start..b.end),
         (one, other) => one.or(other),
@@ -427,7 +433,7 @@ pub(crate) fn merge(a: Option<std::ops::Range<usize>>, b: Option<std::ops::Range
 }
 
 /// The source text of an expression.
-pub(crate) fn source_text<'u>(expression: &Expression, unit: Unit<'u>) -> &'u str {
+pub(crate) fn source_text<'u>(expression: &Expression, unit: SourceUnit<'u>) -> &'u str {
     expression.span().and_then(|range| unit.text.get(range)).unwrap_or("").trim()
 }
 

@@ -9,7 +9,7 @@ use crate::{ParseErrors, diagnostic::report_file};
 /// If the file has a syntax error.
 pub fn format_hcl(source: &str, name: &str) -> Result<String, ParseErrors> {
     let source = source.strip_prefix('\u{feff}').unwrap_or(source);
-    let tokens = super::parse_body(source, 0).and_then(|_| tokens(source)).map_err(|fault| report_file(fault, name, source))?;
+    let tokens = super::parse_body(source, 0).and_then(|_| tokens(source)).map_err(|error| report_file(error, name, source))?;
     let mut open = Vec::new();
     let mut lines: Vec<Line<'_>> = tokens.split_inclusive(|t| t.kind == Kind::Newline).map(|line| Line::new(line, &mut open)).collect();
     align(&mut lines, |line| line.assignment.as_deref());

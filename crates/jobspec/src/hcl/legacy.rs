@@ -18,7 +18,7 @@ pub fn parse_hcl1(source: &str, name: &str) -> Result<Value, ParseErrors> {
         tokens.retain(|token| !matches!(token.kind, Kind::Newline | Kind::Comment));
         Parser { rest: &tokens }.body(None, 0)
     });
-    parsed.map_err(|fault| report_file(fault, name, source))
+    parsed.map_err(|error| report_file(error, name, source))
 }
 
 struct Parser<'a> {
@@ -31,7 +31,7 @@ impl<'a> Parser<'a> {
     }
 
     fn next(&mut self, within: &Token<'_>) -> Fallible<&'a Token<'a>> {
-        self.rest.split_off_first().ok_or_else(|| within.fault("the file ends before this is complete"))
+        self.rest.split_off_first().ok_or_else(|| within.error("the file ends before this is complete"))
     }
 
     fn body(&mut self, brace: Option<&Token<'_>>, depth: usize) -> Fallible<Value> {
@@ -46,12 +46,12 @@ impl<'a> Parser<'a> {
                 path.push(self.key(label)?);
             }
             if !(path.len() == 1 && self.eat("=")) && self.rest.first().is_none_or(|token| token.text != "{") {
-                return Err(first.fault("expected = or { after this key"));
+                return Err(first.error("expected = or { after this key"));
             }
             insert(&mut body, &path, self.value(first, depth + path.len())?);
             self.eat(",");
         }
-        brace.map_or(Ok(body.into()), |brace| Err(brace.fault("this block is not closed")))
+        brace.map_or(Ok(body.into()), |brace| Err(brace.error("this block is not closed")))
     }
 
     fn key(&mut self, token: &Token<'_>) -> Fallible<String> {
@@ -64,15 +64,15 @@ impl<'a> Parser<'a> {
                 }
                 Ok(key)
             }
-            _ => Err(token.fault("expected a key")),
+            _ => Err(token.error("expected a key")),
         }
     }
 
     fn value(&mut self, key: &Token<'_>, depth: usize) -> Fallible<Value> {
         let token = self.next(key)?;
-        let literal = |text: &str| serde_json::from_str(text).map_err(|_| token.fault("expected a value; strings need quotes"));
+        let literal = |text: &str| serde_json::from_str(text).map_err(|_| token.error("expected a value; strings need quotes"));
         match (token.kind, token.text) {
-            _ if depth > MAX_DEPTH => Err(token.fault(&format!("blocks nest deeper than {MAX_DEPTH} levels"))),
+            _ if depth > MAX_DEPTH => Err(token.error(&format!("blocks nest deeper than {MAX_DEPTH} levels"))),
             (Kind::Quoted, _) => unquote(token).map(Value::from),
             (Kind::Heredoc, text) => Ok(heredoc(text).into()),
             (_, "{") => self.body(Some(token), depth),
@@ -91,7 +91,7 @@ impl<'a> Parser<'a> {
 }
 
 fn unquote(token: &Token<'_>) -> Fallible<String> {
-    serde_json::from_str(&token.text.replace('\t', "\\t")).map_err(|_| token.fault("this string has an invalid escape or character"))
+    serde_json::from_str(&token.text.replace('\t', "\\t")).map_err(|_| token.error("this string has an invalid escape or character"))
 }
 
 /// `<<-` removes the indentation of the closing delimiter.

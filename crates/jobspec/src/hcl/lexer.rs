@@ -1,7 +1,7 @@
 //! HCL tokens, for the formatter and the HCL1 reader. A string or heredoc is one token, with its interpolations.
 
 use crate::{
-    diagnostic::{At, Fallible, Fault, Span},
+    diagnostic::{Error, Fallible, Location, Span},
     limits::MAX_DEPTH,
 };
 
@@ -24,8 +24,8 @@ pub(crate) struct Token<'a> {
 }
 
 impl Token<'_> {
-    pub(crate) fn fault(&self, message: &str) -> Box<Fault> {
-        Fault::new(&At::Text(Span::new(0, self.offset..self.offset + self.text.len())), message)
+    pub(crate) fn error(&self, message: &str) -> Box<Error> {
+        Error::new(&Location::Text(Span::new(0, self.offset..self.offset + self.text.len())), message)
     }
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn tokens(source: &str) -> Fallible<Vec<Token<'_>>> {
             return Ok(tokens);
         }
         let offset = source.len() - rest.len();
-        let unclosed = || Fault::new(&At::Text(Span::new(0, offset..offset + 1)), "this string, heredoc or comment is not closed");
+        let unclosed = || Error::new(&Location::Text(Span::new(0, offset..offset + 1)), "this string, heredoc or comment is not closed");
         let (kind, tail) = next(rest, 0).ok_or_else(unclosed)?;
         tokens.push(Token { kind, text: rest.split_at(rest.len() - tail.len()).0, offset });
         rest = tail;

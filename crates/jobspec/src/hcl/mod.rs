@@ -15,27 +15,27 @@ pub(crate) mod variables;
 
 use hcl_edit::{expr::Expression, structure::Body, template::Template};
 
-use crate::diagnostic::{At, Fallible, Fault, Span};
+use crate::diagnostic::{Error, Fallible, Location, Span};
 
 /// Parses a file.
 pub(crate) fn parse_body(text: &str, source: u32) -> Fallible<Body> {
     scan::check(text, source)?;
-    hcl_edit::parser::parse_body(text).map_err(|error| syntax_fault(&error, text, source))
+    hcl_edit::parser::parse_body(text).map_err(|error| syntax_error(&error, text, source))
 }
 
 /// Parses a single expression, such as a `-var` value.
 pub(crate) fn parse_expression(text: &str, source: u32) -> Fallible<Expression> {
     scan::check(text, source)?;
-    hcl_edit::parser::parse_expr(text).map_err(|error| syntax_fault(&error, text, source))
+    hcl_edit::parser::parse_expr(text).map_err(|error| syntax_error(&error, text, source))
 }
 
 /// Parses a template, such as a string in HCL's JSON syntax.
 pub(crate) fn parse_template(text: &str, source: u32) -> Fallible<Template> {
     scan::check_template(text, source)?;
-    hcl_edit::parser::parse_template(text).map_err(|error| syntax_fault(&error, text, source))
+    hcl_edit::parser::parse_template(text).map_err(|error| syntax_error(&error, text, source))
 }
 
-fn syntax_fault(error: &hcl_edit::parser::Error, text: &str, source: u32) -> Box<Fault> {
+fn syntax_error(error: &hcl_edit::parser::Error, text: &str, source: u32) -> Box<Error> {
     let start = error.location().offset();
     let line = text.get(..start).map_or(text, |before| before.rsplit('\n').next().unwrap_or(before));
     let rest = text.get(start..).unwrap_or("");
@@ -61,8 +61,8 @@ fn syntax_fault(error: &hcl_edit::parser::Error, text: &str, source: u32) -> Box
     } else {
         format!("syntax error: {message}")
     };
-    let word = rest.bytes().take_while(|b| b.is_ascii_alphanumeric() || *b == b'_').count().max(1);
-    Fault::new(&At::Text(Span::new(source, start..start + word)), hint)
+    let word_len = rest.bytes().take_while(|b| b.is_ascii_alphanumeric() || *b == b'_').count().max(1);
+    Error::new(&Location::Text(Span::new(source, start..start + word_len)), hint)
 }
 
 fn in_interpolation(line: &str) -> bool {

@@ -2,13 +2,13 @@
 
 use hcl_edit::expr::{BinaryOp, BinaryOperator, UnaryOp, UnaryOperator};
 
-use super::eval::{Context, Env, Unit, spend};
+use super::eval::{Context, Env, SourceUnit, check_limit};
 use crate::{
-    diagnostic::{At, Fallible, Fault},
+    diagnostic::{Error, Fallible, Location},
     value::{Number, Value},
 };
 
-pub(crate) fn unary(cx: &Context<'_>, op: &UnaryOp, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
+pub(crate) fn unary(cx: &Context<'_>, op: &UnaryOp, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Value> {
     let at = unit.at_node(&op.expr);
     match op.operator.value() {
         UnaryOperator::Not => Ok(Value::Bool(!cx.condition(&op.expr, unit, env)?)),
@@ -18,12 +18,12 @@ pub(crate) fn unary(cx: &Context<'_>, op: &UnaryOp, unit: Unit<'_>, env: &Env<'_
                 Number::Int(i) => i.checked_neg().map(Number::Int),
                 Number::Float(f) => Number::from_f64(-f),
             };
-            negated.map(Value::Number).ok_or_else(|| Fault::new(&at, "this number is too large"))
+            negated.map(Value::Number).ok_or_else(|| Error::new(&at, "this number is too large"))
         }
     }
 }
 
-pub(crate) fn binary(cx: &Context<'_>, op: &BinaryOp, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
+pub(crate) fn binary(cx: &Context<'_>, op: &BinaryOp, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Value> {
     let operator = *op.operator.value();
     match operator {
         // Short-circuit evaluation.
@@ -34,19 +34,19 @@ pub(crate) fn binary(cx: &Context<'_>, op: &BinaryOp, unit: Unit<'_>, env: &Env<
             let left = cx.eval(&op.lhs_expr, unit, env)?;
             let right = cx.eval(&op.rhs_expr, unit, env)?;
             match operator {
-                BinaryOperator::Eq => spend(&left_at, left.equals(&right, cx.budget)).map(Value::Bool),
-                BinaryOperator::NotEq => spend(&left_at, left.equals(&right, cx.budget)).map(|same| Value::Bool(!same)),
+                BinaryOperator::Eq => check_limit(&left_at, left.equals(&right, cx.budget)).map(Value::Bool),
+                BinaryOperator::NotEq => check_limit(&left_at, left.equals(&right, cx.budget)).map(|same| Value::Bool(!same)),
                 _ => numeric(operator, operand(&left, &left_at)?, operand(&right, &right_at)?, &right_at),
             }
         }
     }
 }
 
-fn operand(value: &Value, at: &At) -> Fallible<Number> {
-    value.to_number().ok_or_else(|| Fault::new(at, format!("expected a number, found {}", value.describe())))
+fn operand(value: &Value, at: &Location) -> Fallible<Number> {
+    value.to_number().ok_or_else(|| Error::new(at, format!("expected a number, found {}", value.describe())))
 }
 
-fn numeric(operator: BinaryOperator, a: Number, b: Number, at: &At) -> Fallible<Value> {
+fn numeric(operator: BinaryOperator, a: Number, b: Number, at: &Location) -> Fallible<Value> {
     let (x, y) = (a.as_f64(), b.as_f64());
     let ordering = match (a, b) {
         (Number::Int(a), Number::Int(b)) => Some(a.cmp(&b)),
@@ -63,7 +63,7 @@ fn numeric(operator: BinaryOperator, a: Number, b: Number, at: &At) -> Fallible<
         return Ok(Value::Bool(result));
     }
     if matches!(operator, BinaryOperator::Div | BinaryOperator::Mod) && y == 0.0 {
-        return Err(Fault::new(at, "division by zero"));
+        return Err(Error::new(at, "division by zero"));
     }
     let exact = match (operator, a, b) {
         (BinaryOperator::Plus, Number::Int(a), Number::Int(b)) => a.checked_add(b),
@@ -83,5 +83,5 @@ fn numeric(operator: BinaryOperator, a: Number, b: Number, at: &At) -> Fallible<
         BinaryOperator::Div => x / y,
         _ => x % y,
     };
-    Number::from_f64(float).map(Value::Number).ok_or_else(|| Fault::new(at, "the result is too large"))
+    Number::from_f64(float).map(Value::Number).ok_or_else(|| Error::new(at, "the result is too large"))
 }

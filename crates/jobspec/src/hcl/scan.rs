@@ -5,7 +5,7 @@
 //! treated as text.
 
 use crate::{
-    diagnostic::{At, Fallible, Fault, Span},
+    diagnostic::{Error, Fallible, Location, Span},
     limits::{MAX_DEPTH, MAX_ENTRIES, MAX_TOKENS},
 };
 
@@ -23,10 +23,10 @@ struct Frame<'a> {
     start: usize,
 }
 
-struct Scan<'a> {
+struct Scanner<'a> {
     text: &'a str,
     source: u32,
-    at: usize,
+    pos: usize,
     stack: Vec<Frame<'a>>,
     depth: usize,
     tokens: usize,
@@ -34,23 +34,23 @@ struct Scan<'a> {
 
 /// Checks a whole file.
 pub(crate) fn check(text: &str, source: u32) -> Fallible<()> {
-    Scan { text, source, at: 0, stack: Vec::new(), depth: 0, tokens: 0 }.run()
+    Scanner { text, source, pos: 0, stack: Vec::new(), depth: 0, tokens: 0 }.run()
 }
 
 /// Checks a bare template, such as the content of a JSON string.
 pub(crate) fn check_template(text: &str, source: u32) -> Fallible<()> {
     // A bare template follows the rules of an unterminated heredoc: the only escapes are `$${` and `%%{`.
     let stack = vec![Frame { mode: Mode::Heredoc { delimiter: "" }, start: 0 }];
-    Scan { text, source, at: 0, stack, depth: 0, tokens: 0 }.run()
+    Scanner { text, source, pos: 0, stack, depth: 0, tokens: 0 }.run()
 }
 
 fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-' || byte >= 0x80
 }
 
-impl<'a> Scan<'a> {
+impl<'a> Scanner<'a> {
     fn run(mut self) -> Fallible<()> {
-        while self.at < self.text.len() {
+        while self.pos < self.text.len() {
             match self.stack.last().map(|frame| &frame.mode) {
                 None | Some(Mode::Code { .. }) => self.code()?,
                 Some(Mode::Quote) => self.quote()?,
@@ -65,76 +65,76 @@ impl<'a> Scan<'a> {
     }
 
     fn rest(&self) -> &'a str {
-        self.text.get(self.at..).unwrap_or("")
+        self.text.get(self.pos..).unwrap_or("")
     }
     fn byte(&self, offset: usize) -> u8 {
-        self.text.as_bytes().get(self.at + offset).copied().unwrap_or(0)
+        self.text.as_bytes().get(self.pos + offset).copied().unwrap_or(0)
     }
-    fn span(&self, start: usize, len: usize) -> At {
-        At::Text(Span::new(self.source, start..start + len))
+    fn span(&self, start: usize, len: usize) -> Location {
+        Location::Text(Span::new(self.source, start..start + len))
     }
 
-    fn unclosed(&self, frame: &Frame<'_>) -> Box<Fault> {
+    fn unclosed(&self, frame: &Frame<'_>) -> Box<Error> {
         let (len, message) = match &frame.mode {
             Mode::Code { close: b'}', .. } => (1, "this { is never closed: add } where the block ends".to_owned()),
             Mode::Code { close, .. } => (1, format!("this bracket is never closed: add {}", char::from(*close))),
             Mode::Quote => (1, "this string is never closed: add \" at its end".to_owned()),
             Mode::Heredoc { delimiter } => (2, format!("this heredoc is never closed: add a line with only {delimiter} at its end")),
         };
-        Fault::new(&self.span(frame.start, len), message)
+        Error::new(&self.span(frame.start, len), message)
     }
 
-    fn token(&mut self) -> Fallible<()> {
+    fn count_token(&mut self) -> Fallible<()> {
         self.tokens += 1;
         if self.tokens > MAX_TOKENS {
-            return Err(Fault::fatal(&self.span(self.at, 1), format!("the file has more than {MAX_TOKENS} tokens, the limit")));
+            return Err(Error::fatal(&self.span(self.pos, 1), format!("the file has more than {MAX_TOKENS} tokens, the limit")));
         }
         Ok(())
     }
 
     fn open(&mut self, mode: Mode<'a>, len: usize) -> Fallible<()> {
-        self.token()?;
+        self.count_token()?;
         if matches!(mode, Mode::Code { .. }) {
             self.depth += 1;
             if self.depth > MAX_DEPTH {
-                return Err(Fault::fatal(&self.span(self.at, len), format!("nested deeper than {MAX_DEPTH} levels, the limit")));
+                return Err(Error::fatal(&self.span(self.pos, len), format!("nested deeper than {MAX_DEPTH} levels, the limit")));
             }
         }
-        self.stack.push(Frame { mode, start: self.at });
-        self.at += len;
+        self.stack.push(Frame { mode, start: self.pos });
+        self.pos += len;
         Ok(())
     }
 
     fn close(&mut self) -> Fallible<()> {
         let found = self.byte(0);
-        self.token()?;
+        self.count_token()?;
         match self.stack.pop() {
             Some(Frame { mode: Mode::Code { close, .. }, .. }) if close == found => {
                 self.depth = self.depth.saturating_sub(1);
-                self.at += 1;
+                self.pos += 1;
                 Ok(())
             }
-            None => Err(Fault::new(&self.span(self.at, 1), format!("{} closes nothing: remove it", char::from(found)))),
-            Some(frame) => Err(self.crossed(&frame, found)),
+            None => Err(Error::new(&self.span(self.pos, 1), format!("{} closes nothing: remove it", char::from(found)))),
+            Some(frame) => Err(self.mismatched(&frame, found)),
         }
     }
 
-    fn crossed(&self, frame: &Frame<'_>, found: u8) -> Box<Fault> {
+    fn mismatched(&self, frame: &Frame<'_>, found: u8) -> Box<Error> {
         let line = self.text.get(..frame.start).unwrap_or("").matches('\n').count() + 1;
-        let wanted = match frame.mode {
+        let expected = match frame.mode {
             Mode::Code { close, .. } => char::from(close),
             _ => '"',
         };
-        let message = format!("expected {wanted} to close the bracket that was opened on line {line}, found {}", char::from(found));
-        Fault::new(&self.span(self.at, 1), message)
+        let message = format!("expected {expected} to close the bracket that was opened on line {line}, found {}", char::from(found));
+        Error::new(&self.span(self.pos, 1), message)
     }
 
-    fn entry(&mut self) -> Fallible<()> {
-        let place = self.span(self.at, 1);
+    fn count_entry(&mut self) -> Fallible<()> {
+        let location = self.span(self.pos, 1);
         if let Some(Frame { mode: Mode::Code { close: b'}', entries }, .. }) = self.stack.last_mut() {
             *entries += 1;
             if *entries > MAX_ENTRIES {
-                return Err(Fault::fatal(&place, format!("more than {MAX_ENTRIES} entries in one {{ }}, the limit")));
+                return Err(Error::fatal(&location, format!("more than {MAX_ENTRIES} entries in one {{ }}, the limit")));
             }
         }
         Ok(())
@@ -148,46 +148,46 @@ impl<'a> Scan<'a> {
             b'/' if next == b'*' => self.skip_comment()?,
             b'"' => self.open(Mode::Quote, 1)?,
             b'\'' => {
-                return Err(Fault::new(&self.span(self.at, 1), "strings need double quotes: write \" instead of '"));
+                return Err(Error::new(&self.span(self.pos, 1), "strings need double quotes: write \" instead of '"));
             }
             b'{' => self.open(Mode::Code { close: b'}', entries: 0 }, 1)?,
             b'[' => self.open(Mode::Code { close: b']', entries: 0 }, 1)?,
             b'(' => self.open(Mode::Code { close: b')', entries: 0 }, 1)?,
             b'}' | b']' | b')' => self.close()?,
             b'<' if next == b'<' => self.heredoc_start()?,
-            b'=' | b'!' | b'<' | b'>' if next == b'=' => self.sign(2)?,
-            b'=' if next == b'>' => self.sign(2)?,
+            b'=' | b'!' | b'<' | b'>' if next == b'=' => self.symbol(2)?,
+            b'=' if next == b'>' => self.symbol(2)?,
             b'=' | b':' => {
-                self.entry()?;
-                self.sign(1)?;
+                self.count_entry()?;
+                self.symbol(1)?;
             }
             byte if is_word(byte) => {
-                self.token()?;
-                self.at += self.rest().bytes().take_while(|b| is_word(*b)).count();
+                self.count_token()?;
+                self.pos += self.rest().bytes().take_while(|b| is_word(*b)).count();
             }
-            b' ' | b'\t' | b'\r' | b'\n' => self.at += 1,
-            _ => self.sign(1)?,
+            b' ' | b'\t' | b'\r' | b'\n' => self.pos += 1,
+            _ => self.symbol(1)?,
         }
         Ok(())
     }
 
-    fn sign(&mut self, len: usize) -> Fallible<()> {
-        self.token()?;
-        self.at += len;
+    fn symbol(&mut self, len: usize) -> Fallible<()> {
+        self.count_token()?;
+        self.pos += len;
         Ok(())
     }
 
     fn skip_line(&mut self) {
-        self.at += self.rest().find('\n').unwrap_or(self.rest().len());
+        self.pos += self.rest().find('\n').unwrap_or(self.rest().len());
     }
 
     fn skip_comment(&mut self) -> Fallible<()> {
         match self.rest().get(2..).and_then(|rest| rest.find("*/")) {
             Some(len) => {
-                self.at += len + 4;
+                self.pos += len + 4;
                 Ok(())
             }
-            None => Err(Fault::new(&self.span(self.at, 2), "this comment is never closed: add */")),
+            None => Err(Error::new(&self.span(self.pos, 2), "this comment is never closed: add */")),
         }
     }
 
@@ -198,14 +198,14 @@ impl<'a> Scan<'a> {
         let tail = head.get(delimiter.len()..).unwrap_or("");
         if delimiter.is_empty() || !(tail.starts_with('\n') || tail.starts_with("\r\n")) {
             let message = "expected a word and a line break after <<, for example <<EOF";
-            return Err(Fault::new(&self.span(self.at, 2), message));
+            return Err(Error::new(&self.span(self.pos, 2), message));
         }
-        let line = self.rest().find('\n').map_or(self.rest().len(), |at| at + 1);
-        let start = self.at;
+        let line = self.rest().find('\n').map_or(self.rest().len(), |index| index + 1);
+        let start = self.pos;
         self.open(Mode::Heredoc { delimiter }, line)?;
         if self.heredoc_end(delimiter) {
             // The parser would continue to the next occurrence of the delimiter, so it and the scan would disagree on what is code.
-            return Err(Fault::new(&self.span(start, 2), "this text is empty: write \"\" instead of a heredoc"));
+            return Err(Error::new(&self.span(start, 2), "this text is empty: write \"\" instead of a heredoc"));
         }
         Ok(())
     }
@@ -215,7 +215,7 @@ impl<'a> Scan<'a> {
         let line = self.rest().trim_start_matches([' ', '\t']);
         let ends = !delimiter.is_empty() && line.strip_prefix(delimiter).is_some_and(|tail| !tail.bytes().next().is_some_and(is_word));
         if ends {
-            self.at += self.rest().len() - line.len() + delimiter.len();
+            self.pos += self.rest().len() - line.len() + delimiter.len();
             self.stack.pop();
         }
         ends
@@ -225,7 +225,7 @@ impl<'a> Scan<'a> {
     fn marker(&mut self) -> Fallible<bool> {
         let rest = self.rest();
         if rest.starts_with("$${") || rest.starts_with("%%{") {
-            self.at += 3;
+            self.pos += 3;
             return Ok(true);
         }
         if rest.starts_with("${") || rest.starts_with("%{") {
@@ -240,7 +240,7 @@ impl<'a> Scan<'a> {
             return Ok(());
         }
         let line_break = self.byte(0) == b'\n';
-        self.at += 1;
+        self.pos += 1;
         if line_break {
             self.heredoc_end(delimiter);
         }
@@ -252,17 +252,17 @@ impl<'a> Scan<'a> {
             return Ok(());
         }
         match self.byte(0) {
-            b'\\' => self.at += 2,
+            b'\\' => self.pos += 2,
             b'"' => {
-                self.at += 1;
+                self.pos += 1;
                 self.stack.pop();
             }
             b'\n' => {
-                let start = self.stack.last().map_or(self.at, |frame| frame.start);
+                let start = self.stack.last().map_or(self.pos, |frame| frame.start);
                 let message = "this string has no closing \" on its line: close it, or write a multi-line string as <<EOF ... EOF";
-                return Err(Fault::new(&self.span(start, 1), message));
+                return Err(Error::new(&self.span(start, 1), message));
             }
-            _ => self.at += 1,
+            _ => self.pos += 1,
         }
         Ok(())
     }
@@ -273,7 +273,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn fault(text: &str) -> String {
+    fn error_message(text: &str) -> String {
         check(text, 0).unwrap_err().message
     }
 
@@ -290,36 +290,36 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_closed_is_named() {
-        assert!(fault("job \"x\" {\n").contains("this { is never closed"));
-        assert!(fault("a = [1\n}\n").contains("expected ] to close the bracket that was opened on line 1, found }"));
-        assert!(fault("a = \"x\nb = 1\n").contains("no closing \""));
-        assert!(fault("a = <<EOF\nx\n").contains("only EOF"));
-        assert!(fault("a = <<EOF\nEOF\n").contains("this text is empty"));
-        assert!(fault("}\n").contains("closes nothing"));
-        assert!(fault("/* x").contains("never closed"));
-        assert!(fault("a = 'x'").contains("double quotes"));
-        assert!(fault("a = \"${\"").contains("never closed"));
+    fn errors_name_the_unclosed_construct() {
+        assert!(error_message("job \"x\" {\n").contains("this { is never closed"));
+        assert!(error_message("a = [1\n}\n").contains("expected ] to close the bracket that was opened on line 1, found }"));
+        assert!(error_message("a = \"x\nb = 1\n").contains("no closing \""));
+        assert!(error_message("a = <<EOF\nx\n").contains("only EOF"));
+        assert!(error_message("a = <<EOF\nEOF\n").contains("this text is empty"));
+        assert!(error_message("}\n").contains("closes nothing"));
+        assert!(error_message("/* x").contains("never closed"));
+        assert!(error_message("a = 'x'").contains("double quotes"));
+        assert!(error_message("a = \"${\"").contains("never closed"));
     }
 
     #[test]
     fn depth_is_bounded() {
         let nested = |n: usize| format!("a = {}1{}\n", "[".repeat(n), "]".repeat(n));
         assert!(check(&nested(MAX_DEPTH), 0).is_ok());
-        assert!(fault(&nested(MAX_DEPTH + 1)).contains("deeper than 32 levels"));
+        assert!(error_message(&nested(MAX_DEPTH + 1)).contains("deeper than 32 levels"));
     }
 
     #[test]
     fn entries_are_bounded() {
         let object = |n: usize| format!("a = {{{}}}\n", (0..n).map(|i| format!("k{i} = 1,")).collect::<String>());
         assert!(check(&object(MAX_ENTRIES), 0).is_ok());
-        assert!(fault(&object(MAX_ENTRIES + 1)).contains("more than 1024 entries"));
+        assert!(error_message(&object(MAX_ENTRIES + 1)).contains("more than 1024 entries"));
     }
 
     #[test]
     fn tokens_are_bounded() {
         let words = |n: usize| "x ".repeat(n);
         assert!(check(&words(MAX_TOKENS), 0).is_ok());
-        assert!(fault(&words(MAX_TOKENS + 1)).contains("more than 200000"));
+        assert!(error_message(&words(MAX_TOKENS + 1)).contains("more than 200000"));
     }
 }

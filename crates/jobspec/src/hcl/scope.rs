@@ -4,38 +4,38 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
 use hcl_edit::expr::Expression;
 
-use super::eval::{Context, Env, Unit, spend};
+use super::eval::{Context, Env, SourceUnit, check_limit};
 use crate::{
-    data::{Data, Strings},
-    diagnostic::{At, Fallible, Fault},
+    data::{Data, StringMode},
+    diagnostic::{Error, Fallible, Location},
     value::{Entries, Value},
 };
 
 /// A lazily evaluated expression.
 #[derive(Clone, Copy)]
-pub(crate) enum Code<'a> {
-    Hcl(&'a Expression, Unit<'a>),
+pub(crate) enum LazyExpr<'a> {
+    Hcl(&'a Expression, SourceUnit<'a>),
     Json(&'a Data),
 }
 
-impl Code<'_> {
+impl LazyExpr<'_> {
     pub(crate) fn eval(&self, cx: &Context<'_>, env: &Env<'_>) -> Fallible<Value> {
         match self {
-            Code::Hcl(expression, unit) => cx.eval(expression, *unit, env),
-            Code::Json(data) => data.eval(cx, Strings::Templates, env),
+            LazyExpr::Hcl(expression, unit) => cx.eval(expression, *unit, env),
+            LazyExpr::Json(data) => data.eval(cx, StringMode::Templates, env),
         }
     }
-    pub(crate) fn at(&self) -> At {
+    pub(crate) fn at(&self) -> Location {
         match self {
-            Code::Hcl(expression, unit) => unit.at_node(*expression),
-            Code::Json(data) => data.at.clone(),
+            LazyExpr::Hcl(expression, unit) => unit.at_node(*expression),
+            LazyExpr::Json(data) => data.at.clone(),
         }
     }
 }
 
 enum Local<'a> {
-    Waiting(Code<'a>),
-    Running,
+    Pending(LazyExpr<'a>),
+    Evaluating,
     Done(Value),
     Failed,
 }
@@ -51,8 +51,8 @@ pub(crate) struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     /// A variable is `None` if its value could not be resolved; that error has already been reported.
-    pub(crate) fn new(variables: BTreeMap<Rc<str>, Option<Value>>, locals: BTreeMap<Rc<str>, Code<'a>>) -> Self {
-        let locals = locals.into_iter().map(|(name, code)| (name, Local::Waiting(code))).collect();
+    pub(crate) fn new(variables: BTreeMap<Rc<str>, Option<Value>>, locals: BTreeMap<Rc<str>, LazyExpr<'a>>) -> Self {
+        let locals = locals.into_iter().map(|(name, expr)| (name, Local::Pending(expr))).collect();
         Self { variables, locals: RefCell::new(locals), is_job: true }
     }
 
@@ -77,7 +77,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Evaluates bare `var` or `local` to a map of all its members.
-    pub(crate) fn root(&self, cx: &Context<'_>, root: &str, at: &At) -> Fallible<Option<Value>> {
+    pub(crate) fn root(&self, cx: &Context<'_>, root: &str, at: &Location) -> Fallible<Option<Value>> {
         let names = match root {
             "var" => self.variables.keys().cloned().collect(),
             "local" => self.local_names(),
@@ -88,44 +88,44 @@ impl<'a> Scope<'a> {
             let value = self.member(cx, root, &name, at)?;
             entries.insert(name, value);
         }
-        spend(at, Value::map(entries, cx.budget)).map(Some)
+        check_limit(at, Value::map(entries, cx.budget)).map(Some)
     }
 
     /// Evaluates `var.name` or `local.name`.
-    pub(crate) fn member(&self, cx: &Context<'_>, root: &str, name: &str, at: &At) -> Fallible<Value> {
+    pub(crate) fn member(&self, cx: &Context<'_>, root: &str, name: &str, at: &Location) -> Fallible<Value> {
         if root == "var" { self.variable(cx, name, at) } else { self.local(cx, name, at) }
     }
 
-    fn variable(&self, cx: &Context<'_>, name: &str, at: &At) -> Fallible<Value> {
+    fn variable(&self, cx: &Context<'_>, name: &str, at: &Location) -> Fallible<Value> {
         let Some(value) = self.variables.get(name) else {
             let hint = match cx.budget.nearest(name, self.variables.keys().map(|n| &**n)) {
                 Some(near) => format!("did you mean var.{near}?"),
                 None => format!("declare it with variable \"{name}\" {{ }}"),
             };
-            return Err(Fault::new(at, format!("undeclared variable {name}: {hint}")));
+            return Err(Error::new(at, format!("undeclared variable {name}: {hint}")));
         };
-        value.clone().ok_or_else(|| Fault::echo(at))
+        value.clone().ok_or_else(|| Error::already_reported(at))
     }
 
-    fn local(&self, cx: &Context<'_>, name: &str, at: &At) -> Fallible<Value> {
-        let code = match self.locals.borrow().get(name) {
+    fn local(&self, cx: &Context<'_>, name: &str, at: &Location) -> Fallible<Value> {
+        let expr = match self.locals.borrow().get(name) {
             Some(Local::Done(value)) => return Ok(value.clone()),
-            Some(Local::Failed) => return Err(Fault::echo(at)),
-            Some(Local::Running) => {
-                return Err(Fault::new(at, format!("the local {name} depends on itself: break the cycle")));
+            Some(Local::Failed) => return Err(Error::already_reported(at)),
+            Some(Local::Evaluating) => {
+                return Err(Error::new(at, format!("the local {name} depends on itself: break the cycle")));
             }
-            Some(Local::Waiting(code)) => *code,
+            Some(Local::Pending(expr)) => *expr,
             None => {
                 let locals = self.locals.borrow();
                 let hint = match cx.budget.nearest(name, locals.keys().map(|n| &**n)) {
                     Some(near) => format!("did you mean local.{near}?"),
                     None => "define it in locals { }".to_owned(),
                 };
-                return Err(Fault::new(at, format!("unknown local {name}: {hint}")));
+                return Err(Error::new(at, format!("unknown local {name}: {hint}")));
             }
         };
-        self.set(name, Local::Running);
-        let result = code.eval(cx, &Env::EMPTY);
+        self.set(name, Local::Evaluating);
+        let result = expr.eval(cx, &Env::EMPTY);
         self.set(name, result.as_ref().map_or(Local::Failed, |value| Local::Done(value.clone())));
         result
     }

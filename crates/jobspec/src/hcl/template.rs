@@ -8,25 +8,25 @@ use hcl_edit::{
 };
 
 use super::{
-    eval::{Context, Env, Unit, is_runtime_root, pairs, source_text, spend},
+    eval::{Context, Env, SourceUnit, check_limit, is_runtime_root, pairs, source_text},
     scope::Scope,
 };
 use crate::{
-    diagnostic::{At, Fallible, Fault},
+    diagnostic::{Error, Fallible, Location},
     value::Value,
 };
 
 /// Evaluates a quoted string. A string that is a single interpolation yields that value, whatever its type.
-pub(crate) fn string(cx: &Context<'_>, template: &StringTemplate, unit: Unit<'_>, env: &Env<'_>) -> Fallible<Value> {
-    let at = template.get(0).map_or(At::File(unit.source), |first| {
+pub(crate) fn string(cx: &Context<'_>, template: &StringTemplate, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<Value> {
+    let at = template.get(0).map_or(Location::File(unit.source), |first| {
         let last = template.get(template.len().saturating_sub(1)).unwrap_or(first);
-        unit.at(super::eval::merge(hcl_edit::Span::span(first), hcl_edit::Span::span(last)))
+        unit.at(super::eval::merge_ranges(hcl_edit::Span::span(first), hcl_edit::Span::span(last)))
     });
     quoted(cx, template, unit, env, &at)
 }
 
 /// As [`string`], for a bare template.
-pub(crate) fn quoted(cx: &Context<'_>, template: &Template, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
+pub(crate) fn quoted(cx: &Context<'_>, template: &Template, unit: SourceUnit<'_>, env: &Env<'_>, at: &Location) -> Fallible<Value> {
     match template.as_single_element() {
         Some(Element::Interpolation(i)) if !is_runtime(&i.expr, env) => cx.eval(&i.expr, unit, env),
         _ => render(cx, template, unit, env, at),
@@ -34,13 +34,13 @@ pub(crate) fn quoted(cx: &Context<'_>, template: &Template, unit: Unit<'_>, env:
 }
 
 /// Renders a template to a string.
-pub(crate) fn render(cx: &Context<'_>, template: &Template, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
+pub(crate) fn render(cx: &Context<'_>, template: &Template, unit: SourceUnit<'_>, env: &Env<'_>, at: &Location) -> Fallible<Value> {
     write(cx, template, None, unit, env, at)
 }
 
 /// Renders a heredoc to a string.
-pub(crate) fn heredoc(cx: &Context<'_>, heredoc: &HeredocTemplate, unit: Unit<'_>, env: &Env<'_>, at: &At) -> Fallible<Value> {
-    spend(at, cx.budget.work(hcl_edit::Span::span(&heredoc.template).map_or(0, |span| span.len() / 8)))?;
+pub(crate) fn heredoc(cx: &Context<'_>, heredoc: &HeredocTemplate, unit: SourceUnit<'_>, env: &Env<'_>, at: &Location) -> Fallible<Value> {
+    check_limit(at, cx.budget.charge(hcl_edit::Span::span(&heredoc.template).map_or(0, |span| span.len() / 8)))?;
     write(cx, &heredoc.template, Some(super::heredoc::literals(heredoc, unit.text)).as_ref(), unit, env, at)
 }
 
@@ -48,11 +48,11 @@ fn write(
     cx: &Context<'_>,
     template: &Template,
     heredoc: Option<&BTreeMap<usize, String>>,
-    unit: Unit<'_>,
+    unit: SourceUnit<'_>,
     env: &Env<'_>,
-    at: &At,
+    at: &Location,
 ) -> Fallible<Value> {
-    let mut out = Output { cx, text: String::new(), heredoc };
+    let mut out = Renderer { cx, text: String::new(), heredoc };
     out.elements(template, unit, env)?;
     cx.text(out.text, at)
 }
@@ -73,15 +73,15 @@ fn is_runtime(expression: &Expression, env: &Env<'_>) -> bool {
     !Scope::is_root(root.as_str()) && env.get(root.as_str()).is_none()
 }
 
-struct Output<'c, 'a> {
+struct Renderer<'c, 'a> {
     cx: &'c Context<'a>,
     text: String,
     /// In a heredoc, the literals by offset, already stripped and dedented.
     heredoc: Option<&'c BTreeMap<usize, String>>,
 }
 
-impl Output<'_, '_> {
-    fn elements(&mut self, template: &Template, unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
+impl Renderer<'_, '_> {
+    fn elements(&mut self, template: &Template, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
         // Called again for each template nested in a directive. Such a template is not an expression, so it does not add to the evaluation
         // depth.
         let elements: Vec<&Element> = template.iter().collect();
@@ -93,7 +93,7 @@ impl Output<'_, '_> {
         Ok(())
     }
 
-    fn element(&mut self, element: &Element, strip: (bool, bool), unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
+    fn element(&mut self, element: &Element, strip: (bool, bool), unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
         match element {
             Element::Literal(literal) if self.heredoc.is_some() => {
                 let text = self.heredoc.and_then(|literals| literals.get(&hcl_edit::Span::span(literal)?.start));
@@ -118,12 +118,12 @@ impl Output<'_, '_> {
         }
     }
 
-    fn for_directive(&mut self, d: &ForDirective, unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
+    fn for_directive(&mut self, d: &ForDirective, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
         let intro = &d.for_expr;
         let collection = self.cx.eval(&intro.collection_expr, unit, env)?;
         let strip = (intro.strip.strip_end(), d.endfor_expr.strip.strip_start());
         for (key, value) in pairs(&collection, &unit.at_node(&intro.collection_expr))? {
-            spend(&unit.at_node(&intro.collection_expr), self.cx.budget.work(1))?;
+            check_limit(&unit.at_node(&intro.collection_expr), self.cx.budget.charge(1))?;
             match &intro.key_var {
                 Some(key_var) => {
                     let names = [(intro.value_var.as_str(), value), (key_var.as_str(), key)];
@@ -136,7 +136,7 @@ impl Output<'_, '_> {
     }
 
     /// Renders the body of a directive, trimming its ends according to the directive's strip markers.
-    fn inner(&mut self, template: &Template, strip: (bool, bool), unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
+    fn inner(&mut self, template: &Template, strip: (bool, bool), unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
         let start = self.text.len();
         self.elements(template, unit, env)?;
         let written = self.text.get(start..).unwrap_or("");
@@ -149,23 +149,23 @@ impl Output<'_, '_> {
         Ok(())
     }
 
-    fn interpolation(&mut self, i: &Interpolation, unit: Unit<'_>, env: &Env<'_>) -> Fallible<()> {
+    fn interpolation(&mut self, i: &Interpolation, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
         let at = unit.at_node(i);
         if is_runtime(&i.expr, env) {
-            let written = hcl_edit::Span::span(i).and_then(|range| unit.text.get(range)).filter(|_| strips_nothing(i));
-            self.suspect(&i.expr, &at);
-            let text = written.map_or_else(|| format!("${{{}}}", source_text(&i.expr, unit)).into(), Cow::Borrowed);
+            let verbatim = hcl_edit::Span::span(i).and_then(|range| unit.text.get(range)).filter(|_| strips_nothing(i));
+            self.warn_if_typo(&i.expr, &at);
+            let text = verbatim.map_or_else(|| format!("${{{}}}", source_text(&i.expr, unit)).into(), Cow::Borrowed);
             return self.push(text, &at);
         }
         let value = self.cx.eval(&i.expr, unit, env)?;
         match value.to_text() {
             Some(text) => self.push(Cow::Borrowed(&text), &at),
-            None => Err(Fault::new(&at, format!("only strings, numbers and booleans can be interpolated, found {}", value.describe()))),
+            None => Err(Error::new(&at, format!("only strings, numbers and booleans can be interpolated, found {}", value.describe()))),
         }
     }
 
     /// Warns about a likely typo such as `${vra.x}`, which is kept verbatim as in Nomad.
-    fn suspect(&self, expression: &Expression, at: &At) {
+    fn warn_if_typo(&self, expression: &Expression, at: &Location) {
         if let Expression::Traversal(t) = expression
             && let Expression::Variable(root) = &t.expr
             && !is_runtime_root(root.as_str())
@@ -177,12 +177,12 @@ impl Output<'_, '_> {
         }
     }
 
-    fn push(&mut self, text: Cow<'_, str>, at: &At) -> Fallible<()> {
+    fn push(&mut self, text: Cow<'_, str>, at: &Location) -> Fallible<()> {
         if self.text.len() + text.len() > self.cx.budget.limits().value_bytes {
             let message = format!("a text has more than {} bytes, the limit", self.cx.budget.limits().value_bytes);
-            return Err(Fault::fatal(at, message));
+            return Err(Error::fatal(at, message));
         }
-        spend(at, self.cx.budget.work(1 + text.len() / 64))?;
+        check_limit(at, self.cx.budget.charge(1 + text.len() / 64))?;
         self.text.push_str(&text);
         Ok(())
     }

@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, fmt, rc::Rc};
 
 use hcl_edit::expr::{Expression, ObjectKey};
 
-use super::eval::Unit;
+use super::eval::SourceUnit;
 use crate::{
-    budget::{Budget, Failure},
-    diagnostic::{Fallible, Fault},
+    budget::{Budget, ValueError},
+    diagnostic::{Error, Fallible},
     value::{Entries, Value},
 };
 
@@ -44,8 +44,8 @@ impl fmt::Display for Type {
 const EXPECTED: &str = "expected a type: string, number, bool, any, list(...), set(...), map(...), object({...}) or tuple([...])";
 
 /// Parses the right-hand side of `type = ...`.
-pub(crate) fn parse(expression: &Expression, unit: Unit<'_>) -> Fallible<Type> {
-    let fault = || Fault::new(&unit.at_node(expression), EXPECTED);
+pub(crate) fn parse(expression: &Expression, unit: SourceUnit<'_>) -> Fallible<Type> {
+    let error = || Error::new(&unit.at_node(expression), EXPECTED);
     match expression {
         Expression::Variable(name) => match name.as_str() {
             "string" => Ok(Type::Text),
@@ -55,7 +55,7 @@ pub(crate) fn parse(expression: &Expression, unit: Unit<'_>) -> Fallible<Type> {
             "list" => Ok(Type::List(Box::new(Type::Any))),
             "set" => Ok(Type::Set(Box::new(Type::Any))),
             "map" => Ok(Type::Map(Box::new(Type::Any))),
-            _ => Err(fault()),
+            _ => Err(error()),
         },
         Expression::FuncCall(call) => match (call.name.name.as_str(), call.args.get(0), call.args.len()) {
             ("list", Some(inner), 1) => Ok(Type::List(Box::new(parse(inner, unit)?))),
@@ -70,19 +70,19 @@ pub(crate) fn parse(expression: &Expression, unit: Unit<'_>) -> Fallible<Type> {
                     let name: Rc<str> = match key {
                         ObjectKey::Ident(name) => name.as_str().into(),
                         ObjectKey::Expression(Expression::String(name)) => name.as_str().into(),
-                        ObjectKey::Expression(_) => return Err(fault()),
+                        ObjectKey::Expression(_) => return Err(error()),
                     };
                     fields.insert(name, field(value.expr(), unit)?);
                 }
                 Ok(Type::Object(fields))
             }
-            _ => Err(fault()),
+            _ => Err(error()),
         },
-        _ => Err(fault()),
+        _ => Err(error()),
     }
 }
 
-fn field(expression: &Expression, unit: Unit<'_>) -> Fallible<(Type, bool)> {
+fn field(expression: &Expression, unit: SourceUnit<'_>) -> Fallible<(Type, bool)> {
     if let Expression::FuncCall(call) = expression
         && call.name.name.as_str() == "optional"
         && let (Some(inner), 1) = (call.args.get(0), call.args.len())
@@ -104,15 +104,15 @@ impl Type {
     }
 
     /// Converts a value to this type. `null` is valid for every type.
-    pub(crate) fn convert(&self, value: &Value, budget: &Budget) -> Result<Value, Failure> {
-        budget.work(1)?;
-        let wrong = |expected: &str| Err(Failure::Message(format!("expected {expected}, found {}", value.describe())));
+    pub(crate) fn convert(&self, value: &Value, budget: &Budget) -> Result<Value, ValueError> {
+        budget.charge(1)?;
+        let type_error = |expected: &str| Err(ValueError::Message(format!("expected {expected}, found {}", value.describe())));
         match (self, value) {
             (_, Value::Null) | (Type::Any, _) => Ok(value.clone()),
-            (Type::Text, _) => value.to_text().map_or_else(|| wrong("text"), |text| Ok(Value::Text(text))),
+            (Type::Text, _) => value.to_text().map_or_else(|| type_error("text"), |text| Ok(Value::Text(text))),
             (Type::Number, Value::Text(text)) if crate::value::Number::is_long_integer(text) => Ok(value.clone()),
-            (Type::Number, _) => value.to_number().map_or_else(|| wrong("a number"), |n| Ok(Value::Number(n))),
-            (Type::Bool, _) => value.to_bool().map_or_else(|| wrong("true or false"), |b| Ok(Value::Bool(b))),
+            (Type::Number, _) => value.to_number().map_or_else(|| type_error("a number"), |n| Ok(Value::Number(n))),
+            (Type::Bool, _) => value.to_bool().map_or_else(|| type_error("true or false"), |b| Ok(Value::Bool(b))),
             (Type::List(inner), Value::List(list)) => {
                 let items = convert_items(&list.items, |_| Some(&**inner), budget)?;
                 Ok(Value::list(items, budget)?)
@@ -130,7 +130,7 @@ impl Type {
             (Type::Map(inner), Value::Map(map)) => {
                 let mut entries = Entries::new();
                 for (key, item) in &map.entries {
-                    entries.insert(key.clone(), inner.convert(item, budget).map_err(|e| e.within(key))?);
+                    entries.insert(key.clone(), inner.convert(item, budget).map_err(|e| e.context(key))?);
                 }
                 Ok(Value::map(entries, budget)?)
             }
@@ -138,7 +138,7 @@ impl Type {
                 let mut entries = Entries::new();
                 for (name, (kind, optional)) in fields {
                     let value = match map.entries.get(name) {
-                        Some(item) => kind.convert(item, budget).map_err(|e| e.within(name))?,
+                        Some(item) => kind.convert(item, budget).map_err(|e| e.context(name))?,
                         None if *optional => Value::Null,
                         None => return Err(format!("the attribute {name} is missing").into()),
                     };
@@ -146,16 +146,16 @@ impl Type {
                 }
                 Ok(Value::map(entries, budget)?)
             }
-            (Type::List(_) | Type::Set(_) | Type::Tuple(_), _) => wrong("a list"),
-            (Type::Map(_) | Type::Object(_), _) => wrong("a map"),
+            (Type::List(_) | Type::Set(_) | Type::Tuple(_), _) => type_error("a list"),
+            (Type::Map(_) | Type::Object(_), _) => type_error("a map"),
         }
     }
 }
 
-fn convert_items<'t>(items: &[Value], kind: impl Fn(usize) -> Option<&'t Type>, budget: &Budget) -> Result<Vec<Value>, Failure> {
+fn convert_items<'t>(items: &[Value], kind: impl Fn(usize) -> Option<&'t Type>, budget: &Budget) -> Result<Vec<Value>, ValueError> {
     items
         .iter()
         .enumerate()
-        .map(|(i, item)| kind(i).unwrap_or(&Type::Any).convert(item, budget).map_err(|e| e.within(&format!("element {i}"))))
+        .map(|(i, item)| kind(i).unwrap_or(&Type::Any).convert(item, budget).map_err(|e| e.context(&format!("element {i}"))))
         .collect()
 }

@@ -1,9 +1,9 @@
 //! The schema of ACL policies.
 
-use super::{EMPTY, Kind, Schema, attr, by_label, one, word};
+use super::{EMPTY, Kind, Schema, attr, by_label, check_enum, one};
 use floe_model::acl::Level;
 
-const LEVEL: Kind = Kind::Word(word::<Level>);
+const LEVEL: Kind = Kind::Enum(check_enum::<Level>);
 
 /// An ACL policy file.
 pub(crate) static ACL_POLICY_FILE: Schema = Schema {
@@ -11,32 +11,36 @@ pub(crate) static ACL_POLICY_FILE: Schema = Schema {
         by_label("namespace", "Namespaces", "~name", &NAMESPACE),
         by_label("host_volume", "HostVolumes", "~name", &HOST_VOLUME),
         by_label("node_pool", "NodePools", "~name", &HOST_VOLUME),
-        one("agent", "Agent", &AREA),
-        one("node", "Node", &AREA),
-        one("operator", "Operator", &AREA),
-        one("plugin", "Plugin", &AREA),
-        one("quota", "Quota", &AREA),
+        one("agent", "Agent", &COARSE_RULE),
+        one("node", "Node", &COARSE_RULE),
+        one("operator", "Operator", &COARSE_RULE),
+        one("plugin", "Plugin", &COARSE_RULE),
+        one("quota", "Quota", &COARSE_RULE),
     ],
     ..EMPTY
 };
 
 static NAMESPACE: Schema = Schema {
-    attrs: &[attr("policy", "Policy", LEVEL), attr("capabilities", "Capabilities", Kind::Texts)],
+    attrs: &[attr("policy", "Policy", LEVEL), attr("capabilities", "Capabilities", Kind::TextList)],
     children: &[one("variables", "Variables", &VARIABLES)],
     ..EMPTY
 };
 
 static VARIABLES: Schema = Schema { children: &[by_label("path", "Paths", "~path", &PATH)], ..EMPTY };
 
-static PATH: Schema = Schema { attrs: &[attr("capabilities", "Capabilities", Kind::Texts)], ..EMPTY };
+static PATH: Schema = Schema { attrs: &[attr("capabilities", "Capabilities", Kind::TextList)], ..EMPTY };
 
 static HOST_VOLUME: Schema =
-    Schema { attrs: &[attr("policy", "Policy", LEVEL), attr("capabilities", "Capabilities", Kind::Texts)], ..EMPTY };
+    Schema { attrs: &[attr("policy", "Policy", LEVEL), attr("capabilities", "Capabilities", Kind::TextList)], ..EMPTY };
 
-static AREA: Schema = Schema {
+static COARSE_RULE: Schema = Schema {
     attrs: &[
         attr("policy", "Policy", LEVEL),
-        attr("capabilities", "Capabilities", Kind::Refused("not supported yet: capabilities here: write policy = \"read\" or \"write\"")),
+        attr(
+            "capabilities",
+            "Capabilities",
+            Kind::Unsupported("not supported yet: capabilities here: write policy = \"read\" or \"write\""),
+        ),
     ],
     ..EMPTY
 };

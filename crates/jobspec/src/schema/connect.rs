@@ -20,7 +20,7 @@ pub(super) static CONNECT: Schema = Schema {
 
 static SIDECAR_SERVICE: Schema = Schema {
     attrs: &[
-        attr("tags", "Tags", Kind::Texts),
+        attr("tags", "Tags", Kind::TextList),
         attr("port", "Port", Kind::Text),
         attr("disable_default_tcp_check", "DisableDefaultTCPCheck", Kind::Bool),
         attr("meta", "Meta", Kind::TextMap),
@@ -34,7 +34,7 @@ static SIDECAR_TASK: Schema = Schema {
         attr("name", "Name", Kind::Text),
         attr("driver", "Driver", Kind::Text),
         attr("user", "User", Kind::Text),
-        attr("config", "Config", Kind::Free),
+        attr("config", "Config", Kind::Untyped),
         attr("env", "Env", Kind::TextMap),
         attr("meta", "Meta", Kind::TextMap),
         attr("kill_timeout", "KillTimeout", Kind::Duration),
@@ -54,7 +54,7 @@ static PROXY: Schema = Schema {
     attrs: &[
         attr("local_service_address", "LocalServiceAddress", Kind::Text),
         attr("local_service_port", "LocalServicePort", PORT),
-        attr("config", "Config", Kind::Free),
+        attr("config", "Config", Kind::Untyped),
     ],
     children: &[
         one("expose", "Expose", &EXPOSE),
@@ -88,7 +88,7 @@ static UPSTREAMS: Schema = Schema {
         attr("local_bind_address", "LocalBindAddress", Kind::Text),
         attr("local_bind_socket_path", "LocalBindSocketPath", Kind::Text),
         attr("local_bind_socket_mode", "LocalBindSocketMode", Kind::Text),
-        attr("config", "Config", Kind::Free),
+        attr("config", "Config", Kind::Untyped),
     ],
     children: &[one("mesh_gateway", "MeshGateway", &MESH_GATEWAY)],
     ..EMPTY
@@ -100,10 +100,10 @@ static TRANSPARENT_PROXY: Schema = Schema {
     attrs: &[
         attr("uid", "UID", Kind::Text),
         attr("outbound_port", "OutboundPort", PORT),
-        attr("exclude_inbound_ports", "ExcludeInboundPorts", Kind::Texts),
-        attr("exclude_outbound_ports", "ExcludeOutboundPorts", Kind::Ints(0, 65_535)),
-        attr("exclude_outbound_cidrs", "ExcludeOutboundCIDRs", Kind::Texts),
-        attr("exclude_uids", "ExcludeUIDs", Kind::Texts),
+        attr("exclude_inbound_ports", "ExcludeInboundPorts", Kind::TextList),
+        attr("exclude_outbound_ports", "ExcludeOutboundPorts", Kind::IntList(0, 65_535)),
+        attr("exclude_outbound_cidrs", "ExcludeOutboundCIDRs", Kind::TextList),
+        attr("exclude_uids", "ExcludeUIDs", Kind::TextList),
         attr("no_dns", "NoDNS", Kind::Bool),
     ],
     ..EMPTY
@@ -129,7 +129,7 @@ static GATEWAY_PROXY: Schema = Schema {
         attr("envoy_gateway_bind_tagged_addresses", "EnvoyGatewayBindTaggedAddresses", Kind::Bool),
         attr("envoy_gateway_no_default_bind", "EnvoyGatewayNoDefaultBind", Kind::Bool),
         attr("envoy_dns_discovery_type", "EnvoyDNSDiscoveryType", Kind::Text),
-        attr("config", "Config", Kind::Free),
+        attr("config", "Config", Kind::Untyped),
     ],
     children: GATEWAY_PROXY_CHILDREN,
     ..EMPTY
@@ -144,7 +144,7 @@ static GATEWAY_TLS: Schema = Schema {
         attr("enabled", "Enabled", Kind::Bool),
         attr("tls_min_version", "TLSMinVersion", Kind::Text),
         attr("tls_max_version", "TLSMaxVersion", Kind::Text),
-        attr("cipher_suites", "CipherSuites", Kind::Texts),
+        attr("cipher_suites", "CipherSuites", Kind::TextList),
     ],
     children: &[one("sds", "SDS", &SDS)],
     ..EMPTY
@@ -162,7 +162,7 @@ static LISTENER: Schema = Schema {
 static INGRESS_SERVICE: Schema = Schema {
     attrs: &[
         attr("name", "Name", Kind::Text),
-        attr("hosts", "Hosts", Kind::Texts),
+        attr("hosts", "Hosts", Kind::TextList),
         attr("max_connections", "MaxConnections", U32),
         attr("max_pending_requests", "MaxPendingRequests", U32),
         attr("max_concurrent_requests", "MaxConcurrentRequests", U32),
@@ -176,7 +176,7 @@ static INGRESS_SERVICE: Schema = Schema {
 };
 
 static HEADERS: Schema = Schema {
-    attrs: &[attr("add", "Add", Kind::TextMap), attr("set", "Set", Kind::TextMap), attr("remove", "Remove", Kind::Texts)],
+    attrs: &[attr("add", "Add", Kind::TextMap), attr("set", "Set", Kind::TextMap), attr("remove", "Remove", Kind::TextList)],
     ..EMPTY
 };
 

@@ -4,17 +4,17 @@
 use floe_model::{Job, wire};
 use serde_json::Value as Json;
 
-use super::{Attr, FILE, Kind, Label, Schema};
+use super::{Attr, JOB_FILE, Kind, Label, Schema};
 use crate::{
     budget::Budget,
     convert::{Converter, Syntax},
-    diagnostic::{At, Faults, Sources},
+    diagnostic::{Errors, Location, Sources},
     limits::Limits,
     tree::{self, Attribute, Block, Body},
     value::{Number, Value},
 };
 
-const AT: At = At::File(0);
+const AT: Location = Location::File(0);
 
 /// A non-default value of the given kind.
 fn sample(kind: Kind, budget: &Budget) -> Value {
@@ -27,24 +27,24 @@ fn sample(kind: Kind, budget: &Budget) -> Value {
         Kind::Int(min, max) => int(7.clamp(min, max)),
         Kind::Bool => Value::Bool(true),
         Kind::Duration => text("7s"),
-        Kind::Texts => list(text("x")),
-        Kind::Ints(min, max) => list(int(7.clamp(min, max))),
+        Kind::TextList => list(text("x")),
+        Kind::IntList(min, max) => list(int(7.clamp(min, max))),
         Kind::TextMap => map(text("x")),
-        Kind::TextsMap => map(list(text("x"))),
-        Kind::Free => map(int(7)),
-        Kind::Word(check) => {
-            let words = ["batch", "delay", "fibonacci", "task_states", "poststop", "signal", "exited", "stop_first", "complete"];
-            text(words.into_iter().find(|w| check(w).is_ok()).unwrap())
+        Kind::TextListMap => map(list(text("x"))),
+        Kind::Untyped => map(int(7)),
+        Kind::Enum(check) => {
+            let candidates = ["batch", "delay", "fibonacci", "task_states", "poststop", "signal", "exited", "stop_first", "complete"];
+            text(candidates.into_iter().find(|w| check(w).is_ok()).unwrap())
         }
-        Kind::Refused(_) => Value::Null,
+        Kind::Unsupported(_) => Value::Null,
     }
 }
 
 /// Builds a body with every attribute and block in the schema, except shorthands and `crons`, which conflict with other attributes.
-fn full(schema: &Schema, budget: &Budget) -> Body {
-    let rival = |a: &&Attr| a.wire.starts_with('~') || a.name == "crons";
+fn full_body(schema: &Schema, budget: &Budget) -> Body {
+    let conflicts = |a: &&Attr| a.wire.starts_with('~') || a.name == "crons";
     let mut body = Body::new(AT);
-    for attr in schema.attrs.iter().filter(|a| !rival(a)) {
+    for attr in schema.attrs.iter().filter(|a| !conflicts(a)) {
         let value = sample(attr.kind, budget);
         body.attributes.push(Attribute { name: attr.name.into(), name_at: AT, value, value_at: AT });
     }
@@ -55,24 +55,24 @@ fn full(schema: &Schema, budget: &Budget) -> Body {
         };
         // A job-level task would become a group whose name is already taken.
         if child.wire != "~tasks" {
-            body.blocks.push(Block { kind: child.name.into(), kind_at: AT, labels, body: full(child.schema, budget) });
+            body.blocks.push(Block { kind: child.name.into(), kind_at: AT, labels, body: full_body(child.schema, budget) });
         }
     }
     body
 }
 
 fn job_of(body: &Body) -> wire::Decoded<Job> {
-    let mut faults = Faults::default();
-    let mut out = Converter { syntax: Syntax::Data, faults: &mut faults }.body(&FILE, body);
-    assert!(faults.is_empty(), "{}", faults.report(&Sources::default()));
+    let mut errors = Errors::default();
+    let mut out = Converter { syntax: Syntax::Data, errors: &mut errors }.body(&JOB_FILE, body);
+    assert!(errors.is_empty(), "{}", errors.report(&Sources::default()));
     let job = out.remove("Jobs").unwrap().as_array().unwrap().first().cloned().unwrap();
     wire::from_value(job).unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn unset(value: &Json, path: &str, out: &mut Vec<String>) {
+fn collect_unset(value: &Json, path: &str, out: &mut Vec<String>) {
     match value {
-        Json::Object(map) if !map.is_empty() => map.iter().for_each(|(key, v)| unset(v, &format!("{path}.{key}"), out)),
-        Json::Array(items) if !items.is_empty() => items.iter().for_each(|v| unset(v, path, out)),
+        Json::Object(map) if !map.is_empty() => map.iter().for_each(|(key, v)| collect_unset(v, &format!("{path}.{key}"), out)),
+        Json::Array(items) if !items.is_empty() => items.iter().for_each(|v| collect_unset(v, path, out)),
         Json::Null | Json::Bool(false) | Json::Object(_) | Json::Array(_) => out.push(path.to_owned()),
         Json::String(s) if s.is_empty() => out.push(path.to_owned()),
         Json::Number(n) if n.as_i64() == Some(0) => out.push(path.to_owned()),
@@ -116,12 +116,12 @@ const NOT_IN_FILES: &[&str] = &[
 ];
 
 #[test]
-fn the_whole_model_can_be_written() {
+fn schema_covers_every_model_field() {
     let budget = Budget::new(Limits::default());
-    let decoded = job_of(&full(&FILE, &budget));
+    let decoded = job_of(&full_body(&JOB_FILE, &budget));
     assert_eq!(decoded.unknown, Vec::<String>::new());
     let mut missing = Vec::new();
-    unset(&serde_json::to_value(&decoded.value).unwrap(), "", &mut missing);
+    collect_unset(&serde_json::to_value(&decoded.value).unwrap(), "", &mut missing);
     missing.retain(|path| {
         !NOT_IN_FILES.iter().any(|known| {
             path == known
@@ -145,12 +145,12 @@ fn names_are_unique() {
         schema.required.iter().for_each(|r| assert!(schema.attr(r).is_some(), "{r}"));
         schema.children.iter().for_each(|c| check(c.schema));
     }
-    check(&FILE);
+    check(&JOB_FILE);
 }
 
 #[test]
-fn the_reference_page_pairs_names_as_the_parser_does() {
-    let job = FILE.child("job").unwrap().schema;
+fn reference_page_matches_schema_names() {
+    let job = JOB_FILE.child("job").unwrap().schema;
     let mut checked = 0;
     for section in include_str!("../../../../docs/reference/jobs.md").split("\n## `").skip(1) {
         let path = section.split('`').next().unwrap();

@@ -1,19 +1,18 @@
 //! The schema of CSI volume specifications.
 
 use super::{
-    EMPTY, Kind, Schema, attr, many, one,
+    EMPTY, Kind, Schema, attr, check_enum, many, one,
     volume::{MOUNT_OPTIONS, sizes_to_bytes},
-    word,
 };
-use crate::convert::{Finish, Output};
+use crate::convert::{FinishContext, Output};
 use floe_model::{
     csi::{CSI, CsiAccessMode},
     host_volume::AttachmentMode,
 };
 use serde_json::{Value, json};
 
-const ACCESS_MODE: super::Attr = attr("access_mode", "AccessMode", Kind::Word(word::<CsiAccessMode>));
-const ATTACHMENT_MODE: super::Attr = attr("attachment_mode", "AttachmentMode", Kind::Word(word::<AttachmentMode>));
+const ACCESS_MODE: super::Attr = attr("access_mode", "AccessMode", Kind::Enum(check_enum::<CsiAccessMode>));
+const ATTACHMENT_MODE: super::Attr = attr("attachment_mode", "AttachmentMode", Kind::Enum(check_enum::<AttachmentMode>));
 
 pub(crate) static CSI_VOLUME_FILE: Schema = Schema {
     attrs: &[
@@ -54,9 +53,9 @@ static TOPOLOGIES: Schema = Schema { children: &[many("topology", "Topology", &T
 
 static TOPOLOGY: Schema = Schema { attrs: &[attr("segments", "Segments", Kind::TextMap)], ..EMPTY };
 
-fn finish_volume(out: &mut Output, finish: &mut Finish<'_>) {
+fn finish_volume(out: &mut Output, finish: &mut FinishContext<'_>) {
     if let Some(other) = out.remove("~type").filter(|kind| kind != CSI) {
-        finish.fault(&format!("type {other} is unknown: use \"host\" or \"csi\""));
+        finish.error(&format!("type {other} is unknown: use \"host\" or \"csi\""));
     }
     sizes_to_bytes(out, finish, &[("capacity_min", "RequestedCapacityMin"), ("capacity_max", "RequestedCapacityMax")]);
     // Old specifications have one capability, at the top level.

@@ -26,9 +26,9 @@ pub(super) static GROUP: Schema = Schema {
     children: CHILDREN,
     required: &[],
     finish: |out, _| {
-        let handed_down = inherited(out);
+        let inherited = take_inherited(out);
         if let Some(Json::Array(tasks)) = out.get_mut("Tasks") {
-            inherit(tasks, &handed_down);
+            inherit(tasks, &inherited);
         }
         if let Some(Json::Object(scaling)) = out.get_mut("Scaling") {
             scaling.entry("Type").or_insert_with(|| "horizontal".into());
@@ -76,7 +76,7 @@ pub(super) struct Inherited {
 }
 
 /// Removes `vault` and `secret` from a job or group, because the API has them only on tasks.
-pub(super) fn inherited(out: &mut Output) -> Inherited {
+pub(super) fn take_inherited(out: &mut Output) -> Inherited {
     let secrets = match out.remove("~secrets") {
         Some(Json::Array(secrets)) => secrets,
         _ => Vec::new(),

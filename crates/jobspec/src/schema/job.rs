@@ -4,17 +4,16 @@ use floe_model::JobType;
 use serde_json::{Value as Json, json};
 
 use super::{
-    Child, EMPTY, INT, Kind, Label, Schema, Shape, attr,
-    group::{GROUP, inherit, inherited},
+    Cardinality, Child, EMPTY, INT, Kind, Label, Schema, attr, check_enum,
+    group::{GROUP, inherit, take_inherited},
     many, named, one,
     policy::{AFFINITY, CONSTRAINT, DEPENDS_ON, MIGRATE, RESCHEDULE, SPREAD, UPDATE},
     task::{SECRET, TASK, VAULT},
-    word,
 };
-use crate::convert::{Finish, Output};
+use crate::convert::{FinishContext, Output};
 
 /// A whole job file.
-pub(crate) static FILE: Schema = Schema { children: &[named("job", "Jobs", "ID", &JOB)], ..EMPTY };
+pub(crate) static JOB_FILE: Schema = Schema { children: &[named("job", "Jobs", "ID", &JOB)], ..EMPTY };
 
 static JOB: Schema = Schema {
     attrs: &[
@@ -22,16 +21,16 @@ static JOB: Schema = Schema {
         attr("namespace", "Namespace", Kind::Text),
         attr("id", "ID", Kind::Text),
         attr("name", "Name", Kind::Text),
-        attr("type", "Type", Kind::Word(word::<JobType>)),
+        attr("type", "Type", Kind::Enum(check_enum::<JobType>)),
         attr("priority", "Priority", INT),
         attr("all_at_once", "AllAtOnce", Kind::Bool),
-        attr("datacenters", "Datacenters", Kind::Texts),
+        attr("datacenters", "Datacenters", Kind::TextList),
         attr("node_pool", "NodePool", Kind::Text),
         attr("meta", "Meta", Kind::TextMap),
         attr("consul_namespace", "ConsulNamespace", Kind::Text),
         attr("vault_namespace", "VaultNamespace", Kind::Text),
-        attr("consul_token", "", Kind::Refused("tokens are not allowed in job files; use workload identity")),
-        attr("vault_token", "", Kind::Refused("tokens are not allowed in job files; use workload identity")),
+        attr("consul_token", "", Kind::Unsupported("tokens are not allowed in job files; use workload identity")),
+        attr("vault_token", "", Kind::Unsupported("tokens are not allowed in job files; use workload identity")),
     ],
     children: CHILDREN,
     required: &[],
@@ -53,20 +52,20 @@ const CHILDREN: &[Child] = &[
     one("multiregion", "Multiregion", &MULTIREGION),
     one("ui", "UI", &UI),
     one("vault", "~vault", &VAULT),
-    Child { name: "secret", wire: "~secrets", shape: Shape::Many, label: Label::Unique("Name"), schema: &SECRET },
+    Child { name: "secret", wire: "~secrets", cardinality: Cardinality::Many, label: Label::Unique("Name"), schema: &SECRET },
 ];
 
 static PERIODIC: Schema = Schema {
     attrs: &[
         attr("enabled", "Enabled", Kind::Bool),
         attr("cron", "Spec", Kind::Text),
-        attr("crons", "Specs", Kind::Texts),
+        attr("crons", "Specs", Kind::TextList),
         attr("prohibit_overlap", "ProhibitOverlap", Kind::Bool),
         attr("time_zone", "TimeZone", Kind::Text),
     ],
     finish: |out, finish| match (out.contains_key("Spec"), out.contains_key("Specs")) {
-        (true, true) => finish.fault("cron and crons are mutually exclusive: put all into crons"),
-        (false, false) => finish.fault("cron is missing: write for example cron = \"0 3 * * *\""),
+        (true, true) => finish.error("cron and crons are mutually exclusive: put all into crons"),
+        (false, false) => finish.error("cron is missing: write for example cron = \"0 3 * * *\""),
         _ => {
             out.insert("SpecType".into(), "cron".into());
         }
@@ -77,8 +76,8 @@ static PERIODIC: Schema = Schema {
 static PARAMETERIZED: Schema = Schema {
     attrs: &[
         attr("payload", "Payload", Kind::Text),
-        attr("meta_required", "MetaRequired", Kind::Texts),
-        attr("meta_optional", "MetaOptional", Kind::Texts),
+        attr("meta_required", "MetaRequired", Kind::TextList),
+        attr("meta_optional", "MetaOptional", Kind::TextList),
     ],
     ..EMPTY
 };
@@ -92,7 +91,7 @@ static STRATEGY: Schema =
 static REGION: Schema = Schema {
     attrs: &[
         attr("count", "Count", INT),
-        attr("datacenters", "Datacenters", Kind::Texts),
+        attr("datacenters", "Datacenters", Kind::TextList),
         attr("node_pool", "NodePool", Kind::Text),
         attr("meta", "Meta", Kind::TextMap),
     ],
@@ -105,7 +104,7 @@ static LINK: Schema = Schema { attrs: &[attr("label", "Label", Kind::Text), attr
 
 /// Defaults the name to the ID, wraps each job-level task in a group, and propagates `depends_on` to groups and `vault` and `secret` to
 /// tasks.
-fn finish(out: &mut Output, finish: &mut Finish<'_>) {
+fn finish(out: &mut Output, finish: &mut FinishContext<'_>) {
     if let Some(id) = out.get("ID").cloned() {
         out.entry("Name").or_insert(id);
     }
@@ -115,13 +114,13 @@ fn finish(out: &mut Output, finish: &mut Finish<'_>) {
             for task in tasks {
                 let name = task.get("Name").cloned().unwrap_or_default();
                 if groups.iter().any(|group| group.get("Name") == Some(&name)) {
-                    finish.fault(&format!("the task {name} becomes a group of the same name, which already exists: put the task into it"));
+                    finish.error(&format!("the task {name} becomes a group of the same name, which already exists: put the task into it"));
                 }
                 groups.push(json!({ "Name": name, "Count": 1, "Tasks": [task] }));
             }
         }
     }
-    let handed_down = inherited(out);
+    let inherited = take_inherited(out);
     let dependencies = out.remove("~depends_on");
     if let Some(Json::Array(groups)) = out.get_mut("TaskGroups") {
         for group in groups.iter_mut().filter_map(Json::as_object_mut) {
@@ -131,7 +130,7 @@ fn finish(out: &mut Output, finish: &mut Finish<'_>) {
                 own.extend(shared.iter().cloned());
             }
             if let Some(Json::Array(tasks)) = group.get_mut("Tasks") {
-                inherit(tasks, &handed_down);
+                inherit(tasks, &inherited);
             }
         }
     }

@@ -17,10 +17,10 @@ pub(crate) mod tenancy;
 mod volume;
 
 pub(crate) use acl::ACL_POLICY_FILE;
-pub(crate) use job::FILE;
+pub(crate) use job::JOB_FILE;
 pub(crate) use volume::HOST_VOLUME_FILE;
 
-use crate::convert::{Finish, Output};
+use crate::convert::{FinishContext, Output};
 
 /// The type of an attribute's value.
 #[derive(Clone, Copy)]
@@ -33,19 +33,19 @@ pub(crate) enum Kind {
     /// A duration like `"30s"`; nanoseconds on the wire.
     Duration,
     /// A list of strings.
-    Texts,
+    TextList,
     /// A list of integers within these bounds.
-    Ints(i64, i64),
+    IntList(i64, i64),
     /// A map of strings.
     TextMap,
     /// A map of string lists.
-    TextsMap,
+    TextListMap,
     /// A map with arbitrary content, such as driver configuration.
-    Free,
+    Untyped,
     /// An enum value. The function validates it and returns the error message.
-    Word(fn(&str) -> Result<(), String>),
+    Enum(fn(&str) -> Result<(), String>),
     /// A recognised but rejected attribute, with the reason and the alternative.
-    Refused(&'static str),
+    Unsupported(&'static str),
 }
 
 /// `name = value`.
@@ -61,7 +61,7 @@ pub(crate) const fn attr(name: &'static str, wire: &'static str, kind: Kind) -> 
 
 /// How often a block may appear in its parent, and its JSON representation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum Cardinality {
     /// At most once: an object.
     One,
     /// Any number: a list.
@@ -84,25 +84,25 @@ pub(crate) enum Label {
 pub(crate) struct Child {
     pub(crate) name: &'static str,
     pub(crate) wire: &'static str,
-    pub(crate) shape: Shape,
+    pub(crate) cardinality: Cardinality,
     pub(crate) label: Label,
     pub(crate) schema: &'static Schema,
 }
 
 pub(crate) const fn one(name: &'static str, wire: &'static str, schema: &'static Schema) -> Child {
-    Child { name, wire, shape: Shape::One, label: Label::None, schema }
+    Child { name, wire, cardinality: Cardinality::One, label: Label::None, schema }
 }
 pub(crate) const fn many(name: &'static str, wire: &'static str, schema: &'static Schema) -> Child {
-    Child { name, wire, shape: Shape::Many, label: Label::None, schema }
+    Child { name, wire, cardinality: Cardinality::Many, label: Label::None, schema }
 }
 pub(crate) const fn named(name: &'static str, wire: &'static str, key: &'static str, schema: &'static Schema) -> Child {
-    Child { name, wire, shape: Shape::Many, label: Label::Unique(key), schema }
+    Child { name, wire, cardinality: Cardinality::Many, label: Label::Unique(key), schema }
 }
 pub(crate) const fn labelled(name: &'static str, wire: &'static str, key: &'static str, schema: &'static Schema) -> Child {
-    Child { name, wire, shape: Shape::Many, label: Label::Key(key), schema }
+    Child { name, wire, cardinality: Cardinality::Many, label: Label::Key(key), schema }
 }
 pub(crate) const fn by_label(name: &'static str, wire: &'static str, key: &'static str, schema: &'static Schema) -> Child {
-    Child { name, wire, shape: Shape::ByLabel, label: Label::Unique(key), schema }
+    Child { name, wire, cardinality: Cardinality::ByLabel, label: Label::Unique(key), schema }
 }
 
 /// The schema of a block body.
@@ -112,7 +112,7 @@ pub(crate) struct Schema {
     /// Required attributes.
     pub(crate) required: &'static [&'static str],
     /// Post-processing hook for conversions that go beyond renaming.
-    pub(crate) finish: fn(&mut Output, &mut Finish<'_>),
+    pub(crate) finish: fn(&mut Output, &mut FinishContext<'_>),
 }
 
 /// The empty schema, the base of the others.
@@ -134,7 +134,7 @@ impl Schema {
 impl Kind {
     /// Whether this is a map, which may also be written as a block: `env { A = "b" }` or `env = { A = "b" }`.
     pub(crate) fn is_map(self) -> bool {
-        matches!(self, Kind::TextMap | Kind::TextsMap | Kind::Free)
+        matches!(self, Kind::TextMap | Kind::TextListMap | Kind::Untyped)
     }
 }
 
@@ -150,6 +150,6 @@ pub(crate) const U32: Kind = Kind::Int(0, u32::MAX as i64);
 pub(crate) const WEIGHT: Kind = Kind::Int(-100, 100);
 
 /// Checks that `text` is a value of the model's enum `T`.
-pub(crate) fn word<T: std::str::FromStr<Err = String>>(text: &str) -> Result<(), String> {
+pub(crate) fn check_enum<T: std::str::FromStr<Err = String>>(text: &str) -> Result<(), String> {
     text.parse::<T>().map(|_| ())
 }

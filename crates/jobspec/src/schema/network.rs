@@ -6,7 +6,7 @@ use super::{
     Child, EMPTY, INT, Kind, PORT, Schema, attr, labelled, many, named, one,
     policy::{AFFINITY, CONSTRAINT},
 };
-use crate::convert::{Finish, Output};
+use crate::convert::{FinishContext, Output};
 
 pub(super) static NETWORK: Schema = Schema {
     attrs: &[
@@ -19,7 +19,7 @@ pub(super) static NETWORK: Schema = Schema {
     ],
     children: &[named("port", "~ports", "Label", &PORT_BLOCK), one("dns", "DNS", &DNS), one("cni", "CNI", &CNI)],
     required: &[],
-    finish: ports,
+    finish: split_ports,
 };
 
 static PORT_BLOCK: Schema = Schema {
@@ -34,17 +34,21 @@ static PORT_BLOCK: Schema = Schema {
 };
 
 static DNS: Schema = Schema {
-    attrs: &[attr("servers", "Servers", Kind::Texts), attr("searches", "Searches", Kind::Texts), attr("options", "Options", Kind::Texts)],
+    attrs: &[
+        attr("servers", "Servers", Kind::TextList),
+        attr("searches", "Searches", Kind::TextList),
+        attr("options", "Options", Kind::TextList),
+    ],
     ..EMPTY
 };
 
 static CNI: Schema = Schema { attrs: &[attr("args", "Args", Kind::TextMap)], ..EMPTY };
 
 /// Splits ports into reserved ones, which have a static number, and dynamic ones.
-fn ports(out: &mut Output, _: &mut Finish<'_>) {
-    let Some(Json::Array(ports)) = out.remove("~ports") else { return };
+fn split_ports(out: &mut Output, _: &mut FinishContext<'_>) {
+    let Some(Json::Array(split_ports)) = out.remove("~ports") else { return };
     let (reserved, dynamic): (Vec<Json>, Vec<Json>) =
-        ports.into_iter().partition(|port| port.get("Value").and_then(Json::as_i64).is_some_and(|value| value != 0));
+        split_ports.into_iter().partition(|port| port.get("Value").and_then(Json::as_i64).is_some_and(|value| value != 0));
     for (key, list) in [("ReservedPorts", reserved), ("DynamicPorts", dynamic)] {
         if !list.is_empty() {
             out.insert(key.into(), Json::Array(list));
@@ -75,4 +79,4 @@ static DEVICE: Schema = Schema {
     ..EMPTY
 };
 
-static NUMA: Schema = Schema { attrs: &[attr("affinity", "Affinity", Kind::Text), attr("devices", "Devices", Kind::Texts)], ..EMPTY };
+static NUMA: Schema = Schema { attrs: &[attr("affinity", "Affinity", Kind::Text), attr("devices", "Devices", Kind::TextList)], ..EMPTY };

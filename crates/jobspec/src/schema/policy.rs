@@ -3,21 +3,21 @@
 use floe_model::group::{DelayFunction, HealthCheck, RestartMode};
 use serde_json::Value as Json;
 
-use super::{Attr, COUNT, Child, EMPTY, Kind, Schema, WEIGHT, attr, labelled, word};
-use crate::convert::{Finish, Output};
+use super::{Attr, COUNT, Child, EMPTY, Kind, Schema, WEIGHT, attr, check_enum, labelled};
+use crate::convert::{FinishContext, Output};
 
 pub(super) const UPDATE: Schema = Schema {
     attrs: &[
         attr("stagger", "Stagger", Kind::Duration),
         attr("max_parallel", "MaxParallel", COUNT),
-        attr("health_check", "HealthCheck", Kind::Word(word::<HealthCheck>)),
+        attr("health_check", "HealthCheck", Kind::Enum(check_enum::<HealthCheck>)),
         attr("min_healthy_time", "MinHealthyTime", Kind::Duration),
         attr("healthy_deadline", "HealthyDeadline", Kind::Duration),
         attr("progress_deadline", "ProgressDeadline", Kind::Duration),
         attr("canary", "Canary", COUNT),
         attr("auto_revert", "AutoRevert", Kind::Bool),
         attr("auto_promote", "AutoPromote", Kind::Bool),
-        attr("order", "Order", Kind::Word(word::<floe_model::rollout::UpdateOrder>)),
+        attr("order", "Order", Kind::Enum(check_enum::<floe_model::rollout::UpdateOrder>)),
     ],
     ..EMPTY
 };
@@ -26,7 +26,7 @@ pub(super) const DEPENDS_ON: Schema = Schema {
     attrs: &[
         attr("job", "Job", Kind::Text),
         attr("group", "Group", Kind::Text),
-        attr("condition", "Condition", Kind::Word(word::<floe_model::dependency::Condition>)),
+        attr("condition", "Condition", Kind::Enum(check_enum::<floe_model::dependency::Condition>)),
     ],
     ..EMPTY
 };
@@ -34,7 +34,7 @@ pub(super) const DEPENDS_ON: Schema = Schema {
 pub(super) const MIGRATE: Schema = Schema {
     attrs: &[
         attr("max_parallel", "MaxParallel", COUNT),
-        attr("health_check", "HealthCheck", Kind::Word(word::<HealthCheck>)),
+        attr("health_check", "HealthCheck", Kind::Enum(check_enum::<HealthCheck>)),
         attr("min_healthy_time", "MinHealthyTime", Kind::Duration),
         attr("healthy_deadline", "HealthyDeadline", Kind::Duration),
     ],
@@ -46,7 +46,7 @@ pub(super) const RESCHEDULE: Schema = Schema {
         attr("attempts", "Attempts", COUNT),
         attr("interval", "Interval", Kind::Duration),
         attr("delay", "Delay", Kind::Duration),
-        attr("delay_function", "DelayFunction", Kind::Word(word::<DelayFunction>)),
+        attr("delay_function", "DelayFunction", Kind::Enum(check_enum::<DelayFunction>)),
         attr("max_delay", "MaxDelay", Kind::Duration),
         attr("unlimited", "Unlimited", Kind::Bool),
     ],
@@ -58,7 +58,7 @@ pub(super) const RESTART: Schema = Schema {
         attr("attempts", "Attempts", COUNT),
         attr("interval", "Interval", Kind::Duration),
         attr("delay", "Delay", Kind::Duration),
-        attr("mode", "Mode", Kind::Word(word::<RestartMode>)),
+        attr("mode", "Mode", Kind::Enum(check_enum::<RestartMode>)),
         attr("render_templates", "RenderTemplates", Kind::Bool),
     ],
     ..EMPTY
@@ -80,13 +80,13 @@ pub(super) const SCALING: Schema = Schema {
         attr("min", "Min", COUNT),
         attr("max", "Max", COUNT),
         attr("enabled", "Enabled", Kind::Bool),
-        attr("policy", "Policy", Kind::Free),
+        attr("policy", "Policy", Kind::Untyped),
     ],
     ..EMPTY
 };
 
 /// Constraint shorthands and their operators. The `~` keys are temporary and not part of the API.
-const SUGAR: &[(&str, &str)] = &[
+const SHORTHANDS: &[(&str, &str)] = &[
     ("~version", "version"),
     ("~semver", "semver"),
     ("~regexp", "regexp"),
@@ -111,7 +111,7 @@ const CONDITION: &[Attr] = &[
     attr("distinct_hosts", "~distinct_hosts", Kind::Bool),
 ];
 
-pub(super) const CONSTRAINT: Schema = Schema { attrs: CONDITION, finish: condition, ..EMPTY };
+pub(super) const CONSTRAINT: Schema = Schema { attrs: CONDITION, finish: finish_condition, ..EMPTY };
 
 pub(super) const AFFINITY: Schema = Schema {
     attrs: &[
@@ -126,7 +126,7 @@ pub(super) const AFFINITY: Schema = Schema {
         attr("set_contains_any", "~set_contains_any", Kind::Text),
         attr("weight", "Weight", WEIGHT),
     ],
-    finish: condition,
+    finish: finish_condition,
     ..EMPTY
 };
 
@@ -138,11 +138,11 @@ static SPREAD_TARGET: Schema =
     Schema { attrs: &[attr("value", "Value", Kind::Text), attr("percent", "Percent", Kind::Int(0, 100))], ..EMPTY };
 
 /// Expands shorthands into `attribute`, `operator` and `value`.
-fn condition(out: &mut Output, finish: &mut Finish<'_>) {
-    let mut shortcuts = 0;
-    for (key, operator) in SUGAR {
+fn finish_condition(out: &mut Output, finish: &mut FinishContext<'_>) {
+    let mut shorthands = 0;
+    for (key, operator) in SHORTHANDS {
         if let Some(value) = out.remove(*key) {
-            shortcuts += 1;
+            shorthands += 1;
             out.insert("Operand".into(), (*operator).into());
             out.insert("RTarget".into(), value);
         }
@@ -150,33 +150,33 @@ fn condition(out: &mut Output, finish: &mut Finish<'_>) {
     for (key, operator) in [("~is_set", "is_set"), ("~is_not_set", "is_not_set")] {
         match out.remove(key) {
             Some(Json::Bool(true)) => {
-                shortcuts += 1;
+                shorthands += 1;
                 out.insert("Operand".into(), operator.into());
             }
-            Some(_) => finish.fault(&format!("{operator} = false has no effect: remove it, or use the opposite")),
+            Some(_) => finish.error(&format!("{operator} = false has no effect: remove it, or use the opposite")),
             None => {}
         }
     }
     if let Some(property) = out.remove("~distinct_property") {
-        shortcuts += 1;
+        shorthands += 1;
         out.insert("Operand".into(), "distinct_property".into());
         out.insert("LTarget".into(), property);
     }
     if let Some(Json::Bool(distinct)) = out.remove("~distinct_hosts") {
-        shortcuts += 1;
+        shorthands += 1;
         out.insert("Operand".into(), "distinct_hosts".into());
         out.insert("RTarget".into(), distinct.to_string().into());
     }
-    if shortcuts > 1 {
-        finish.fault("only one of the shortcuts (version, regexp, distinct_hosts, ...) fits into one block: write several blocks");
+    if shorthands > 1 {
+        finish.error("only one of the shortcuts (version, regexp, distinct_hosts, ...) fits into one block: write several blocks");
     }
-    if shortcuts > 0 && finish.has("operator") {
-        finish.fault("operator and a shortcut like version or regexp are mutually exclusive: remove one");
+    if shorthands > 0 && finish.has("operator") {
+        finish.error("operator and a shortcut like version or regexp are mutually exclusive: remove one");
     }
     let operand = out.entry("Operand").or_insert_with(|| "=".into());
     if operand.as_str() == Some("distinct_hosts") {
         out.entry("RTarget").or_insert_with(|| "true".into());
     } else if !out.contains_key("LTarget") {
-        finish.fault("attribute is missing: write for example attribute = \"${attr.kernel.name}\"");
+        finish.error("attribute is missing: write for example attribute = \"${attr.kernel.name}\"");
     }
 }

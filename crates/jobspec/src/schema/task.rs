@@ -4,7 +4,7 @@ use floe_model::task::{AfterState, ChangeMode, LifecycleHook};
 use serde_json::{Value as Json, json};
 
 use super::{
-    COUNT, Child, EMPTY, INT, Kind, Schema, attr,
+    COUNT, Child, EMPTY, INT, Kind, Schema, attr, check_enum,
     group::CONSUL,
     labelled, many, named,
     network::RESOURCES,
@@ -12,15 +12,14 @@ use super::{
     policy::{AFFINITY, CONSTRAINT, RESTART, SCALING},
     service::SERVICE,
     volume::{CSI_PLUGIN, VOLUME_MOUNT},
-    word,
 };
-use crate::convert::{Finish, Output};
+use crate::convert::{FinishContext, Output};
 
 pub(super) static TASK: Schema = Schema {
     attrs: &[
         attr("driver", "Driver", Kind::Text),
         attr("user", "User", Kind::Text),
-        attr("config", "Config", Kind::Free),
+        attr("config", "Config", Kind::Untyped),
         attr("env", "Env", Kind::TextMap),
         attr("meta", "Meta", Kind::TextMap),
         attr("leader", "Leader", Kind::Bool),
@@ -58,13 +57,13 @@ const CHILDREN: &[Child] = &[
 ];
 
 static LIFECYCLE: Schema = Schema {
-    attrs: &[attr("hook", "Hook", Kind::Word(word::<LifecycleHook>)), attr("sidecar", "Sidecar", Kind::Bool)],
+    attrs: &[attr("hook", "Hook", Kind::Enum(check_enum::<LifecycleHook>)), attr("sidecar", "Sidecar", Kind::Bool)],
     required: &["hook"],
     ..EMPTY
 };
 
 static AFTER: Schema = Schema {
-    attrs: &[attr("task", "Task", Kind::Text), attr("state", "State", Kind::Word(word::<AfterState>))],
+    attrs: &[attr("task", "Task", Kind::Text), attr("state", "State", Kind::Enum(check_enum::<AfterState>))],
     required: &["task"],
     ..EMPTY
 };
@@ -98,7 +97,7 @@ static TEMPLATE: Schema = Schema {
         attr("source", "SourcePath", Kind::Text),
         attr("data", "EmbeddedTmpl", Kind::Text),
         attr("destination", "DestPath", Kind::Text),
-        attr("change_mode", "ChangeMode", Kind::Word(word::<ChangeMode>)),
+        attr("change_mode", "ChangeMode", Kind::Enum(check_enum::<ChangeMode>)),
         attr("change_signal", "ChangeSignal", Kind::Text),
         attr("once", "Once", Kind::Bool),
         attr("splay", "Splay", Kind::Duration),
@@ -120,7 +119,7 @@ static WAIT: Schema = Schema { attrs: &[attr("min", "Min", Kind::Duration), attr
 static CHANGE_SCRIPT: Schema = Schema {
     attrs: &[
         attr("command", "Command", Kind::Text),
-        attr("args", "Args", Kind::Texts),
+        attr("args", "Args", Kind::TextList),
         attr("timeout", "Timeout", Kind::Duration),
         attr("fail_on_error", "FailOnError", Kind::Bool),
         attr("run_on_first_render", "RunOnFirstRender", Kind::Bool),
@@ -130,13 +129,13 @@ static CHANGE_SCRIPT: Schema = Schema {
 
 pub(super) static VAULT: Schema = Schema {
     attrs: &[
-        attr("policies", "Policies", Kind::Texts),
+        attr("policies", "Policies", Kind::TextList),
         attr("role", "Role", Kind::Text),
         attr("namespace", "Namespace", Kind::Text),
         attr("cluster", "Cluster", Kind::Text),
         attr("env", "Env", Kind::Bool),
         attr("disable_file", "DisableFile", Kind::Bool),
-        attr("change_mode", "ChangeMode", Kind::Word(word::<ChangeMode>)),
+        attr("change_mode", "ChangeMode", Kind::Enum(check_enum::<ChangeMode>)),
         attr("change_signal", "ChangeSignal", Kind::Text),
         attr("allow_token_expiration", "AllowTokenExpiration", Kind::Bool),
     ],
@@ -147,7 +146,7 @@ pub(super) static SECRET: Schema = Schema {
     attrs: &[
         attr("provider", "Provider", Kind::Text),
         attr("path", "Path", Kind::Text),
-        attr("config", "Config", Kind::Free),
+        attr("config", "Config", Kind::Untyped),
         attr("env", "Env", Kind::TextMap),
     ],
     ..EMPTY
@@ -156,7 +155,7 @@ pub(super) static SECRET: Schema = Schema {
 pub(super) static IDENTITY: Schema = Schema {
     attrs: &[
         attr("name", "Name", Kind::Text),
-        attr("aud", "Audience", Kind::Texts),
+        attr("aud", "Audience", Kind::TextList),
         attr("change_mode", "ChangeMode", Kind::Text),
         attr("change_signal", "ChangeSignal", Kind::Text),
         attr("env", "Env", Kind::Bool),
@@ -164,13 +163,13 @@ pub(super) static IDENTITY: Schema = Schema {
         attr("filepath", "Filepath", Kind::Text),
         attr("service_name", "ServiceName", Kind::Text),
         attr("ttl", "TTL", Kind::Duration),
-        attr("extra_claims", "ExtraClaims", Kind::Texts),
+        attr("extra_claims", "ExtraClaims", Kind::TextList),
     ],
     ..EMPTY
 };
 
 static ACTION: Schema =
-    Schema { attrs: &[attr("command", "Command", Kind::Text), attr("args", "Args", Kind::Texts)], required: &["command"], ..EMPTY };
+    Schema { attrs: &[attr("command", "Command", Kind::Text), attr("args", "Args", Kind::TextList)], required: &["command"], ..EMPTY };
 
 static DISPATCH_PAYLOAD: Schema = Schema { attrs: &[attr("file", "File", Kind::Text)], ..EMPTY };
 
@@ -182,7 +181,7 @@ static SCHEDULE_CRON: Schema = Schema {
 };
 
 /// Separates the task's default identity, which is unnamed or called `default`, from additional identities.
-pub(super) fn split_identities(out: &mut Output, finish: &mut Finish<'_>) {
+pub(super) fn split_identities(out: &mut Output, finish: &mut FinishContext<'_>) {
     let Some(Json::Array(identities)) = out.remove("~identities") else { return };
     for identity in identities {
         let name = identity.get("Name").and_then(Json::as_str).unwrap_or("");
@@ -191,12 +190,12 @@ pub(super) fn split_identities(out: &mut Output, finish: &mut Finish<'_>) {
                 list.push(identity);
             }
         } else if out.insert("Identity".into(), identity).is_some() {
-            finish.fault("only one identity may be without a name: give the others one");
+            finish.error("only one identity may be without a name: give the others one");
         }
     }
 }
 
-fn finish(out: &mut Output, finish: &mut Finish<'_>) {
+fn finish(out: &mut Output, finish: &mut FinishContext<'_>) {
     split_identities(out, finish);
     let Some(Json::Array(policies)) = out.get_mut("ScalingPolicies") else { return };
     for policy in policies.iter_mut().filter_map(Json::as_object_mut) {
@@ -205,7 +204,7 @@ fn finish(out: &mut Output, finish: &mut Finish<'_>) {
             Some("cpu") => "vertical_cpu",
             Some("mem") => "vertical_mem",
             _ => {
-                finish.fault("a task's scaling has the label \"cpu\" or \"mem\"");
+                finish.error("a task's scaling has the label \"cpu\" or \"mem\"");
                 continue;
             }
         };

@@ -7,7 +7,7 @@ pub(crate) static NAMESPACE_FILE: Schema = Schema {
         attr("name", "Name", Kind::Text),
         attr("description", "Description", Kind::Text),
         attr("meta", "Meta", Kind::TextMap),
-        attr("quota", "Quota", Kind::Refused("not supported yet: resource quotas; remove it")),
+        attr("quota", "Quota", Kind::Unsupported("not supported yet: resource quotas; remove it")),
     ],
     children: &[one("capabilities", "Capabilities", &CAPABILITIES), one("node_pool_config", "NodePoolConfiguration", &POOL_CONFIG)],
     required: &["name"],
@@ -16,16 +16,16 @@ pub(crate) static NAMESPACE_FILE: Schema = Schema {
 
 static CAPABILITIES: Schema = Schema {
     attrs: &[
-        attr("enabled_task_drivers", "EnabledTaskDrivers", Kind::Texts),
-        attr("disabled_task_drivers", "DisabledTaskDrivers", Kind::Texts),
-        attr("enabled_network_modes", "EnabledNetworkModes", Kind::Texts),
-        attr("disabled_network_modes", "DisabledNetworkModes", Kind::Texts),
+        attr("enabled_task_drivers", "EnabledTaskDrivers", Kind::TextList),
+        attr("disabled_task_drivers", "DisabledTaskDrivers", Kind::TextList),
+        attr("enabled_network_modes", "EnabledNetworkModes", Kind::TextList),
+        attr("disabled_network_modes", "DisabledNetworkModes", Kind::TextList),
     ],
     ..EMPTY
 };
 
 static POOL_CONFIG: Schema = Schema {
-    attrs: &[attr("default", "Default", Kind::Text), attr("allowed", "Allowed", Kind::Texts), attr("denied", "Denied", Kind::Texts)],
+    attrs: &[attr("default", "Default", Kind::Text), attr("allowed", "Allowed", Kind::TextList), attr("denied", "Denied", Kind::TextList)],
     ..EMPTY
 };
 
@@ -35,7 +35,7 @@ static NODE_POOL: Schema = Schema {
     attrs: &[
         attr("description", "Description", Kind::Text),
         attr("meta", "Meta", Kind::TextMap),
-        attr("node_identity_ttl", "NodeIdentityTTL", Kind::Refused("nodes identify themselves by certificate; remove it")),
+        attr("node_identity_ttl", "NodeIdentityTTL", Kind::Unsupported("nodes identify themselves by certificate; remove it")),
     ],
     children: &[one("scheduler_config", "SchedulerConfiguration", &SCHEDULER)],
     ..EMPTY

@@ -1,7 +1,7 @@
 //! The `volume`, `volume_mount` and `csi_plugin` blocks, and the schema of host volume specifications.
 
-use super::{EMPTY, Kind, Schema, attr, many, one, policy::CONSTRAINT, word};
-use crate::convert::{Finish, Output};
+use super::{EMPTY, Kind, Schema, attr, check_enum, many, one, policy::CONSTRAINT};
+use crate::convert::{FinishContext, Output};
 use floe_model::{
     host_volume::{AccessMode, AttachmentMode},
     resources::parse_bytes,
@@ -23,7 +23,7 @@ pub(super) static VOLUME: Schema = Schema {
 };
 
 pub(super) static MOUNT_OPTIONS: Schema =
-    Schema { attrs: &[attr("fs_type", "FSType", Kind::Text), attr("mount_flags", "MountFlags", Kind::Texts)], ..EMPTY };
+    Schema { attrs: &[attr("fs_type", "FSType", Kind::Text), attr("mount_flags", "MountFlags", Kind::TextList)], ..EMPTY };
 
 pub(super) static VOLUME_MOUNT: Schema = Schema {
     attrs: &[
@@ -70,16 +70,16 @@ pub(crate) static HOST_VOLUME_FILE: Schema = Schema {
 
 static CAPABILITY: Schema = Schema {
     attrs: &[
-        attr("access_mode", "AccessMode", Kind::Word(word::<AccessMode>)),
-        attr("attachment_mode", "AttachmentMode", Kind::Word(word::<AttachmentMode>)),
+        attr("access_mode", "AccessMode", Kind::Enum(check_enum::<AccessMode>)),
+        attr("attachment_mode", "AttachmentMode", Kind::Enum(check_enum::<AttachmentMode>)),
     ],
     ..EMPTY
 };
 
 /// Checks that the type is `host` and converts sizes to bytes.
-fn finish_host_volume(out: &mut Output, finish: &mut Finish<'_>) {
-    if let Some(other) = out.remove("~type").filter(|of| of != HOST_VOLUME) {
-        finish.fault(&format!("type {other} is not a host volume: set it to \"host\""));
+fn finish_host_volume(out: &mut Output, finish: &mut FinishContext<'_>) {
+    if let Some(other) = out.remove("~type").filter(|kind| kind != HOST_VOLUME) {
+        finish.error(&format!("type {other} is not a host volume: set it to \"host\""));
     }
     let sizes =
         [("capacity", "CapacityBytes"), ("capacity_min", "RequestedCapacityMinBytes"), ("capacity_max", "RequestedCapacityMaxBytes")];
@@ -87,12 +87,12 @@ fn finish_host_volume(out: &mut Output, finish: &mut Finish<'_>) {
 }
 
 /// `sizes` has the name and the JSON key of each attribute.
-pub(super) fn sizes_to_bytes(out: &mut Output, finish: &mut Finish<'_>, sizes: &[(&str, &str)]) {
+pub(super) fn sizes_to_bytes(out: &mut Output, finish: &mut FinishContext<'_>, sizes: &[(&str, &str)]) {
     for &(name, wire) in sizes {
         let Some(size) = out.get_mut(wire) else { continue };
         match size.as_str().and_then(parse_bytes).and_then(|bytes| i64::try_from(bytes).ok()) {
             Some(bytes) => *size = bytes.into(),
-            None => finish.fault(&format!("{name} {size} is not a size: write for example \"10GiB\"")),
+            None => finish.error(&format!("{name} {size} is not a size: write for example \"10GiB\"")),
         }
     }
 }

@@ -11,14 +11,14 @@ fn compact(value: &mut Value) {
     match value {
         Value::Object(map) => {
             map.values_mut().for_each(compact);
-            map.retain(|_, v| !is_nothing(v));
+            map.retain(|_, v| !is_empty_value(v));
         }
         Value::Array(items) => items.iter_mut().for_each(compact),
         _ => {}
     }
 }
 
-fn is_nothing(value: &Value) -> bool {
+fn is_empty_value(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::Number(n) => n.as_i64() == Some(0),
@@ -29,7 +29,7 @@ fn is_nothing(value: &Value) -> bool {
     }
 }
 
-fn outcome(source: &str, name: &str) -> String {
+fn render_result(source: &str, name: &str) -> String {
     let files = MemoryFiles([("motd.txt".to_owned(), b"welcome\n".to_vec()), ("conf/a.conf".to_owned(), b"a".to_vec())].into());
     match parse(&ParseInput { files: &files, ..ParseInput::text(source, name, Format::from_path(name)) }) {
         Ok(parsed) => {
@@ -43,22 +43,22 @@ fn outcome(source: &str, name: &str) -> String {
 }
 
 #[test]
-fn golden_texts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
-    let mut names: Vec<String> = std::fs::read_dir(&folder).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
+fn output_matches_golden_files() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let mut names: Vec<String> = std::fs::read_dir(&dir).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
     names.retain(|n| !n.ends_with(".out"));
     names.sort();
-    assert!(names.len() >= 20, "only {} files in {}", names.len(), folder.display());
+    assert!(names.len() >= 20, "only {} files in {}", names.len(), dir.display());
     let accept = std::env::var_os("FLOE_ACCEPT").is_some();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for name in names {
-        let found = outcome(&std::fs::read_to_string(folder.join(&name)).unwrap(), &name);
-        let golden = folder.join(format!("{name}.out"));
+        let actual = render_result(&std::fs::read_to_string(dir.join(&name)).unwrap(), &name);
+        let golden = dir.join(format!("{name}.out"));
         if accept {
-            std::fs::write(&golden, &found).unwrap();
-        } else if std::fs::read_to_string(&golden).unwrap_or_default() != found {
-            wrong.push(format!("{name} gives\n{found}"));
+            std::fs::write(&golden, &actual).unwrap();
+        } else if std::fs::read_to_string(&golden).unwrap_or_default() != actual {
+            mismatches.push(format!("{name} gives\n{actual}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }

@@ -5,7 +5,7 @@ use floe_model::{Job, canonical::canonicalize, validate::validate};
 
 const PAGE: &str = include_str!("../../../../examples/hello/index.html.tmpl");
 
-fn hello(source: &str, name: &str) -> Job {
+fn parse_example(source: &str, name: &str) -> Job {
     let files = MemoryFiles([("hello/index.html.tmpl".to_owned(), PAGE.as_bytes().to_vec())].into());
     let format = Format::from_path(name);
     assert_eq!(Format::sniff(source), format, "{name}");
@@ -15,10 +15,10 @@ fn hello(source: &str, name: &str) -> Job {
 }
 
 #[test]
-fn the_three_syntaxes_say_the_same() {
-    let hcl = hello(include_str!("../../../../examples/hello.hcl"), "hello.hcl");
-    let json = hello(include_str!("../../../../examples/hello.json"), "hello.json");
-    let nix = hello(include_str!("../../../../examples/hello.nix"), "hello.nix");
+fn all_syntaxes_give_the_same_job() {
+    let hcl = parse_example(include_str!("../../../../examples/hello.hcl"), "hello.hcl");
+    let json = parse_example(include_str!("../../../../examples/hello.json"), "hello.json");
+    let nix = parse_example(include_str!("../../../../examples/hello.nix"), "hello.nix");
     assert_eq!(hcl, json);
     assert_eq!(hcl, nix);
 
@@ -32,8 +32,8 @@ fn the_three_syntaxes_say_the_same() {
 }
 
 #[test]
-fn the_order_of_the_example_is_valid_and_acted_on() {
-    let mut job = hello(include_str!("../../../../examples/order.hcl"), "order.hcl");
+fn task_order_example_is_valid_and_supported() {
+    let mut job = parse_example(include_str!("../../../../examples/order.hcl"), "order.hcl");
     canonicalize(&mut job);
     validate(&job).unwrap();
     assert_eq!(floe_model::support::unsupported(&job), Vec::<String>::new());
@@ -44,12 +44,12 @@ fn the_order_of_the_example_is_valid_and_acted_on() {
 
 /// A job returned by the API can be parsed as a job file.
 #[test]
-fn the_api_form_is_read_back() {
-    let hcl = hello(include_str!("../../../../examples/hello.hcl"), "hello.hcl");
+fn api_json_round_trips() {
+    let hcl = parse_example(include_str!("../../../../examples/hello.hcl"), "hello.hcl");
     let wire = serde_json::to_string_pretty(&hcl).unwrap();
-    let again = |source: &str, format| parse(&ParseInput::text(source, "job", format)).unwrap_or_else(|e| panic!("{e}")).job;
-    assert_eq!(again(&wire, Format::Json), hcl);
-    assert_eq!(again(&format!("{{\"Job\": {wire}}}"), Format::Json), hcl);
+    let reparse = |source: &str, format| parse(&ParseInput::text(source, "job", format)).unwrap_or_else(|e| panic!("{e}")).job;
+    assert_eq!(reparse(&wire, Format::Json), hcl);
+    assert_eq!(reparse(&format!("{{\"Job\": {wire}}}"), Format::Json), hcl);
     let nix = format!("{{ Job = builtins.fromJSON {}; }}", serde_json::Value::from(wire).to_string().replace("${", "\\${"));
-    assert_eq!(again(&nix, Format::Nix), hcl);
+    assert_eq!(reparse(&nix, Format::Nix), hcl);
 }

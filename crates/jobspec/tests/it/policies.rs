@@ -34,7 +34,7 @@ fn parse(text: &str, format: Format) -> Result<Rules, String> {
 }
 
 #[test]
-fn a_policy_says_the_same_in_every_syntax() {
+fn all_syntaxes_give_the_same_policy() {
     let json = json!({
         "namespace": {
             "default": {
@@ -57,24 +57,24 @@ fn a_policy_says_the_same_in_every_syntax() {
       host_volume.data.policy = "write";
       node.policy = "read";
     }"#;
-    let found = parse(HCL, Format::Hcl2).unwrap();
-    assert_eq!(parse(&json.to_string(), Format::Json), Ok(found.clone()));
-    assert_eq!(parse(nix, Format::Nix), Ok(found.clone()));
-    assert_eq!(found.check(), Ok(()));
-    let default = found.namespaces.get("default").unwrap();
+    let rules = parse(HCL, Format::Hcl2).unwrap();
+    assert_eq!(parse(&json.to_string(), Format::Json), Ok(rules.clone()));
+    assert_eq!(parse(nix, Format::Nix), Ok(rules.clone()));
+    assert_eq!(rules.check(), Ok(()));
+    let default = rules.namespaces.get("default").unwrap();
     assert_eq!(
         (default.policy, default.capabilities.as_slice()),
         (Some(Level::Read), [Capability::SubmitJob, Capability::ReadLogs].as_slice())
     );
     let path = default.variables.as_ref().unwrap().paths.get("app/*").unwrap();
     assert_eq!(path.capabilities, [VariableCapability::Read, VariableCapability::List]);
-    let again = wire::from_value::<Rules>(serde_json::to_value(&found).unwrap()).unwrap();
-    assert_eq!(again.value, found);
+    let round_tripped = wire::from_value::<Rules>(serde_json::to_value(&rules).unwrap()).unwrap();
+    assert_eq!(round_tripped.value, rules);
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_place() {
-    for (text, why) in [
+fn invalid_policies_are_rejected() {
+    for (text, expected) in [
         ("namespace \"a\" {\n policy = \"raed\"\n}", "unknown value \"raed\""),
         ("namespace \"a\" {\n capabilities = [\"submit-jobs\"]\n}", "submit-jobs"),
         ("namespaces \"a\" {}", "namespaces"),
@@ -84,6 +84,6 @@ fn what_is_wrong_is_said_with_its_place() {
         ("node {", ""),
     ] {
         let error = parse(text, Format::Hcl2).unwrap_err();
-        assert!(error.contains(why), "{text}: {error}");
+        assert!(error.contains(expected), "{text}: {error}");
     }
 }

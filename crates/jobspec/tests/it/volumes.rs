@@ -46,7 +46,7 @@ fn parse(text: &str, format: Format) -> Result<HostVolume, String> {
 }
 
 #[test]
-fn three_syntaxes_say_the_same() {
+fn all_syntaxes_give_the_same_volume() {
     let volume = parse(HCL, Format::Hcl2).unwrap();
     assert_eq!((volume.name.as_str(), volume.plugin_id.as_str(), volume.node_pool.as_str()), ("data", "mkdir", "default"));
     assert_eq!((volume.min_bytes, volume.max_bytes), (10 << 30, 20_000_000_000));
@@ -59,9 +59,9 @@ fn three_syntaxes_say_the_same() {
 }
 
 #[test]
-fn mistakes_have_their_place() {
-    let said = |text: &str| parse(text, Format::Hcl2).unwrap_err();
-    for (text, words) in [
+fn errors_have_messages_and_positions() {
+    let error_of = |text: &str| parse(text, Format::Hcl2).unwrap_err();
+    for (text, expected) in [
         ("type = \"host\"", "name is missing"),
         ("name = \"a\"\ntype = \"csi\"", "type \"csi\" is not a host volume"),
         ("name = \"a\"\ncapacity_min = \"much\"", "capacity_min \"much\" is not a size"),
@@ -70,16 +70,16 @@ fn mistakes_have_their_place() {
         ("name = \"a\"\nvariable \"x\" {}", "not supported yet: variable outside of job files"),
         ("name = ", "volume:1"),
     ] {
-        assert!(said(text).contains(words), "{words}: {}", said(text));
+        assert!(error_of(text).contains(expected), "{expected}: {}", error_of(text));
     }
-    assert!(said("name = \"a\"\npluginid = \"mkdir\"").contains("volume:2"), "{}", said("name = \"a\"\npluginid = \"mkdir\""));
+    assert!(error_of("name = \"a\"\npluginid = \"mkdir\"").contains("volume:2"), "{}", error_of("name = \"a\"\npluginid = \"mkdir\""));
     assert!(parse("[]", Format::Json).unwrap_err().contains("expected a map"));
 }
 
 #[test]
 fn csi_specifications_are_parsed_and_checked() {
-    let parse = |more: &str| {
-        let text = format!("id = \"a\"\nname = \"a\"\ntype = \"csi\"\nplugin_id = \"p\"\n{more}");
+    let parse = |extra: &str| {
+        let text = format!("id = \"a\"\nname = \"a\"\ntype = \"csi\"\nplugin_id = \"p\"\n{extra}");
         match floe_jobspec::parse_any_volume(&ParseInput::text(&text, "volume", Format::Hcl2)).map_err(|e| e.to_string())? {
             floe_jobspec::VolumeSpec::Csi(volume) => volume.check().map(|()| volume),
             floe_jobspec::VolumeSpec::Host(_) => Err("a host volume".to_owned()),
@@ -92,7 +92,7 @@ fn csi_specifications_are_parsed_and_checked() {
     assert_eq!(volume.requested_topologies.unwrap().required[0].segments["csi.hetzner.cloud/location"], "fsn1");
     let context = |bytes| format!("{modes}context {{ a = \"{}\" }}", "x".repeat(bytes));
     parse(&context(63 << 10)).unwrap();
-    for (text, words) in [
+    for (text, expected) in [
         (String::new(), "capability is missing"),
         ("node_id = \"n\"".to_owned(), "unknown attribute node_id"),
         ("access_mode = \"writer\"".to_owned(), "multi-node-multi-writer"),
@@ -101,6 +101,6 @@ fn csi_specifications_are_parsed_and_checked() {
         (context(64 << 10), "larger than 64 KiB"),
     ] {
         let error = parse(&text).unwrap_err();
-        assert!(error.contains(words), "{words}: {error}");
+        assert!(error.contains(expected), "{expected}: {error}");
     }
 }

@@ -17,9 +17,9 @@ const X25519_INFO: &[u8] = b"age-encryption.org/v1/X25519";
 const FILE_KEY_BYTES: usize = 16;
 const PAYLOAD_NONCE_BYTES: usize = 16;
 /// Nonce of a sole chunk: an 11-byte counter of zero, followed by the last-chunk flag.
-const ONLY_CHUNK: [u8; aead::NONCE_LEN] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+const SINGLE_CHUNK_NONCE: [u8; aead::NONCE_LEN] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 /// Maximum plaintext size, far below the 64 KiB chunk size.
-const MAX_PLAIN_BYTES: usize = 4096;
+const MAX_PLAINTEXT_BYTES: usize = 4096;
 
 /// An encryption or decryption failure.
 #[derive(Debug, thiserror::Error)]
@@ -28,17 +28,17 @@ pub(super) enum AgeError {
     Random(#[from] getrandom::Error),
     #[error("the recipient is a weak key that provides no secrecy")]
     WeakKey,
-    #[error("more than {MAX_PLAIN_BYTES} bytes")]
+    #[error("more than {MAX_PLAINTEXT_BYTES} bytes")]
     TooLarge,
     #[error("the wrapped key is not an age file for one X25519 recipient")]
-    Form,
+    Malformed,
     #[error("the wrapped key is for another recipient, or was modified")]
-    Refused,
+    AuthFailed,
 }
 
 /// Encrypts `plaintext` for `recipient`.
-pub(super) fn encrypt(recipient: &Recipient, plain: &[u8]) -> Result<Vec<u8>, AgeError> {
-    if plain.len() > MAX_PLAIN_BYTES {
+pub(super) fn encrypt(recipient: &Recipient, plaintext: &[u8]) -> Result<Vec<u8>, AgeError> {
+    if plaintext.len() > MAX_PLAINTEXT_BYTES {
         return Err(AgeError::TooLarge);
     }
     let ephemeral = cipher::random::<32>()?;
@@ -50,18 +50,18 @@ pub(super) fn encrypt(recipient: &Recipient, plain: &[u8]) -> Result<Vec<u8>, Ag
     let mut file = format!("{VERSION}{STANZA}{}\n{}\n{MAC}", BASE64.encode(share), BASE64.encode(body));
     let mac = hmac::sign(&mac_key(&file_key), file.as_bytes());
     file.push_str(&format!(" {}\n", BASE64.encode(mac)));
-    let sealed = cipher::seal_once(&payload_key(&file_key, nonce.as_slice()), ONLY_CHUNK, plain);
-    Ok([file.as_bytes(), nonce.as_slice(), &sealed].concat())
+    let ciphertext = cipher::seal_once(&payload_key(&file_key, nonce.as_slice()), SINGLE_CHUNK_NONCE, plaintext);
+    Ok([file.as_bytes(), nonce.as_slice(), &ciphertext].concat())
 }
 
 /// Decrypts a file that [`encrypt`] or age itself wrote with the identity as its only recipient.
 pub(super) fn decrypt(identity: &Identity, file: &[u8]) -> Result<Zeroizing<Vec<u8>>, AgeError> {
-    let parts = parse(file).ok_or(AgeError::Form)?;
+    let parts = parse(file).ok_or(AgeError::Malformed)?;
     let wrap_key = wrap_key(&identity.secret, &parts.share, &parts.share, &identity.recipient().0)?;
-    let file_key = cipher::open_once(&wrap_key, [0; aead::NONCE_LEN], &parts.body).ok_or(AgeError::Refused)?;
-    let file_key: Zeroizing<[u8; FILE_KEY_BYTES]> = Zeroizing::new(file_key.as_slice().try_into().map_err(|_| AgeError::Refused)?);
-    hmac::verify(&mac_key(&file_key), parts.authenticated, &parts.mac).map_err(|_| AgeError::Refused)?;
-    cipher::open_once(&payload_key(&file_key, parts.nonce), ONLY_CHUNK, parts.sealed).ok_or(AgeError::Refused)
+    let file_key = cipher::open_once(&wrap_key, [0; aead::NONCE_LEN], &parts.body).ok_or(AgeError::AuthFailed)?;
+    let file_key: Zeroizing<[u8; FILE_KEY_BYTES]> = Zeroizing::new(file_key.as_slice().try_into().map_err(|_| AgeError::AuthFailed)?);
+    hmac::verify(&mac_key(&file_key), parts.authenticated, &parts.mac).map_err(|_| AgeError::AuthFailed)?;
+    cipher::open_once(&payload_key(&file_key, parts.nonce), SINGLE_CHUNK_NONCE, parts.ciphertext).ok_or(AgeError::AuthFailed)
 }
 
 /// A parsed age file.
@@ -74,23 +74,23 @@ struct Parts<'a> {
     authenticated: &'a [u8],
     mac: [u8; 32],
     nonce: &'a [u8],
-    sealed: &'a [u8],
+    ciphertext: &'a [u8],
 }
 
 fn parse(file: &[u8]) -> Option<Parts<'_>> {
     let rest = file.strip_prefix(VERSION.as_bytes())?.strip_prefix(STANZA.as_bytes())?;
-    let (share, rest) = line(rest)?;
-    let (body, rest) = line(rest)?;
+    let (share, rest) = split_line(rest)?;
+    let (body, rest) = split_line(rest)?;
     let rest = rest.strip_prefix(MAC.as_bytes())?;
     let authenticated = file.get(..file.len() - rest.len())?;
-    let (mac, payload) = line(rest.strip_prefix(b" ")?)?;
-    let (nonce, sealed) = payload.split_at_checked(PAYLOAD_NONCE_BYTES)?;
-    Some(Parts { share: base64(share)?, body: base64(body)?, authenticated, mac: base64(mac)?, nonce, sealed })
-        .filter(|parts| parts.sealed.len() <= MAX_PLAIN_BYTES + cipher::TAG_BYTES)
+    let (mac, payload) = split_line(rest.strip_prefix(b" ")?)?;
+    let (nonce, ciphertext) = payload.split_at_checked(PAYLOAD_NONCE_BYTES)?;
+    Some(Parts { share: base64(share)?, body: base64(body)?, authenticated, mac: base64(mac)?, nonce, ciphertext })
+        .filter(|parts| parts.ciphertext.len() <= MAX_PLAINTEXT_BYTES + cipher::TAG_BYTES)
 }
 
 /// Splits at the next line feed.
-fn line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.iter().position(|byte| *byte == b'\n')?;
     Some((bytes.get(..end)?, bytes.get(end + 1..)?))
 }
@@ -102,12 +102,12 @@ fn base64<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
 /// Derives the key that encrypts the file key from the shared secret of `secret` and `public`, bound to the ephemeral share and the
 /// recipient.
 fn wrap_key(secret: &[u8; 32], public: &[u8; 32], share: &[u8; 32], recipient: &[u8; 32]) -> Result<cipher::Key, AgeError> {
-    let agreed = Zeroizing::new(x25519_dalek::x25519(*secret, *public));
+    let shared_secret = Zeroizing::new(x25519_dalek::x25519(*secret, *public));
     // A low-order public key yields an all-zero shared secret with every private key.
-    if agreed.iter().all(|byte| *byte == 0) {
+    if shared_secret.iter().all(|byte| *byte == 0) {
         return Err(AgeError::WeakKey);
     }
-    Ok(cipher::derive(agreed.as_slice(), &[share.as_slice(), recipient].concat(), &[X25519_INFO]))
+    Ok(cipher::derive(shared_secret.as_slice(), &[share.as_slice(), recipient].concat(), &[X25519_INFO]))
 }
 
 fn mac_key(file_key: &[u8; FILE_KEY_BYTES]) -> hmac::Key {

@@ -1,6 +1,6 @@
 //! Keys in files and systemd credentials: validation and error messages.
 
-use crate::{failures, file, inactive, refused, same, vector_kek, write};
+use crate::{file_config, inactive, load_error, same_key, unwrap_failures, vector_kek, write};
 use floe_keyring::{KekConfig, KekError, Keks, KeyId, Provider, RootKey, Wrapped};
 use std::{fs, os::unix::fs::symlink, path::Path};
 
@@ -9,134 +9,140 @@ fn credential(name: &str, directory: Option<&Path>) -> KekConfig {
 }
 
 #[test]
-fn a_file_that_others_may_read_or_change_is_refused() {
+fn insecure_file_mode_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     for mode in [0o400, 0o600, 0o700] {
-        Keks::open(vec![file(&write(&dir, "kek", vector_kek(), mode))], None).unwrap();
+        Keks::load(vec![file_config(&write(&dir, "kek", vector_kek(), mode))], None).unwrap();
     }
     for mode in [0o640, 0o604, 0o620, 0o602, 0o610, 0o601, 0o644, 0o666] {
         let path = write(&dir, "kek", vector_kek(), mode);
-        let why = refused(file(&path));
-        assert!(why.contains(&format!("mode {mode:04o}")) && why.contains("chmod 0600") && why.matches("/kek").count() == 1, "{why}");
+        let message = load_error(file_config(&path));
+        assert!(
+            message.contains(&format!("mode {mode:04o}")) && message.contains("chmod 0600") && message.matches("/kek").count() == 1,
+            "{message}"
+        );
     }
 }
 
 #[test]
-fn a_file_of_another_user_is_refused() {
+fn file_owned_by_another_user_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = write(&dir, "kek", vector_kek(), 0o600);
     // Only root can chown a file to another user, so other users skip this check. CI runs as root.
     if std::os::unix::fs::chown(&path, Some(12345), None).is_ok() {
-        let why = refused(file(&path));
-        assert!(why.contains("belongs to user 12345") && why.contains("chown"), "{why}");
+        let message = load_error(file_config(&path));
+        assert!(message.contains("belongs to user 12345") && message.contains("chown"), "{message}");
     }
 }
 
 #[test]
-fn what_is_no_key_is_refused_without_being_shown() {
+fn invalid_key_is_rejected_without_being_quoted() {
     let dir = tempfile::tempdir().unwrap();
-    let nowhere = dir.path().join("nowhere");
-    assert!(refused(file(&nowhere)).contains("nowhere"));
-    assert!(refused(file(dir.path())).contains("is not a plain file"));
+    let missing = dir.path().join("nowhere");
+    assert!(load_error(file_config(&missing)).contains("nowhere"));
+    assert!(load_error(file_config(dir.path())).contains("is not a plain file"));
     let pipe = dir.path().join("pipe");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::from_bits_truncate(0o600)).unwrap();
-    assert!(refused(file(&pipe)).contains("is not a plain file"), "a pipe must not be waited for");
+    assert!(load_error(file_config(&pipe)).contains("is not a plain file"), "opening a FIFO must not block");
     for text in ["hunter2", "hunter2hunter2hunter2hunter2hunter2hunter2"] {
-        let why = refused(file(&write(&dir, "kek", text, 0o600)));
-        assert!(why.contains("is not a key") && why.contains("floe server keyring-key") && !why.contains("hunter2"), "{why}");
+        let message = load_error(file_config(&write(&dir, "kek", text, 0o600)));
+        assert!(
+            message.contains("is not a key") && message.contains("floe server keyring-key") && !message.contains("hunter2"),
+            "{message}"
+        );
     }
-    assert!(refused(file(&write(&dir, "kek", [0; 32], 0o600))).contains("is not random"));
-    assert!(refused(file(&write(&dir, "kek", vec![7; 257], 0o600))).contains("larger than 256 bytes"));
+    assert!(load_error(file_config(&write(&dir, "kek", [0; 32], 0o600))).contains("is not random"));
+    assert!(load_error(file_config(&write(&dir, "kek", vec![7; 257], 0o600))).contains("larger than 256 bytes"));
 }
 
 #[test]
-fn a_key_beside_the_data_is_refused_whichever_way_it_is_named() {
+fn key_inside_data_dir_is_rejected_via_any_path() {
     let (data, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fs::create_dir(data.path().join("sub")).unwrap();
     let inside = write(&data, "sub/kek", vector_kek(), 0o600);
-    let open = |config: KekConfig, data_dir: &Path| Keks::open(vec![config], Some(data_dir)).map(|_| ()).map_err(|e| e.to_string());
-    let beside = |path: &Path, data_dir: &Path| open(file(path), data_dir).unwrap_err().contains("is inside data_dir");
-    assert!(beside(&inside, data.path()));
+    let open = |config: KekConfig, data_dir: &Path| Keks::load(vec![config], Some(data_dir)).map(|_| ()).map_err(|e| e.to_string());
+    let is_rejected = |path: &Path, data_dir: &Path| open(file_config(path), data_dir).unwrap_err().contains("is inside data_dir");
+    assert!(is_rejected(&inside, data.path()));
     symlink(&inside, outside.path().join("link")).unwrap();
-    assert!(beside(&outside.path().join("link"), data.path()));
-    assert!(beside(&outside.path().join("..").join(inside.strip_prefix("/tmp").unwrap_or(&inside)), data.path()));
+    assert!(is_rejected(&outside.path().join("link"), data.path()));
+    assert!(is_rejected(&outside.path().join("..").join(inside.strip_prefix("/tmp").unwrap_or(&inside)), data.path()));
     symlink(data.path(), outside.path().join("data")).unwrap();
-    assert!(beside(&inside, &outside.path().join("data")));
+    assert!(is_rejected(&inside, &outside.path().join("data")));
     let good = write(&outside, "kek", vector_kek(), 0o600);
-    assert_eq!(open(file(&good), data.path()), Ok(()));
-    assert_eq!(open(file(&good), Path::new("/nowhere/yet")), Ok(()));
+    assert_eq!(open(file_config(&good), data.path()), Ok(()));
+    assert_eq!(open(file_config(&good), Path::new("/nowhere/yet")), Ok(()));
     let identity = write(&data, "identity", crate::IDENTITY, 0o600);
     assert!(open(crate::age_config(&[], Some(&identity)), data.path()).unwrap_err().contains("is inside data_dir"));
 }
 
 #[test]
-fn the_same_key_twice_is_a_mistake() {
+fn duplicate_key_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (one, copy) = (write(&dir, "kek", vector_kek(), 0o600), write(&dir, "copy", vector_kek(), 0o600));
-    let error = Keks::open(vec![file(&one), inactive(file(&copy))], None).unwrap_err();
+    let error = Keks::load(vec![file_config(&one), inactive(file_config(&copy))], None).unwrap_err();
     assert!(matches!(error, KekError::Duplicate { .. }));
-    let why = error.to_string();
-    assert!(why.contains("/copy: the same key-encryption key as keyring \"file\"") && why.contains("/kek"), "{why}");
+    let message = error.to_string();
+    assert!(message.contains("/copy: the same key-encryption key as keyring \"file\"") && message.contains("/kek"), "{message}");
 }
 
 #[tokio::test]
-async fn a_key_that_became_a_credential_opens_what_it_wrapped_as_a_file() {
+async fn key_moved_from_file_to_credential_still_unwraps() {
     let dir = tempfile::tempdir().unwrap();
     let path = write(&dir, "floe-kek", vector_kek(), 0o600);
     let key = RootKey::generate().unwrap();
-    let wraps = Keks::open(vec![file(&path)], None).unwrap().wrap(&key).await.unwrap();
+    let wraps = Keks::load(vec![file_config(&path)], None).unwrap().wrap(&key).await.unwrap();
     // systemd grants the service user access through an ACL, which shows up in the group mode bits.
     write(&dir, "floe-kek", vector_kek(), 0o440);
-    let keks = Keks::open(vec![credential("floe-kek", Some(dir.path()))], None).unwrap();
-    assert!(same(&key, &keks.unwrap(key.id(), &wraps).await.unwrap()));
+    let keks = Keks::load(vec![credential("floe-kek", Some(dir.path()))], None).unwrap();
+    assert!(same_key(&key, &keks.unwrap(key.id(), &wraps).await.unwrap()));
     assert_eq!(keks.ids(), [wraps[0].kek.clone()]);
     write(&dir, "floe-kek", vector_kek(), 0o444);
-    assert!(refused(credential("floe-kek", Some(dir.path()))).contains("is readable or writable by other users"));
+    assert!(load_error(credential("floe-kek", Some(dir.path()))).contains("is readable or writable by other users"));
 }
 
 #[test]
-fn a_missing_credential_says_what_to_write_into_the_unit() {
+fn missing_credential_error_suggests_unit_settings() {
     let dir = tempfile::tempdir().unwrap();
-    let why = refused(credential("floe-kek", None));
-    assert!(why.contains("CREDENTIALS_DIRECTORY is not set") && why.contains("LoadCredentialEncrypted=floe-kek:"), "{why}");
-    let why = refused(credential("floe-kek", Some(dir.path())));
-    assert!(why.contains("no such credential") && why.contains("LoadCredential=floe-kek:PATH"), "{why}");
+    let message = load_error(credential("floe-kek", None));
+    assert!(message.contains("CREDENTIALS_DIRECTORY is not set") && message.contains("LoadCredentialEncrypted=floe-kek:"), "{message}");
+    let message = load_error(credential("floe-kek", Some(dir.path())));
+    assert!(message.contains("no such credential") && message.contains("LoadCredential=floe-kek:PATH"), "{message}");
     for name in ["", "../floe-kek", "a/b", ".."] {
-        assert!(refused(credential(name, Some(dir.path()))).contains("is not a valid credential name"), "{name}");
+        assert!(load_error(credential(name, Some(dir.path()))).contains("is not a valid credential name"), "{name}");
     }
 }
 
 #[tokio::test]
-async fn what_is_not_active_opens_and_does_not_wrap() {
+async fn inactive_key_unwraps_but_does_not_wrap() {
     let dir = tempfile::tempdir().unwrap();
     let (old, new) = (write(&dir, "old", vector_kek(), 0o600), write(&dir, "new", [[1; 16], [2; 16]].concat(), 0o600));
     let key = RootKey::generate().unwrap();
-    let old_wraps = Keks::open(vec![file(&old)], None).unwrap().wrap(&key).await.unwrap();
-    let both = Keks::open(vec![inactive(file(&old)), file(&new)], None).unwrap();
-    let again = both.unwrap(key.id(), &old_wraps).await.unwrap();
-    let new_wraps = both.wrap(&again).await.unwrap();
+    let old_wraps = Keks::load(vec![file_config(&old)], None).unwrap().wrap(&key).await.unwrap();
+    let both = Keks::load(vec![inactive(file_config(&old)), file_config(&new)], None).unwrap();
+    let unwrapped = both.unwrap(key.id(), &old_wraps).await.unwrap();
+    let new_wraps = both.wrap(&unwrapped).await.unwrap();
     assert_eq!(new_wraps.iter().map(|w| &w.kek).collect::<Vec<_>>(), both.ids().iter().collect::<Vec<_>>());
     assert!(new_wraps.len() == 1 && new_wraps[0].kek != old_wraps[0].kek);
-    assert!(same(&key, &Keks::open(vec![file(&new)], None).unwrap().unwrap(key.id(), &new_wraps).await.unwrap()));
-    let passive = Keks::open(vec![inactive(file(&old))], None).unwrap();
+    assert!(same_key(&key, &Keks::load(vec![file_config(&new)], None).unwrap().unwrap(key.id(), &new_wraps).await.unwrap()));
+    let passive = Keks::load(vec![inactive(file_config(&old))], None).unwrap();
     assert!(matches!(passive.wrap(&key).await, Err(KekError::NoneActive)) && passive.ids().is_empty());
-    assert!(matches!(Keks::open(vec![], None).unwrap().wrap(&key).await, Err(KekError::NoneActive)));
+    assert!(matches!(Keks::load(vec![], None).unwrap().wrap(&key).await, Err(KekError::NoneActive)));
 }
 
 #[tokio::test]
-async fn what_cannot_be_opened_is_named_with_what_to_configure() {
+async fn unwrap_error_says_what_to_configure() {
     let dir = tempfile::tempdir().unwrap();
-    let keks = Keks::open(vec![file(&write(&dir, "kek", vector_kek(), 0o600))], None).unwrap();
+    let keks = Keks::load(vec![file_config(&write(&dir, "kek", vector_kek(), 0o600))], None).unwrap();
     let id = KeyId::new(crate::VECTOR_ID);
     let wrap = |kek: &str| Wrapped { kek: kek.to_owned(), bytes: vec![1; 113] };
     let kinds = [keks.ids()[0].clone(), "key:00".into(), "age:age1x".into(), "transit:transit/floe@00".into(), "hsm:1".into()];
     let wraps: Vec<Wrapped> = kinds.iter().map(|kek| wrap(kek)).collect();
-    let tried = failures(&keks, &id, &wraps).await;
-    assert_eq!(tried.iter().map(|(kek, ..)| kek.clone()).collect::<Vec<_>>(), kinds);
-    for ((_, why, transient), expected) in
-        tried.iter().zip(["was modified", "keyring \"file\" or \"credential\"", "identity_file", "keyring \"transit\"", "does not know"])
+    let errors = unwrap_failures(&keks, &id, &wraps).await;
+    assert_eq!(errors.iter().map(|(kek, ..)| kek.clone()).collect::<Vec<_>>(), kinds);
+    for ((_, message, transient), expected) in
+        errors.iter().zip(["was modified", "keyring \"file\" or \"credential\"", "identity_file", "keyring \"transit\"", "does not know"])
     {
-        assert!(why.contains(expected) && !transient, "{why}");
+        assert!(message.contains(expected) && !transient, "{message}");
     }
     let error = keks.unwrap(&id, &wraps).await.unwrap_err();
     let text = error.to_string();

@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, missing_docs)]
 
 mod age;
+mod encryption;
 mod files;
-mod seal;
 mod transit;
 mod vault;
 
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 const VECTOR_ID: &str = "6f1c2a34-5b6d-4e7f-8a90-b1c2d3e4f506";
 /// The context and plaintext that the test vectors' root key encrypted.
 const VECTOR_CONTEXT: &[u8] = b"nomad/jobs/web@default";
-const VECTOR_PLAIN: &[u8] = b"correct horse";
+const VECTOR_PLAINTEXT: &[u8] = b"correct horse";
 const IDENTITY: &str = include_str!("../vectors/identity.txt");
 const RECIPIENT: &str = "age1q4vxl269648qlxghwe30z4ehkh4xtz8wtccvdthh9nvudt7mrcds4rjae0";
 
@@ -42,7 +42,7 @@ fn hex(text: &str) -> Vec<u8> {
     text.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
 }
 
-fn file(path: &Path) -> KekConfig {
+fn file_config(path: &Path) -> KekConfig {
     KekConfig { active: true, provider: Provider::File { path: path.to_owned() } }
 }
 
@@ -56,19 +56,19 @@ fn inactive(config: KekConfig) -> KekConfig {
 }
 
 /// The error message from loading one invalid block.
-fn refused(config: KekConfig) -> String {
-    Keks::open(vec![config], None).unwrap_err().to_string()
+fn load_error(config: KekConfig) -> String {
+    Keks::load(vec![config], None).unwrap_err().to_string()
 }
 
 /// Whether both are the same key: one decrypts what the other encrypted.
-fn same(one: &RootKey, other: &RootKey) -> bool {
-    other.open(b"c", &one.seal(b"c", b"p").unwrap()).is_ok_and(|plain| plain.as_slice() == b"p")
+fn same_key(one: &RootKey, other: &RootKey) -> bool {
+    other.decrypt(b"c", &one.encrypt(b"c", b"p").unwrap()).is_ok_and(|plaintext| plaintext.as_slice() == b"p")
 }
 
 /// The KEK ID, reason and transient flag of each failed unwrap.
-async fn failures(keks: &Keks, id: &KeyId, wraps: &[Wrapped]) -> Vec<(String, String, bool)> {
+async fn unwrap_failures(keks: &Keks, id: &KeyId, wraps: &[Wrapped]) -> Vec<(String, String, bool)> {
     match keks.unwrap(id, wraps).await.unwrap_err() {
-        KekError::Unwrap { tried, .. } => tried.into_iter().map(|f| (f.kek, f.why, f.transient)).collect(),
+        KekError::Unwrap { failures, .. } => failures.into_iter().map(|f| (f.kek, f.reason, f.transient)).collect(),
         other => panic!("{other}"),
     }
 }

@@ -30,20 +30,20 @@ pub(crate) const TOKEN: &str = "hvs.the-token-of-these-tests";
 
 /// How the fake handles one call.
 #[derive(Clone, Debug)]
-pub(crate) enum Mood {
-    Well,
+pub(crate) enum Behavior {
+    Normal,
     /// Responds with this status and a Vault-style error body.
-    Refuses(u16, String),
+    Error(u16, String),
     /// Closes the connection in the middle of the response.
-    Cuts,
+    Truncate,
     /// Streams a response that never ends.
     Endless,
     /// Never responds.
-    Silent,
+    Hang,
     /// Redirects to this location.
-    Redirects(String),
+    Redirect(String),
     /// Responds with status 200 and this body.
-    Says(String),
+    Body(String),
 }
 
 /// A recorded request.
@@ -54,11 +54,11 @@ pub(crate) struct Call {
 }
 
 struct Inner {
-    moods: Mutex<VecDeque<Mood>>,
+    behaviors: Mutex<VecDeque<Behavior>>,
     calls: Mutex<Vec<Call>>,
     key: aead::LessSafeKey,
     /// Bytes written for endless responses.
-    taken: AtomicUsize,
+    bytes_streamed: AtomicUsize,
 }
 
 /// A running fake Vault.
@@ -75,7 +75,7 @@ impl Vault {
         let mut key = [0; 32];
         getrandom::fill(&mut key).unwrap();
         let key = aead::LessSafeKey::new(aead::UnboundKey::new(&aead::CHACHA20_POLY1305, &key).unwrap());
-        let inner = Arc::new(Inner { moods: Mutex::default(), calls: Mutex::default(), key, taken: AtomicUsize::default() });
+        let inner = Arc::new(Inner { behaviors: Mutex::default(), calls: Mutex::default(), key, bytes_streamed: AtomicUsize::default() });
         let vault = Vault { address: listener.local_addr().unwrap(), inner };
         let (acceptor, serving) = (tls.then(acceptor), vault.clone());
         tokio::spawn(async move {
@@ -93,41 +93,41 @@ impl Vault {
     }
 
     /// Scripts the next calls. Later calls are handled normally.
-    pub(crate) fn next(&self, moods: impl IntoIterator<Item = Mood>) {
-        *self.inner.moods.lock().unwrap() = moods.into_iter().collect();
+    pub(crate) fn script(&self, behaviors: impl IntoIterator<Item = Behavior>) {
+        *self.inner.behaviors.lock().unwrap() = behaviors.into_iter().collect();
     }
 
     /// Returns and clears the recorded calls.
-    pub(crate) fn calls(&self) -> Vec<Call> {
+    pub(crate) fn take_calls(&self) -> Vec<Call> {
         std::mem::take(&mut self.inner.calls.lock().unwrap())
     }
 
     /// Bytes written for endless responses.
-    pub(crate) fn taken(&self) -> usize {
-        self.inner.taken.load(Ordering::Relaxed)
+    pub(crate) fn bytes_streamed(&self) -> usize {
+        self.inner.bytes_streamed.load(Ordering::Relaxed)
     }
 
     async fn serve(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
         let (call, body) = read_call(&mut stream).await?;
         self.inner.calls.lock().unwrap().push(call.clone());
-        let mood = self.inner.moods.lock().unwrap().pop_front().unwrap_or(Mood::Well);
-        let (status, body) = match mood {
-            Mood::Well => self.answer(&call, &body),
-            Mood::Refuses(status, why) => (status, json!({ "errors": [why] }).to_string()),
-            Mood::Says(text) => (200, text),
-            Mood::Cuts => return stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{\"data\":").await,
-            Mood::Silent => return std::future::pending().await,
-            Mood::Endless => {
+        let behavior = self.inner.behaviors.lock().unwrap().pop_front().unwrap_or(Behavior::Normal);
+        let (status, body) = match behavior {
+            Behavior::Normal => self.respond(&call, &body),
+            Behavior::Error(status, message) => (status, json!({ "errors": [message] }).to_string()),
+            Behavior::Body(text) => (200, text),
+            Behavior::Truncate => return stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{\"data\":").await,
+            Behavior::Hang => return std::future::pending().await,
+            Behavior::Endless => {
                 stream.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").await?;
                 loop {
                     stream.write_all(b"1000\r\n").await?;
                     stream.write_all(&[b' '; 4096]).await?;
                     stream.write_all(b"\r\n").await?;
-                    self.inner.taken.fetch_add(4096, Ordering::Relaxed);
+                    self.inner.bytes_streamed.fetch_add(4096, Ordering::Relaxed);
                 }
             }
-            Mood::Redirects(place) => {
-                return stream.write_all(format!("HTTP/1.1 307 See\r\nlocation: {place}\r\ncontent-length: 0\r\n\r\n").as_bytes()).await;
+            Behavior::Redirect(location) => {
+                return stream.write_all(format!("HTTP/1.1 307 See\r\nlocation: {location}\r\ncontent-length: 0\r\n\r\n").as_bytes()).await;
             }
         };
         let head = format!("HTTP/1.1 {status} X\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n", body.len());
@@ -136,23 +136,23 @@ impl Vault {
     }
 
     /// The response of a healthy Vault.
-    fn answer(&self, call: &Call, body: &str) -> (u16, String) {
-        let refuse = |status: u16, why: &str| (status, json!({ "errors": [why] }).to_string());
+    fn respond(&self, call: &Call, body: &str) -> (u16, String) {
+        let error = |status: u16, message: &str| (status, json!({ "errors": [message] }).to_string());
         if !call.head.contains(&format!("x-vault-token: {TOKEN}\r\n")) {
-            return refuse(403, "permission denied");
+            return error(403, "permission denied");
         }
         let body: Value = serde_json::from_str(body).unwrap();
         match call.path.as_str() {
             "/v1/transit/encrypt/floe" => {
-                let plain = BASE64.decode(body["plaintext"].as_str().unwrap()).unwrap();
-                (200, json!({ "data": { "ciphertext": self.encrypt(plain), "key_version": 1 } }).to_string())
+                let plaintext = BASE64.decode(body["plaintext"].as_str().unwrap()).unwrap();
+                (200, json!({ "data": { "ciphertext": self.encrypt(plaintext), "key_version": 1 } }).to_string())
             }
             "/v1/transit/decrypt/floe" => match self.decrypt(body["ciphertext"].as_str().unwrap()) {
-                Some(plain) => (200, json!({ "data": { "plaintext": BASE64.encode(plain) } }).to_string()),
-                None => refuse(400, "invalid ciphertext: unable to decrypt"),
+                Some(plaintext) => (200, json!({ "data": { "plaintext": BASE64.encode(plaintext) } }).to_string()),
+                None => error(400, "invalid ciphertext: unable to decrypt"),
             },
-            path if path.starts_with("/v1/transit/") => refuse(400, "encryption key not found"),
-            _ => refuse(404, "no handler for route"),
+            path if path.starts_with("/v1/transit/") => error(400, "encryption key not found"),
+            _ => error(404, "no handler for route"),
         }
     }
 
@@ -165,9 +165,9 @@ impl Vault {
 
     fn decrypt(&self, text: &str) -> Option<Vec<u8>> {
         let bytes = BASE64.decode(text.strip_prefix("vault:v1:")?).ok()?;
-        let (nonce, sealed) = bytes.split_at_checked(aead::NONCE_LEN)?;
+        let (nonce, ciphertext) = bytes.split_at_checked(aead::NONCE_LEN)?;
         let nonce = aead::Nonce::try_assume_unique_for_key(nonce).ok()?;
-        self.inner.key.open_in_place(nonce, aead::Aad::empty(), &mut sealed.to_vec()).ok().map(|plain| plain.to_vec())
+        self.inner.key.open_in_place(nonce, aead::Aad::empty(), &mut ciphertext.to_vec()).ok().map(|plaintext| plaintext.to_vec())
     }
 }
 
@@ -191,9 +191,9 @@ async fn read_call(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Call, S
 
 /// A TLS acceptor with the certificate in `tests/vectors/tls`, valid for localhost and 127.0.0.1.
 fn acceptor() -> TlsAcceptor {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/tls");
-    let certificate = CertificateDer::from_pem_file(folder.join("server.pem")).unwrap();
-    let key = PrivateKeyDer::from_pem_file(folder.join("server.key")).unwrap();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/tls");
+    let certificate = CertificateDer::from_pem_file(dir.join("server.pem")).unwrap();
+    let key = PrivateKeyDer::from_pem_file(dir.join("server.key")).unwrap();
     let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     TlsAcceptor::from(Arc::new(config.with_no_client_auth().with_single_cert(vec![certificate], key).unwrap()))

@@ -1,6 +1,6 @@
 //! Roles, auth methods and binding rules, with Nomad's JSON names.
 
-use super::{MAX_POLICIES_OF_TOKEN, MAX_TOKEN_TTL, MIN_TOKEN_TTL, check_policy_name, check_words};
+use super::{MAX_TOKEN_POLICIES, MAX_TOKEN_TTL, MIN_TOKEN_TTL, check_policy_name, check_text_length};
 use crate::{Namespace, Nanos, StringMap, Timestamp, Value, VariableKey};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
@@ -12,14 +12,14 @@ pub const REDACTED_SECRET: &str = "redacted";
 pub struct TextDuration(pub Nanos);
 
 impl Serialize for TextDuration {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&self.0.to_string())
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0.to_string())
     }
 }
 
 impl<'de> Deserialize<'de> for TextDuration {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Nanos::deserialize(Value::deserialize(from)?).map(Self).map_err(Error::custom)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Nanos::deserialize(Value::deserialize(deserializer)?).map(Self).map_err(Error::custom)
     }
 }
 
@@ -110,9 +110,9 @@ impl AclRole {
     /// With the first problem.
     pub fn check(&self) -> Result<(), String> {
         check_name("a role", &self.name)?;
-        check_words("description", &self.description)?;
-        if self.policies.is_empty() || self.policies.len() > MAX_POLICIES_OF_TOKEN {
-            return Err(format!("a role needs 1 to {MAX_POLICIES_OF_TOKEN} policies"));
+        check_text_length("description", &self.description)?;
+        if self.policies.is_empty() || self.policies.len() > MAX_TOKEN_POLICIES {
+            return Err(format!("a role needs 1 to {MAX_TOKEN_POLICIES} policies"));
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl AuthMethod {
     /// With the first problem.
     pub fn check(&self) -> Result<(), String> {
         check_name("an auth method", &self.name)?;
-        check_words("TokenNameFormat", &self.token_name_format)?;
+        check_text_length("TokenNameFormat", &self.token_name_format)?;
         let config = &self.config;
         let sources = [!config.public_keys.is_empty(), !config.jwks_url.is_empty(), !config.discovery_url.is_empty()];
         let problem = match self.kind.as_str() {
@@ -160,8 +160,8 @@ impl BindingRule {
     /// # Errors
     /// With the first problem.
     pub fn check(&self) -> Result<(), String> {
-        check_words("description", &self.description)?;
-        check_words("BindName", &self.bind_name)?;
+        check_text_length("description", &self.description)?;
+        check_text_length("BindName", &self.bind_name)?;
         match (self.bind_type.as_str(), self.bind_name.is_empty()) {
             ("role" | "policy", false) | ("management", true) => Ok(()),
             ("role" | "policy", true) => Err(format!("BindName is missing: name the {} to grant", self.bind_type)),

@@ -6,12 +6,12 @@
 
 mod auth;
 pub(crate) mod pattern;
-mod rights;
+mod permissions;
 mod rules;
 mod workload;
 
 pub use auth::{AclRole, AuthMethod, AuthMethodConfig, BindingRule, PolicyLink, REDACTED_SECRET, TextDuration};
-pub use rights::{Area, Rights};
+pub use permissions::{Area, Permissions};
 pub use rules::PoolCapability;
 pub use rules::{
     AreaRule, Capability, Level, MountCapability, NamespaceRule, PathRule, Rules, RulesError, VariableCapability, VariableRules, VolumeRule,
@@ -26,9 +26,9 @@ pub const ANONYMOUS: &str = "anonymous";
 /// Maximum size of a policy's source text: 64 KiB.
 pub const MAX_RULES_BYTES: usize = 64 << 10;
 /// Maximum length of a description or token name, in bytes.
-pub const MAX_WORDS_BYTES: usize = 256;
+pub const MAX_TEXT_BYTES: usize = 256;
 /// Maximum number of policies per token.
-pub const MAX_POLICIES_OF_TOKEN: usize = 64;
+pub const MAX_TOKEN_POLICIES: usize = 64;
 /// Minimum TTL of an expiring token.
 pub const MIN_TOKEN_TTL: Nanos = Nanos::from_mins(1);
 /// Maximum TTL of an expiring token.
@@ -36,7 +36,7 @@ pub const MAX_TOKEN_TTL: Nanos = Nanos::from_hours(24 * 366);
 /// Maximum length of a policy name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 
-words! {
+string_enum! {
     /// The token type.
     pub enum TokenKind { Client = "client", Management = "management" }
 }
@@ -103,8 +103,8 @@ impl Token {
 /// # Errors
 /// If the name is empty, too long or contains an invalid character.
 pub fn check_policy_name(name: &str) -> Result<(), String> {
-    let is_fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.chars().all(is_fine) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.chars().all(is_allowed) {
         return Err(format!("invalid name {name:?}: a policy's name has 1 to {MAX_NAME_BYTES} letters, digits, - and _"));
     }
     Ok(())
@@ -114,9 +114,9 @@ pub fn check_policy_name(name: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// If the text is too long.
-pub fn check_words(what: &str, text: &str) -> Result<(), String> {
+pub fn check_text_length(field: &str, text: &str) -> Result<(), String> {
     let bytes = text.len();
-    if bytes > MAX_WORDS_BYTES { Err(format!("the {what} has {bytes} bytes, and at most {MAX_WORDS_BYTES} are allowed")) } else { Ok(()) }
+    if bytes > MAX_TEXT_BYTES { Err(format!("the {field} has {bytes} bytes, and at most {MAX_TEXT_BYTES} are allowed")) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -127,14 +127,14 @@ mod tests {
     fn names_and_descriptions_are_bounded() {
         let name = "a-B_9".repeat(30);
         assert!(check_policy_name(name.get(..128).unwrap_or_default()).is_ok());
-        for wrong in ["", "a b", "a/b", "ä", name.get(..129).unwrap_or_default()] {
-            assert!(check_policy_name(wrong).is_err(), "{wrong:?}");
+        for invalid in ["", "a b", "a/b", "ä", name.get(..129).unwrap_or_default()] {
+            assert!(check_policy_name(invalid).is_err(), "{invalid:?}");
         }
-        assert!(check_words("description", &"x".repeat(256)).is_ok() && check_words("description", &"x".repeat(257)).is_err());
+        assert!(check_text_length("description", &"x".repeat(256)).is_ok() && check_text_length("description", &"x".repeat(257)).is_err());
     }
 
     #[test]
-    fn a_token_ends_at_its_time() {
+    fn token_expires_at_its_expiration_time() {
         let token = Token { expires: Some(Timestamp(5)), ..Token::default() };
         assert_eq!([4, 5, 6].map(|now| token.is_expired(Timestamp(now))), [false, true, true]);
         assert!(!Token::default().is_expired(Timestamp(i64::MAX)));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// A coarse access level: the `policy` attribute of a rule.
     pub enum Level { Deny = "deny", List = "list", Read = "read", Scale = "scale", Write = "write" }
 
@@ -118,12 +118,12 @@ pub enum RulesError {
     Empty,
     /// A rule sets neither a policy level nor capabilities.
     #[error("{0} sets neither policy nor capabilities: set one of them")]
-    Nothing(String),
+    EmptyRule(String),
     /// A policy level that is not valid for this kind of rule.
-    #[error("{place} has policy {level:?}, which is not one of {allowed}")]
+    #[error("{location} has policy {level:?}, which is not one of {allowed}")]
     Level {
         /// The offending rule.
-        place: String,
+        location: String,
         /// The level that was given.
         level: Level,
         /// The valid levels.
@@ -141,33 +141,34 @@ impl Rules {
             return Err(RulesError::Empty);
         }
         for (name, rule) in &self.namespaces {
-            let place = format!("namespace {name:?}");
+            let location = format!("namespace {name:?}");
             if rule.policy.is_none() && rule.capabilities.is_empty() && rule.variables.is_none() {
-                return Err(RulesError::Nothing(place));
+                return Err(RulesError::EmptyRule(location));
             }
-            check_level(&place, rule.policy, &[Level::Deny, Level::Read, Level::Scale, Level::Write], "deny, read, scale and write")?;
-            for (path, of_path) in rule.variables.iter().flat_map(|v| &v.paths) {
-                if of_path.capabilities.is_empty() {
-                    return Err(RulesError::Nothing(format!("{place} -> variables -> path {path:?}")));
+            check_level(&location, rule.policy, &[Level::Deny, Level::Read, Level::Scale, Level::Write], "deny, read, scale and write")?;
+            for (path, path_rule) in rule.variables.iter().flat_map(|v| &v.paths) {
+                if path_rule.capabilities.is_empty() {
+                    return Err(RulesError::EmptyRule(format!("{location} -> variables -> path {path:?}")));
                 }
             }
         }
-        let usual = |place: &str, level| check_level(place, level, &[Level::Deny, Level::Read, Level::Write], "deny, read and write");
+        let check_standard_level =
+            |location: &str, level| check_level(location, level, &[Level::Deny, Level::Read, Level::Write], "deny, read and write");
         for (name, rule) in &self.host_volumes {
-            let place = format!("host_volume {name:?}");
+            let location = format!("host_volume {name:?}");
             if rule.policy.is_none() && rule.capabilities.is_empty() {
-                return Err(RulesError::Nothing(place));
+                return Err(RulesError::EmptyRule(location));
             }
-            usual(&place, rule.policy)?;
+            check_standard_level(&location, rule.policy)?;
         }
         let pools = self.node_pools.iter().map(|(name, rule)| (format!("node_pool {name:?}"), rule));
         let areas = [("agent", &self.agent), ("node", &self.node), ("operator", &self.operator), ("quota", &self.quota)];
         let areas = areas.into_iter().filter_map(|(name, rule)| Some((name.to_owned(), rule.as_ref()?)));
-        for (place, rule) in pools.chain(areas) {
+        for (location, rule) in pools.chain(areas) {
             if rule.policy.is_none() && rule.capabilities.is_empty() {
-                return Err(RulesError::Nothing(place));
+                return Err(RulesError::EmptyRule(location));
             }
-            usual(&place, rule.policy)?;
+            check_standard_level(&location, rule.policy)?;
         }
         if let Some(rule) = &self.plugin {
             check_level("plugin", rule.policy, &[Level::Deny, Level::List, Level::Read, Level::Write], "deny, list, read and write")?;
@@ -176,9 +177,9 @@ impl Rules {
     }
 }
 
-fn check_level(place: &str, level: Option<Level>, allowed: &[Level], words: &'static str) -> Result<(), RulesError> {
+fn check_level(location: &str, level: Option<Level>, allowed: &[Level], allowed_text: &'static str) -> Result<(), RulesError> {
     match level {
-        Some(level) if !allowed.contains(&level) => Err(RulesError::Level { place: place.to_owned(), level, allowed: words }),
+        Some(level) if !allowed.contains(&level) => Err(RulesError::Level { location: location.to_owned(), level, allowed: allowed_text }),
         _ => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! The permissions of a task: the policies attached to it, and its own variables.
 
-use super::{Policy, Rights, check_words};
-use crate::{Allocation, JobId, Namespace, variable::paths_of_task};
+use super::{Permissions, Policy, check_text_length};
+use crate::{Allocation, JobId, Namespace, variable::task_variable_paths};
 
 wire! {
     /// Selects the tasks that a policy is attached to. An empty job, group or task selects all.
@@ -28,7 +28,7 @@ impl JobAcl {
         if self.namespace == "*" {
             return Err("JobACL: name one namespace, not *".to_owned());
         }
-        levels.iter().try_for_each(|(level, name)| check_words(level, name))
+        levels.iter().try_for_each(|(level, name)| check_text_length(level, name))
     }
 
     fn selects(&self, workload: &Workload) -> bool {
@@ -58,18 +58,18 @@ impl Workload {
 
     /// The variable paths that the task may read without a policy.
     pub fn own_variables(&self) -> Vec<String> {
-        paths_of_task(self.job.as_str(), &self.group, &self.task)
+        task_variable_paths(self.job.as_str(), &self.group, &self.task)
     }
 
     /// Whether the policy is attached to this task.
-    pub fn has(&self, policy: &Policy) -> bool {
+    pub fn has_policy(&self, policy: &Policy) -> bool {
         policy.job_acl.as_ref().is_some_and(|acl| acl.selects(self))
     }
 
     /// The task's permissions, given all policies of the cluster.
-    pub fn rights<'p>(&self, policies: impl Iterator<Item = &'p Policy>) -> Rights {
-        let attached = policies.filter(|policy| self.has(policy)).map(|policy| &policy.rules);
-        Rights::of(attached).with_own_variables(self.namespace.as_str(), self.own_variables())
+    pub fn permissions<'p>(&self, policies: impl Iterator<Item = &'p Policy>) -> Permissions {
+        let attached = policies.filter(|policy| self.has_policy(policy)).map(|policy| &policy.rules);
+        Permissions::from_rules(attached).with_own_variables(self.namespace.as_str(), self.own_variables())
     }
 }
 
@@ -106,12 +106,12 @@ mod tests {
         let paths = json!({ "*": { "Capabilities": ["deny"] }, "nomad/jobs": { "Capabilities": ["deny"] }, "shared/*": { "Capabilities": ["read"] } });
         let rules = crate::wire::from_value(json!({ "Namespaces": { "prod": { "Variables": { "Paths": paths } } } })).unwrap().value;
         let attached = Policy { rules, job_acl: Some(acl(["prod", "web", "", ""])), ..Policy::default() };
-        let rights = web().rights([&attached].into_iter());
-        let may = |path, wanted| rights.may_variable("prod", path, wanted);
-        assert!(may("nomad/jobs/web", Read) && may("nomad/jobs/web/g/t", List) && may("shared/db", Read));
-        assert!(!may("nomad/jobs", Read) && !may("nomad/jobs/web", Write) && !may("nomad/jobs/api", Read));
-        assert!(!rights.may_variable("dev", "nomad/jobs/web", Read));
-        let rights = web().rights([&Policy { job_acl: None, ..attached }].into_iter());
-        assert!(rights.may_variable("prod", "nomad/jobs", Read) && !rights.may_variable("prod", "shared/db", Read));
+        let permissions = web().permissions([&attached].into_iter());
+        let allows = |path, required| permissions.allows_variable("prod", path, required);
+        assert!(allows("nomad/jobs/web", Read) && allows("nomad/jobs/web/g/t", List) && allows("shared/db", Read));
+        assert!(!allows("nomad/jobs", Read) && !allows("nomad/jobs/web", Write) && !allows("nomad/jobs/api", Read));
+        assert!(!permissions.allows_variable("dev", "nomad/jobs/web", Read));
+        let permissions = web().permissions([&Policy { job_acl: None, ..attached }].into_iter());
+        assert!(permissions.allows_variable("prod", "nomad/jobs", Read) && !permissions.allows_variable("prod", "shared/db", Read));
     }
 }

@@ -21,34 +21,35 @@ impl TaskState {
     pub fn reason(&self) -> Option<String> {
         let started = self.events.iter().rposition(|e| e.event_type == event::STARTED);
         let parts = match (self.state, started) {
-            (TaskPhase::Running, Some(now)) => {
-                let before = self.events.get(..now).unwrap_or_default();
-                let life = before.iter().rposition(|e| e.event_type == event::STARTED).map_or(0, |i| i + 1);
-                why(before.get(life..).unwrap_or_default())
+            (TaskPhase::Running, Some(current)) => {
+                let before = self.events.get(..current).unwrap_or_default();
+                let run_start = before.iter().rposition(|e| e.event_type == event::STARTED).map_or(0, |i| i + 1);
+                explain(before.get(run_start..).unwrap_or_default())
             }
-            (_, Some(last)) => why(self.events.get(last + 1..).unwrap_or_default()),
-            (_, None) => why(&self.events),
+            (_, Some(last)) => explain(self.events.get(last + 1..).unwrap_or_default()),
+            (_, None) => explain(&self.events),
         };
         if !parts.is_empty() {
             return Some(parts.join("; "));
         }
         // No event ended the task. If it has not started, its latest setup, template or download event tells what it is waiting for.
-        let tells = |e: &&TaskEvent| matches!(e.event_type.as_str(), event::TASK_SETUP | event::TEMPLATE | event::DOWNLOADING_ARTIFACTS);
-        let waits = self.events.iter().rev().find(|e| tells(e) && started.is_none());
-        waits.map(|e| e.display_message.clone())
+        let is_setup_event =
+            |e: &&TaskEvent| matches!(e.event_type.as_str(), event::TASK_SETUP | event::TEMPLATE | event::DOWNLOADING_ARTIFACTS);
+        let waiting_on = self.events.iter().rev().find(|e| is_setup_event(e) && started.is_none());
+        waiting_on.map(|e| e.display_message.clone())
     }
 }
 
 /// Describes the task's own exit, if that preceded every event in `CAUSES`, and then the first such event.
-fn why(events: &[TaskEvent]) -> Vec<String> {
+fn explain(events: &[TaskEvent]) -> Vec<String> {
     let cause = events.iter().position(|e| CAUSES.contains(&e.event_type.as_str()));
-    let own = events.get(..cause.unwrap_or(events.len())).unwrap_or_default();
-    let ended = own.iter().rev().find(|e| e.event_type == event::TERMINATED);
-    let words = |e: &TaskEvent| match e.event_type.as_str() {
+    let before_cause = events.get(..cause.unwrap_or(events.len())).unwrap_or_default();
+    let exit = before_cause.iter().rev().find(|e| e.event_type == event::TERMINATED);
+    let describe = |e: &TaskEvent| match e.event_type.as_str() {
         event::KILLING if !e.kill_reason.is_empty() => format!("asked to stop: {}", e.kill_reason),
         _ => e.display_message.clone(),
     };
-    ended.into_iter().chain(cause.and_then(|c| events.get(c))).map(words).collect()
+    exit.into_iter().chain(cause.and_then(|c| events.get(c))).map(describe).collect()
 }
 
 #[cfg(test)]
@@ -56,17 +57,17 @@ mod tests {
     use super::*;
 
     fn reason(state: TaskPhase, events: &[(&str, &str)]) -> Option<String> {
-        let event = |(kind, words): &(&str, &str)| TaskEvent {
+        let event = |(kind, message): &(&str, &str)| TaskEvent {
             event_type: (*kind).to_owned(),
-            display_message: (*words).to_owned(),
-            kill_reason: if *kind == event::KILLING { (*words).to_owned() } else { String::new() },
+            display_message: (*message).to_owned(),
+            kill_reason: if *kind == event::KILLING { (*message).to_owned() } else { String::new() },
             ..TaskEvent::default()
         };
         TaskState { state, events: events.iter().map(event).collect(), ..TaskState::default() }.reason()
     }
 
     #[test]
-    fn what_came_first_is_the_reason() {
+    fn earliest_cause_is_the_reason() {
         type Row<'a> = (TaskPhase, &'a [(&'a str, &'a str)], Option<&'a str>);
         use event::*;
         let table: &[Row<'_>] = &[

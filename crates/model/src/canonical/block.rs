@@ -1,6 +1,6 @@
 //! Defaults for the smaller job blocks.
 
-use super::fill_text;
+use super::default_if_empty;
 use crate::{
     consul::Consul,
     group::{Affinity, Constraint, DisconnectStrategy, Spread},
@@ -20,11 +20,11 @@ const DEFAULT_CLUSTER: &str = "default";
 pub(super) const DEFAULT_CHANGE_SIGNAL: &str = "SIGHUP";
 
 pub(super) fn constraint(c: &mut Constraint) {
-    fill_text(&mut c.operand, DEFAULT_OPERATOR);
+    default_if_empty(&mut c.operand, DEFAULT_OPERATOR);
 }
 
 pub(super) fn affinity(a: &mut Affinity) {
-    fill_text(&mut a.operand, DEFAULT_OPERATOR);
+    default_if_empty(&mut a.operand, DEFAULT_OPERATOR);
     a.weight.get_or_insert(DEFAULT_WEIGHT);
 }
 
@@ -35,29 +35,29 @@ pub(super) fn spread(s: &mut Spread) {
 pub(super) fn disconnect(d: &mut DisconnectStrategy) {
     let DisconnectStrategy { lost_after: _, stop_on_client_after: _, replace, reconcile } = d;
     replace.get_or_insert(true);
-    fill_text(reconcile, "best_score");
+    default_if_empty(reconcile, "best_score");
 }
 
 /// `count` is the group's count, which is the default for `min`.
 pub(super) fn scaling(s: &mut ScalingPolicy, count: Option<i64>) {
-    fill_text(&mut s.policy_type, "horizontal");
+    default_if_empty(&mut s.policy_type, "horizontal");
     s.enabled.get_or_insert(true);
     s.min = s.min.or(count);
 }
 
 pub(super) fn network(n: &mut NetworkResource) {
-    fill_text(&mut n.mode, "host");
+    default_if_empty(&mut n.mode, "host");
     for port in n.reserved_ports.iter_mut().chain(&mut n.dynamic_ports) {
-        fill_text(&mut port.host_network, DEFAULT_HOST_NETWORK);
+        default_if_empty(&mut port.host_network, DEFAULT_HOST_NETWORK);
     }
 }
 
 pub(super) fn consul(c: &mut Consul) {
-    fill_text(&mut c.cluster, DEFAULT_CLUSTER);
+    default_if_empty(&mut c.cluster, DEFAULT_CLUSTER);
 }
 
 pub(super) fn vault(v: &mut Vault) {
-    fill_text(&mut v.cluster, DEFAULT_CLUSTER);
+    default_if_empty(&mut v.cluster, DEFAULT_CLUSTER);
     v.env.get_or_insert(true);
     v.disable_file.get_or_insert(false);
     v.allow_token_expiration.get_or_insert(false);
@@ -69,21 +69,21 @@ pub(super) fn vault(v: &mut Vault) {
 pub(super) fn change_signal(signal: &mut String, mode: ChangeMode) {
     signal.make_ascii_uppercase();
     if mode == ChangeMode::Signal {
-        fill_text(signal, DEFAULT_CHANGE_SIGNAL);
+        default_if_empty(signal, DEFAULT_CHANGE_SIGNAL);
     }
 }
 
 pub(super) fn identity(i: &mut WorkloadIdentity) {
-    fill_text(&mut i.name, "default");
-    fill_text(&mut i.change_mode, "noop");
+    default_if_empty(&mut i.name, "default");
+    default_if_empty(&mut i.change_mode, "noop");
     i.change_signal.make_ascii_uppercase();
 }
 
 /// Fills in missing resources. A task that reserves whole cores gets no default CPU MHz.
 pub(super) fn resources(r: &mut Resources) {
     let Resources { cpu, cores, memory_mb, memory_max_mb, disk_mb, networks, devices, numa, secrets_mb, iops } = r;
-    let share = if cores.is_some_and(|c| c > 0) { 0 } else { DEFAULT_CPU_MHZ };
-    cpu.get_or_insert(share);
+    let default_cpu = if cores.is_some_and(|c| c > 0) { 0 } else { DEFAULT_CPU_MHZ };
+    cpu.get_or_insert(default_cpu);
     memory_mb.get_or_insert(DEFAULT_MEMORY_MB);
     for unset in [cores, memory_max_mb, disk_mb, secrets_mb, iops] {
         unset.get_or_insert(0);
@@ -95,18 +95,18 @@ pub(super) fn resources(r: &mut Resources) {
         device.affinities.iter_mut().for_each(affinity);
     }
     if let Some(numa) = numa {
-        fill_text(&mut numa.affinity, "none");
+        default_if_empty(&mut numa.affinity, "none");
     }
 }
 
 pub(super) fn periodic(p: &mut PeriodicConfig) {
     p.enabled.get_or_insert(true);
-    fill_text(&mut p.spec_type, "cron");
-    fill_text(&mut p.time_zone, "UTC");
+    default_if_empty(&mut p.spec_type, "cron");
+    default_if_empty(&mut p.time_zone, "UTC");
 }
 
 pub(super) fn parameterized(p: &mut ParameterizedJobConfig) {
-    fill_text(&mut p.payload, "optional");
+    default_if_empty(&mut p.payload, "optional");
 }
 
 pub(super) fn multiregion(m: &mut Multiregion) {

@@ -1,6 +1,6 @@
 //! Defaults for Consul Connect blocks. The Envoy ones are rejected at registration, but plan and inspect output shows them.
 
-use super::{block, fill_text, task};
+use super::{block, default_if_empty, task};
 use crate::{
     Nanos,
     consul::{ConsulConnect, ConsulTransparentProxy, SidecarTask},
@@ -27,20 +27,20 @@ pub(super) fn connect(c: &mut ConsulConnect) {
     if let Some(gateway) = &mut c.gateway {
         gateway.proxy.get_or_insert_default().connect_timeout.get_or_insert(GATEWAY_CONNECT_TIMEOUT);
         for listener in gateway.ingress.iter_mut().flat_map(|i| &mut i.listeners) {
-            fill_text(&mut listener.protocol, "tcp");
+            default_if_empty(&mut listener.protocol, "tcp");
         }
     }
 }
 
 fn transparent_proxy(p: &mut ConsulTransparentProxy) {
-    fill_text(&mut p.uid, PROXY_UID);
+    default_if_empty(&mut p.uid, PROXY_UID);
     if p.outbound_port == 0 {
         p.outbound_port = PROXY_OUTBOUND_PORT;
     }
 }
 
 fn sidecar_task(t: &mut SidecarTask) {
-    fill_text(&mut t.driver, "docker");
+    default_if_empty(&mut t.driver, "docker");
     let resources = t.resources.get_or_insert_default();
     if resources.cores.is_none_or(|c| c <= 0) {
         resources.cpu.get_or_insert(SIDECAR_CPU_MHZ);

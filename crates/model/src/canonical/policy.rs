@@ -69,94 +69,94 @@ pub fn default_reschedule(job_type: JobType) -> Option<ReschedulePolicy> {
 /// The effective update strategy of a job (`parent` is `None`), or of a group whose job has `parent`.
 ///
 /// A job type that does not support updates keeps an explicit block, so that validation can reject it by name.
-pub(super) fn update(job_type: JobType, own: Option<&UpdateStrategy>, under: Option<&UpdateStrategy>) -> Option<UpdateStrategy> {
-    if own.is_none() && under.is_none() && job_type.is_batch() {
+pub(super) fn update(job_type: JobType, own: Option<&UpdateStrategy>, parent: Option<&UpdateStrategy>) -> Option<UpdateStrategy> {
+    if own.is_none() && parent.is_none() && job_type.is_batch() {
         return None;
     }
-    let written = own.cloned().unwrap_or_default().or(&under.cloned().unwrap_or_default());
-    Some(written.or(&default_update()))
+    let merged = own.cloned().unwrap_or_default().or(&parent.cloned().unwrap_or_default());
+    Some(merged.or(&default_update()))
 }
 
 /// The effective reschedule policy of a group whose job has `parent`.
-pub(super) fn reschedule(job_type: JobType, own: Option<&ReschedulePolicy>, under: Option<&ReschedulePolicy>) -> Option<ReschedulePolicy> {
+pub(super) fn reschedule(job_type: JobType, own: Option<&ReschedulePolicy>, parent: Option<&ReschedulePolicy>) -> Option<ReschedulePolicy> {
     let default = default_reschedule(job_type);
-    if own.is_none() && under.is_none() {
+    if own.is_none() && parent.is_none() {
         return default;
     }
-    let mut written = own.cloned().unwrap_or_default().or(&under.cloned().unwrap_or_default());
-    match (written.unlimited, written.attempts) {
+    let mut merged = own.cloned().unwrap_or_default().or(&parent.cloned().unwrap_or_default());
+    match (merged.unlimited, merged.attempts) {
         (Some(true), None) => {
-            written.attempts = Some(0);
-            written.interval.get_or_insert(Nanos::ZERO);
+            merged.attempts = Some(0);
+            merged.interval.get_or_insert(Nanos::ZERO);
         }
-        (None, Some(1..)) => written.unlimited = Some(false),
+        (None, Some(1..)) => merged.unlimited = Some(false),
         _ => {}
     }
-    Some(written.or(&default.unwrap_or_default()))
+    Some(merged.or(&default.unwrap_or_default()))
 }
 
 /// The effective migrate strategy of a group whose job has `parent`.
-pub(super) fn migrate(job_type: JobType, own: Option<&MigrateStrategy>, under: Option<&MigrateStrategy>) -> Option<MigrateStrategy> {
-    if own.is_none() && under.is_none() && job_type != JobType::Service {
+pub(super) fn migrate(job_type: JobType, own: Option<&MigrateStrategy>, parent: Option<&MigrateStrategy>) -> Option<MigrateStrategy> {
+    if own.is_none() && parent.is_none() && job_type != JobType::Service {
         return None;
     }
-    let written = own.cloned().unwrap_or_default().or(&under.cloned().unwrap_or_default());
-    Some(written.or(&default_migrate()))
+    let merged = own.cloned().unwrap_or_default().or(&parent.cloned().unwrap_or_default());
+    Some(merged.or(&default_migrate()))
 }
 
 impl UpdateStrategy {
     /// Fills unset fields from `parent`.
-    pub(super) fn or(self, under: &UpdateStrategy) -> UpdateStrategy {
+    pub(super) fn or(self, parent: &UpdateStrategy) -> UpdateStrategy {
         UpdateStrategy {
-            stagger: self.stagger.or(under.stagger),
-            max_parallel: self.max_parallel.or(under.max_parallel),
-            health_check: self.health_check.or(under.health_check),
-            min_healthy_time: self.min_healthy_time.or(under.min_healthy_time),
-            healthy_deadline: self.healthy_deadline.or(under.healthy_deadline),
-            progress_deadline: self.progress_deadline.or(under.progress_deadline),
-            canary: self.canary.or(under.canary),
-            auto_revert: self.auto_revert.or(under.auto_revert),
-            auto_promote: self.auto_promote.or(under.auto_promote),
-            order: self.order.or(under.order),
+            stagger: self.stagger.or(parent.stagger),
+            max_parallel: self.max_parallel.or(parent.max_parallel),
+            health_check: self.health_check.or(parent.health_check),
+            min_healthy_time: self.min_healthy_time.or(parent.min_healthy_time),
+            healthy_deadline: self.healthy_deadline.or(parent.healthy_deadline),
+            progress_deadline: self.progress_deadline.or(parent.progress_deadline),
+            canary: self.canary.or(parent.canary),
+            auto_revert: self.auto_revert.or(parent.auto_revert),
+            auto_promote: self.auto_promote.or(parent.auto_promote),
+            order: self.order.or(parent.order),
         }
     }
 }
 
 impl MigrateStrategy {
     /// Fills unset fields from `parent`.
-    pub(super) fn or(self, under: &MigrateStrategy) -> MigrateStrategy {
+    pub(super) fn or(self, parent: &MigrateStrategy) -> MigrateStrategy {
         MigrateStrategy {
-            max_parallel: self.max_parallel.or(under.max_parallel),
-            health_check: self.health_check.or(under.health_check),
-            min_healthy_time: self.min_healthy_time.or(under.min_healthy_time),
-            healthy_deadline: self.healthy_deadline.or(under.healthy_deadline),
+            max_parallel: self.max_parallel.or(parent.max_parallel),
+            health_check: self.health_check.or(parent.health_check),
+            min_healthy_time: self.min_healthy_time.or(parent.min_healthy_time),
+            healthy_deadline: self.healthy_deadline.or(parent.healthy_deadline),
         }
     }
 }
 
 impl RestartPolicy {
     /// Fills unset fields from `parent`.
-    pub(super) fn or(self, under: &RestartPolicy) -> RestartPolicy {
+    pub(super) fn or(self, parent: &RestartPolicy) -> RestartPolicy {
         RestartPolicy {
-            interval: self.interval.or(under.interval),
-            attempts: self.attempts.or(under.attempts),
-            delay: self.delay.or(under.delay),
-            mode: self.mode.or(under.mode),
-            render_templates: self.render_templates.or(under.render_templates),
+            interval: self.interval.or(parent.interval),
+            attempts: self.attempts.or(parent.attempts),
+            delay: self.delay.or(parent.delay),
+            mode: self.mode.or(parent.mode),
+            render_templates: self.render_templates.or(parent.render_templates),
         }
     }
 }
 
 impl ReschedulePolicy {
     /// Fills unset fields from `parent`.
-    pub(super) fn or(self, under: &ReschedulePolicy) -> ReschedulePolicy {
+    pub(super) fn or(self, parent: &ReschedulePolicy) -> ReschedulePolicy {
         ReschedulePolicy {
-            attempts: self.attempts.or(under.attempts),
-            interval: self.interval.or(under.interval),
-            delay: self.delay.or(under.delay),
-            delay_function: self.delay_function.or(under.delay_function),
-            max_delay: self.max_delay.or(under.max_delay),
-            unlimited: self.unlimited.or(under.unlimited),
+            attempts: self.attempts.or(parent.attempts),
+            interval: self.interval.or(parent.interval),
+            delay: self.delay.or(parent.delay),
+            delay_function: self.delay_function.or(parent.delay_function),
+            max_delay: self.max_delay.or(parent.max_delay),
+            unlimited: self.unlimited.or(parent.unlimited),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Defaults for services and checks, and service name expansion.
 
-use super::{connect, fill_text};
+use super::{connect, default_if_empty};
 use crate::{
     Nanos,
     service::{CheckRestart, PROVIDER_NATIVE, Service, ServiceCheck, ServiceWeights, routes::Ingress},
@@ -20,11 +20,11 @@ pub(super) struct Names<'a> {
 }
 
 pub(super) fn service(s: &mut Service, names: &Names<'_>) {
-    fill_text(&mut s.name, "${BASE}");
+    default_if_empty(&mut s.name, "${BASE}");
     s.name = expand(&s.name, names);
-    fill_text(&mut s.provider, PROVIDER_NATIVE);
-    fill_text(&mut s.address_mode, "auto");
-    fill_text(&mut s.on_update, "require_healthy");
+    default_if_empty(&mut s.provider, PROVIDER_NATIVE);
+    default_if_empty(&mut s.address_mode, "auto");
+    default_if_empty(&mut s.on_update, "require_healthy");
     s.hostnames.iter_mut().for_each(|host| host.make_ascii_lowercase());
     s.ingress.iter_mut().for_each(|block| ingress(block));
     s.check_restart.iter_mut().for_each(check_restart);
@@ -52,7 +52,7 @@ fn ingress(block: &mut Ingress) {
     block.canary_hostnames.iter_mut().for_each(|host| host.make_ascii_lowercase());
     for redirect in &mut block.redirects {
         redirect.host.make_ascii_lowercase();
-        fill_text(&mut redirect.path, "/");
+        default_if_empty(&mut redirect.path, "/");
         path(&mut redirect.path);
         if redirect.status == 0 {
             redirect.status = DEFAULT_REDIRECT_STATUS;
@@ -64,10 +64,10 @@ fn check(c: &mut ServiceCheck, service: &str, on_update: &str, restart: Option<&
     if c.name.is_empty() {
         c.name = format!("service: {service:?} check");
     }
-    fill_text(&mut c.on_update, on_update);
+    default_if_empty(&mut c.on_update, on_update);
     if c.check_type == "http" {
-        fill_text(&mut c.method, "GET");
-        fill_text(&mut c.protocol, "http");
+        default_if_empty(&mut c.method, "GET");
+        default_if_empty(&mut c.protocol, "http");
     }
     c.check_restart = c.check_restart.take().or_else(|| restart.cloned());
     c.check_restart.iter_mut().for_each(check_restart);

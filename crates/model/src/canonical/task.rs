@@ -1,7 +1,7 @@
 //! Defaults for tasks and their blocks.
 
 use super::{
-    block, fill_text,
+    block, default_if_empty,
     service::{Names, service},
 };
 use crate::{
@@ -43,7 +43,7 @@ pub(super) fn task(task: &mut Task, job: &str, group: &str, restart: &RestartPol
     task.secrets.iter_mut().for_each(secret);
     task.identity.iter_mut().chain(&mut task.identities).for_each(block::identity);
     if let Some(cron) = task.schedule.as_mut().and_then(|s| s.cron.as_mut()) {
-        fill_text(&mut cron.timezone, "Local");
+        default_if_empty(&mut cron.timezone, "Local");
     }
 }
 
@@ -67,19 +67,19 @@ fn template(t: &mut Template) {
     }
     t.once.get_or_insert(false);
     t.splay.get_or_insert(DEFAULT_SPLAY);
-    fill_text(&mut t.perms, DEFAULT_TEMPLATE_PERMS);
+    default_if_empty(&mut t.perms, DEFAULT_TEMPLATE_PERMS);
     for owner in [&mut t.uid, &mut t.gid] {
         *owner = owner.filter(|id| *id != -1);
     }
-    fill_text(&mut t.left_delim, "{{");
-    fill_text(&mut t.right_delim, "}}");
+    default_if_empty(&mut t.left_delim, "{{");
+    default_if_empty(&mut t.right_delim, "}}");
     t.envvars.get_or_insert(false);
     t.vault_grace.get_or_insert(Nanos::ZERO);
     t.err_missing_key.get_or_insert(false);
 }
 
 fn artifact(a: &mut TaskArtifact) {
-    fill_text(&mut a.getter_mode, "any");
+    default_if_empty(&mut a.getter_mode, "any");
     a.getter_insecure.get_or_insert(false);
     if a.relative_dest.is_empty() {
         let file = a.getter_source.rsplit('/').next().unwrap_or_default();
@@ -89,17 +89,17 @@ fn artifact(a: &mut TaskArtifact) {
 
 pub(super) fn volume_mount(m: &mut VolumeMount) {
     m.read_only.get_or_insert(false);
-    fill_text(&mut m.propagation_mode, "private");
+    default_if_empty(&mut m.propagation_mode, "private");
 }
 
 fn csi_plugin(p: &mut TaskCsiPluginConfig) {
-    fill_text(&mut p.mount_dir, "/csi");
-    fill_text(&mut p.stage_publish_base_dir, "/local/csi");
+    default_if_empty(&mut p.mount_dir, "/csi");
+    default_if_empty(&mut p.stage_publish_base_dir, "/local/csi");
     if p.health_timeout == Nanos::ZERO {
         p.health_timeout = DEFAULT_PLUGIN_TIMEOUT;
     }
 }
 
 fn secret(s: &mut Secret) {
-    fill_text(&mut s.provider, "nomad");
+    default_if_empty(&mut s.provider, "nomad");
 }

@@ -1,29 +1,29 @@
 //! `cap_add` and `cap_drop` against a node's allow-list.
 
-use crate::task::{CAPABILITIES, CAPABILITIES_OF_NODE, capability};
+use crate::task::{DEFAULT_CAPABILITIES, HOST_USER_CAPABILITIES, capability_name};
 use std::collections::BTreeSet;
 
 const ALL: &str = "ALL";
 /// Allowed by default, but of no use in a user namespace.
-const DEFAULT_WITHOUT_EFFECT: [&str; 3] = ["AUDIT_WRITE", "MKNOD", "NET_BIND_SERVICE"];
+const INEFFECTIVE_DEFAULTS: [&str; 3] = ["AUDIT_WRITE", "MKNOD", "NET_BIND_SERVICE"];
 /// The Linux capabilities that are not allowed by default.
 const RESTRICTED: &str = "AUDIT_CONTROL AUDIT_READ BLOCK_SUSPEND BPF CHECKPOINT_RESTORE DAC_READ_SEARCH IPC_LOCK IPC_OWNER LEASE \
     LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE NET_ADMIN NET_BROADCAST NET_RAW PERFMON SYSLOG SYS_ADMIN SYS_BOOT SYS_MODULE SYS_NICE \
     SYS_PACCT SYS_PTRACE SYS_RAWIO SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG WAKE_ALARM";
 
 fn known() -> impl Iterator<Item = &'static str> {
-    CAPABILITIES.into_iter().chain(DEFAULT_WITHOUT_EFFECT).chain(RESTRICTED.split(' '))
+    DEFAULT_CAPABILITIES.into_iter().chain(INEFFECTIVE_DEFAULTS).chain(RESTRICTED.split(' '))
 }
 
 /// Whether `name` is a Linux capability or `all`, in any spelling.
 pub fn is_known(name: &str) -> bool {
-    let name = capability(name);
+    let name = capability_name(name);
     name == ALL || known().any(|known| known == name)
 }
 
 /// Whether a node must list the capability in `allow_caps`.
 pub fn is_restricted(name: &str) -> bool {
-    let name = capability(name);
+    let name = capability_name(name);
     RESTRICTED.split(' ').any(|restricted| restricted == name)
 }
 
@@ -47,7 +47,7 @@ pub struct Grant {
 impl Request {
     /// `host_users` is whether the job sets `userns_mode = "host"`.
     pub fn new<S: AsRef<str>>(add: &[S], drop: &[S], host_users: bool) -> Self {
-        let set = |names: &[S]| names.iter().map(|name| capability(name.as_ref())).collect();
+        let set = |names: &[S]| names.iter().map(|name| capability_name(name.as_ref())).collect();
         Self { add: set(add), drop: set(drop), host_users }
     }
 
@@ -59,19 +59,19 @@ impl Request {
     fn allows(&self, allowed: Option<&str>, name: &str) -> bool {
         match allowed {
             Some(list) => list.split(',').any(|entry| entry == name || entry == ALL),
-            None => !is_restricted(name) || (self.host_users && CAPABILITIES_OF_NODE.contains(&name)),
+            None => !is_restricted(name) || (self.host_users && HOST_USER_CAPABILITIES.contains(&name)),
         }
     }
 
     /// The default set without what is dropped and with what is added, limited to a comma-separated allow-list.
     pub fn grant(&self, allowed: Option<&str>) -> Grant {
-        let is_implied = |name: &str| (CAPABILITIES.contains(&name) || self.add.contains(ALL)) && !self.drop.contains(name);
+        let is_implied = |name: &str| (DEFAULT_CAPABILITIES.contains(&name) || self.add.contains(ALL)) && !self.drop.contains(name);
         let is_wanted = |name: &str| self.add.contains(name) || (is_implied(name) && !self.drop.contains(ALL));
         let mut names: Vec<&str> = known().filter(|name| is_wanted(name) && self.allows(allowed, name)).collect();
         // Tracing the task's own processes works inside a user namespace.
         let host_users = self.host_users || names.iter().any(|name| is_restricted(name) && *name != "SYS_PTRACE");
         // With the node's user IDs, MKNOD would open the node's disks.
-        names.retain(|name| !DEFAULT_WITHOUT_EFFECT.contains(name) || (host_users && *name == "NET_BIND_SERVICE"));
+        names.retain(|name| !INEFFECTIVE_DEFAULTS.contains(name) || (host_users && *name == "NET_BIND_SERVICE"));
         Grant { names: names.into_iter().map(str::to_owned).collect(), host_users }
     }
 }
@@ -85,7 +85,7 @@ mod tests {
         let vpn = Request::new(&["cap_net_admin"], &[], false);
         assert_eq!((vpn.denied(None), vpn.denied(Some("ALL"))), (Some("NET_ADMIN"), None));
         assert_eq!(vpn.grant(Some("KILL,NET_ADMIN")), Grant { names: vec!["KILL".into(), "NET_ADMIN".into()], host_users: true });
-        assert_eq!(Request::default().grant(Some("ALL")).names, CAPABILITIES);
+        assert_eq!(Request::default().grant(Some("ALL")).names, DEFAULT_CAPABILITIES);
         assert_eq!(Request::new(&["chown", "net_bind_service"], &["all"], false).grant(None).names, ["CHOWN"]);
         assert_eq!(Request::new(&["all"], &[], false).grant(None), Request::default().grant(None));
         assert!(!Request::new(&["sys_ptrace"], &[], false).grant(Some("ALL")).host_users);

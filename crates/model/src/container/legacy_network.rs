@@ -13,8 +13,8 @@ pub(crate) fn upgrade(group: &mut TaskGroup) -> Vec<String> {
     resolve_mode_aliases(group);
     let mut warnings = Vec::new();
     // Validation comes later, and the rewrite is quadratic in the number of ports.
-    let of_tasks = group.tasks.iter().flat_map(|task| &task.resources).flat_map(|resources| &resources.networks);
-    if of_tasks.chain(&group.networks).flat_map(NetworkResource::ports).count() > crate::validate::MAX_LIST {
+    let task_networks = group.tasks.iter().flat_map(|task| &task.resources).flat_map(|resources| &resources.networks);
+    if task_networks.chain(&group.networks).flat_map(NetworkResource::ports).count() > crate::validate::MAX_LIST {
         return warnings;
     }
     for task in &mut group.tasks {
@@ -34,11 +34,11 @@ pub(crate) fn upgrade(group: &mut TaskGroup) -> Vec<String> {
 
 fn resolve_mode_aliases(group: &mut TaskGroup) {
     let resolve = |task: &Task| {
-        let stated = task.config.get("network_mode")?.as_str().filter(|_| runs_images(&task.driver))?;
+        let declared = task.config.get("network_mode")?.as_str().filter(|_| runs_images(&task.driver))?;
         // Podman's `task:NAME`. Containers of a group with the same mode share a namespace.
-        let mode = match stated.strip_prefix("task:") {
+        let mode = match declared.strip_prefix("task:") {
             Some(name) => setting(group.task(name)?, "network_mode").unwrap_or_default(),
-            None => stated,
+            None => declared,
         };
         Some(if matches!(mode, "default" | "slirp4netns" | "pasta") { "bridge" } else { mode }.to_owned())
     };

@@ -3,7 +3,7 @@
 pub mod capabilities;
 pub(crate) mod legacy_network;
 pub mod logging;
-pub mod needs;
+pub mod requirements;
 
 use crate::{Task, Value, validate::runs_images};
 
@@ -26,7 +26,7 @@ pub fn setting<'a>(task: &'a Task, key: &str) -> Option<&'a str> {
 pub const MAX_NAME_BYTES: usize = 255;
 
 /// Whether `name` is valid for a named volume or a CNI network. Such a name is a safe file name.
-pub fn is_name(name: &str) -> bool {
+pub fn is_valid_name(name: &str) -> bool {
     name.len() <= MAX_NAME_BYTES
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_.-".contains(&b))

@@ -4,7 +4,7 @@ use super::types::{DesiredUpdates, DiffType, JobDiff, TaskDiff, TaskGroupDiff};
 use crate::{Job, change};
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// The kind of update to an allocation. API clients match these strings.
     pub enum UpdateKind {
         Ignore = "ignore",
@@ -19,7 +19,7 @@ words! {
 
 impl UpdateKind {
     /// The annotation for a change that forces this kind of update.
-    fn forced(self) -> String {
+    fn annotation(self) -> String {
         format!("forces {self}")
     }
 }
@@ -30,8 +30,8 @@ pub fn annotate(diff: &mut JobDiff, old: Option<&Job>, new: &Job, desired: &BTre
         group.updates = desired.get(&group.name).map(updates).unwrap_or_default();
         annotate_count(group);
         for task in &mut group.tasks {
-            let kind = forced(old, new, &group.name, group.diff_type, task);
-            task.annotations = kind.map(UpdateKind::forced).into_iter().collect();
+            let kind = task_update_kind(old, new, &group.name, group.diff_type, task);
+            task.annotations = kind.map(UpdateKind::annotation).into_iter().collect();
         }
     }
 }
@@ -59,12 +59,12 @@ fn annotate_count(group: &mut TaskGroupDiff) {
     for field in group.fields.iter_mut().filter(|f| f.name == "Count" && f.diff_type != DiffType::None) {
         let [old, new] = [&field.old, &field.new].map(|text| text.parse::<i64>().unwrap_or(0));
         let kind = if new > old { UpdateKind::Create } else { UpdateKind::Destroy };
-        field.annotations = vec![kind.forced()];
+        field.annotations = vec![kind.annotation()];
     }
 }
 
 /// The update that a task's change forces; `None` if the task is unchanged.
-fn forced(old: Option<&Job>, new: &Job, group: &str, group_type: DiffType, task: &TaskDiff) -> Option<UpdateKind> {
+fn task_update_kind(old: Option<&Job>, new: &Job, group: &str, group_type: DiffType, task: &TaskDiff) -> Option<UpdateKind> {
     match (group_type, task.diff_type) {
         (_, DiffType::None) => None,
         (DiffType::Added, _) => Some(UpdateKind::Create),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// How an item changed between two versions.
     pub enum DiffType { None = "None", Added = "Added", Deleted = "Deleted", Edited = "Edited" }
 }
@@ -81,7 +81,7 @@ wire! {
 
 impl DesiredUpdates {
     /// Whether no allocation is affected.
-    pub fn is_quiet(&self) -> bool {
+    pub fn is_noop(&self) -> bool {
         DesiredUpdates { ignore: 0, ..self.clone() } == DesiredUpdates::default()
     }
 }

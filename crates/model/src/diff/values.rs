@@ -1,7 +1,7 @@
 //! Compares two JSON values: scalars become field diffs, objects become object diffs, and list items are matched by name.
 
 use super::{
-    pairs::{identity, pairs, partners},
+    pairs::{identity, matched_indexes, pairs},
     types::{DiffType, FieldDiff, ObjectDiff},
 };
 use serde_json::{Map, Value};
@@ -43,11 +43,11 @@ const SINGULAR: &[(&str, &str)] = &[
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Context {
     /// Omit them.
-    Leave,
+    Omit,
     /// Include them, with the type `None`.
     Show,
     /// There are none, because one side is missing entirely. Empty fields of the other side are omitted.
-    Whole,
+    OneSided,
 }
 
 #[derive(Default)]
@@ -64,7 +64,7 @@ impl Differences {
 }
 
 /// Compares two objects, key by key.
-pub(super) fn members(old: &Map<String, Value>, new: &Map<String, Value>, context: Context) -> Differences {
+pub(super) fn diff_members(old: &Map<String, Value>, new: &Map<String, Value>, context: Context) -> Differences {
     let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let mut out = Differences::default();
     for key in keys {
@@ -72,32 +72,36 @@ pub(super) fn members(old: &Map<String, Value>, new: &Map<String, Value>, contex
         if a == b && (context != Context::Show || !is_scalar(a)) {
             continue;
         }
-        let mut own = Differences::default();
-        value(&mut own, key, a, b, context);
-        if a != b && own.is_empty() && context != Context::Whole {
+        let mut changes = Differences::default();
+        diff_value(&mut changes, key, a, b, context);
+        if a != b && changes.is_empty() && context != Context::OneSided {
             // Fall back to the whole values, so that no difference goes unreported.
-            own.fields = vec![field(DiffType::Edited, key, a.to_string(), b.to_string())];
+            changes.fields = vec![field(DiffType::Edited, key, a.to_string(), b.to_string())];
         }
-        out.fields.extend(own.fields);
-        out.objects.extend(own.objects);
+        out.fields.extend(changes.fields);
+        out.objects.extend(changes.objects);
     }
     out
 }
 
-fn value(out: &mut Differences, key: &str, old: &Value, new: &Value, context: Context) {
+fn diff_value(out: &mut Differences, key: &str, old: &Value, new: &Value, context: Context) {
     match (old, new) {
         (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) if old.is_object() || new.is_object() => {
-            set(out, key, old.as_object(), new.as_object(), context);
+            diff_map(out, key, old.as_object(), new.as_object(), context);
         }
         (Value::Array(_) | Value::Null, Value::Array(_) | Value::Null) if old.is_array() || new.is_array() => {
             let [a, b] = [old, new].map(|v| v.as_array().map(Vec::as_slice).unwrap_or_default());
-            if a.iter().chain(b).any(|item| item.is_object() || item.is_array()) { blocks(out, key, a, b) } else { words(out, key, a, b) }
+            if a.iter().chain(b).any(|item| item.is_object() || item.is_array()) {
+                diff_block_lists(out, key, a, b)
+            } else {
+                diff_scalar_lists(out, key, a, b)
+            }
         }
-        _ if is_scalar(old) && is_scalar(new) => out.fields.extend(scalar(key, old, new, context)),
+        _ if is_scalar(old) && is_scalar(new) => out.fields.extend(diff_scalar(key, old, new, context)),
         // The value changed its JSON type: report a deletion and an addition.
         _ => {
-            value(out, key, old, &Value::Null, context);
-            value(out, key, &Value::Null, new, context);
+            diff_value(out, key, old, &Value::Null, context);
+            diff_value(out, key, &Value::Null, new, context);
         }
     }
 }
@@ -107,11 +111,11 @@ fn is_scalar(value: &Value) -> bool {
 }
 
 /// Diffs two scalars.
-fn scalar(name: &str, old: &Value, new: &Value, context: Context) -> Option<FieldDiff> {
+fn diff_scalar(name: &str, old: &Value, new: &Value, context: Context) -> Option<FieldDiff> {
     let [a, b] = [old, new].map(text);
     let diff_type = match (a.is_empty(), b.is_empty()) {
         _ if old == new => DiffType::None,
-        (true, true) if context == Context::Whole => return None,
+        (true, true) if context == Context::OneSided => return None,
         (true, false) => DiffType::Added,
         (true, true) if old.is_null() => DiffType::Added,
         (_, true) => DiffType::Deleted,
@@ -135,51 +139,51 @@ fn text(value: &Value) -> String {
 }
 
 fn singular(key: &str) -> &str {
-    SINGULAR.iter().find(|(many, _)| *many == key).map_or(key, |(_, one)| one)
+    SINGULAR.iter().find(|(plural, _)| *plural == key).map_or(key, |(_, one)| one)
 }
 
-fn set(out: &mut Differences, key: &str, old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>, context: Context) {
-    let nothing = Map::new();
-    let [a, b] = [old, new].map(|map| map.unwrap_or(&nothing));
+fn diff_map(out: &mut Differences, key: &str, old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>, context: Context) {
+    let empty = Map::new();
+    let [a, b] = [old, new].map(|map| map.unwrap_or(&empty));
     if MAPS.contains(&key) {
         for name in a.keys().chain(b.keys()).collect::<BTreeSet<_>>() {
             let [x, y] = [a, b].map(|map| map.get(name).unwrap_or(&Value::Null));
-            value(out, &format!("{key}[{name}]"), x, y, context);
+            diff_value(out, &format!("{key}[{name}]"), x, y, context);
         }
     } else if LABELLED.contains(&key) {
         for label in a.keys().chain(b.keys()).collect::<BTreeSet<_>>() {
-            out.objects.extend(object(singular(key), a.get(label), b.get(label)));
+            out.objects.extend(diff_block(singular(key), a.get(label), b.get(label)));
         }
     } else {
         let [a, b] = [old, new].map(|map| map.cloned().map(Value::Object));
-        out.objects.extend(object(key, a.as_ref(), b.as_ref()));
+        out.objects.extend(diff_block(key, a.as_ref(), b.as_ref()));
     }
 }
 
 /// Diffs a block that exists in one or both versions; `None` if it is unchanged.
-fn object(name: &str, old: Option<&Value>, new: Option<&Value>) -> Option<ObjectDiff> {
+fn diff_block(name: &str, old: Option<&Value>, new: Option<&Value>) -> Option<ObjectDiff> {
     let (diff_type, context) = match (old, new) {
         (a, b) if a == b => return None,
-        (None, _) => (DiffType::Added, Context::Whole),
-        (_, None) => (DiffType::Deleted, Context::Whole),
+        (None, _) => (DiffType::Added, Context::OneSided),
+        (_, None) => (DiffType::Deleted, Context::OneSided),
         _ => (DiffType::Edited, Context::Show),
     };
     let map = |value: Option<&Value>| match value {
-        Some(Value::Object(map)) if OPAQUE.contains(&name) => flat(map),
+        Some(Value::Object(map)) if OPAQUE.contains(&name) => flatten_map(map),
         Some(Value::Object(map)) => map.clone(),
         Some(other) => Map::from_iter([(name.to_owned(), other.clone())]),
         None => Map::new(),
     };
-    let mut own = members(&map(old), &map(new), context);
-    if diff_type == DiffType::Edited && own.is_empty() {
+    let mut changes = diff_members(&map(old), &map(new), context);
+    if diff_type == DiffType::Edited && changes.is_empty() {
         let [a, b] = [old, new].map(|v| v.map(Value::to_string).unwrap_or_default());
-        own.fields.push(field(DiffType::Edited, name, a, b));
+        changes.fields.push(field(DiffType::Edited, name, a, b));
     }
-    Some(ObjectDiff { diff_type, name: name.to_owned(), fields: own.fields, objects: own.objects })
+    Some(ObjectDiff { diff_type, name: name.to_owned(), fields: changes.fields, objects: changes.objects })
 }
 
 /// Flattens a nested object into scalars keyed by path. Empty containers and `null` become their JSON text.
-fn flat(map: &Map<String, Value>) -> Map<String, Value> {
+fn flatten_map(map: &Map<String, Value>) -> Map<String, Value> {
     let mut out = Map::new();
     map.iter().for_each(|(key, value)| flatten(&mut out, key.clone(), value));
     out
@@ -197,23 +201,23 @@ fn flatten(out: &mut Map<String, Value>, path: String, value: &Value) {
 }
 
 /// Diffs two lists of scalars as an object with one field per added or removed item, or per changed position if only the order differs.
-fn words(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
+fn diff_scalar_lists(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
     if old == new {
         return;
     }
-    let mut more: BTreeMap<String, i64> = BTreeMap::new();
-    new.iter().for_each(|item| *more.entry(text(item)).or_default() += 1);
-    old.iter().for_each(|item| *more.entry(text(item)).or_default() -= 1);
+    let mut delta: BTreeMap<String, i64> = BTreeMap::new();
+    new.iter().for_each(|item| *delta.entry(text(item)).or_default() += 1);
+    old.iter().for_each(|item| *delta.entry(text(item)).or_default() -= 1);
     let mut fields = Vec::new();
-    for (item, more) in &more {
-        let times = usize::try_from(more.unsigned_abs()).unwrap_or(usize::MAX);
-        let gone = || field(DiffType::Deleted, key, item.clone(), String::new());
-        let come = || field(DiffType::Added, key, String::new(), item.clone());
-        fields.extend(std::iter::repeat_with(|| if *more < 0 { gone() } else { come() }).take(times));
+    for (item, delta) in &delta {
+        let times = usize::try_from(delta.unsigned_abs()).unwrap_or(usize::MAX);
+        let deleted = || field(DiffType::Deleted, key, item.clone(), String::new());
+        let added = || field(DiffType::Added, key, String::new(), item.clone());
+        fields.extend(std::iter::repeat_with(|| if *delta < 0 { deleted() } else { added() }).take(times));
     }
     if fields.is_empty() {
-        let places = old.iter().zip(new).enumerate().filter(|(_, (a, b))| a != b);
-        fields.extend(places.map(|(i, (a, b))| field(DiffType::Edited, &format!("{key}[{i}]"), text(a), text(b))));
+        let positions = old.iter().zip(new).enumerate().filter(|(_, (a, b))| a != b);
+        fields.extend(positions.map(|(i, (a, b))| field(DiffType::Edited, &format!("{key}[{i}]"), text(a), text(b))));
     }
     let diff_type = match (old.is_empty(), new.is_empty()) {
         (true, _) => DiffType::Added,
@@ -224,22 +228,22 @@ fn words(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
 }
 
 /// Diffs two lists of blocks.
-fn blocks(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
+fn diff_block_lists(out: &mut Differences, key: &str, old: &[Value], new: &[Value]) {
     let name = singular(key);
     if BY_POSITION.contains(&key) {
         for i in 0..old.len().max(new.len()) {
-            out.objects.extend(object(name, old.get(i), new.get(i)));
+            out.objects.extend(diff_block(name, old.get(i), new.get(i)));
         }
         return;
     }
-    out.objects.extend(pairs("", old, new).filter_map(|(a, b)| object(name, a, b)));
-    out.fields.extend(order(key, old, new));
+    out.objects.extend(pairs("", old, new).filter_map(|(a, b)| diff_block(name, a, b)));
+    out.fields.extend(diff_order(key, old, new));
 }
 
 /// A field diff that reports a changed order of the items that both lists share.
-pub(super) fn order(key: &str, old: &[Value], new: &[Value]) -> Option<FieldDiff> {
-    let places: Vec<usize> = partners("", old, new).into_iter().flatten().collect();
-    if places.is_sorted() {
+pub(super) fn diff_order(key: &str, old: &[Value], new: &[Value]) -> Option<FieldDiff> {
+    let positions: Vec<usize> = matched_indexes("", old, new).into_iter().flatten().collect();
+    if positions.is_sorted() {
         return None;
     }
     let names = |items: &[Value]| {

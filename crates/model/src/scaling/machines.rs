@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// How many of a pool's events are kept.
 pub const MAX_POOL_EVENTS: usize = 100;
 
-words! {
+string_enum! {
     /// The lifecycle state of a machine.
     pub enum MachineState { Booting = "booting", Ready = "ready", Draining = "draining", Deleting = "deleting" }
 }

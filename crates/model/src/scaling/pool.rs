@@ -15,7 +15,7 @@ pub const TOKEN_PLACEHOLDER: &str = "{{join_token}}";
 /// The prefix of the labels that mark a server as floe's.
 const LABEL_PREFIX: &str = "floe-";
 
-words! {
+string_enum! {
     /// Which nodes are removed first.
     pub enum Selector {
         LeastBusy = "least_busy", Empty = "empty", EmptyIgnoreSystem = "empty_ignore_system",
@@ -118,16 +118,16 @@ impl PoolPolicy {
     ///
     /// # Errors
     /// Returns the first problem found, with its location.
-    pub fn read(name: &str, (min, max): (usize, usize), policy: Value) -> Result<PoolPolicy, String> {
+    pub fn parse(name: &str, (min, max): (usize, usize), policy: Value) -> Result<PoolPolicy, String> {
         if min > max || max > MAX_MACHINES {
             return Err(format!("min ({min}) and max ({max}) must satisfy min <= max <= {MAX_MACHINES}"));
         }
-        let mut block = Block::of(policy).map_err(|why| format!("policy: {why}"))?;
+        let mut block = Block::from_value(policy).map_err(|error| format!("policy: {error}"))?;
         let Ok([(kind, target)]) = <[_; 1]>::try_from(block.labelled("target")?) else {
             return Err("policy needs exactly one target: target \"hcloud\" or target \"exec\"".to_owned());
         };
-        let policy = Policy::of(block, Scope::Pool).map_err(|why| format!("policy -> {why}"))?;
-        Self::with_target(name, (min, max), policy, &kind, target).map_err(|why| format!("policy -> target {}: {why}", quoted(&kind)))
+        let policy = Policy::from_block(block, Scope::Pool).map_err(|error| format!("policy -> {error}"))?;
+        Self::with_target(name, (min, max), policy, &kind, target).map_err(|error| format!("policy -> target {}: {error}", quoted(&kind)))
     }
 
     fn with_target(name: &str, (min, max): (usize, usize), policy: Policy, kind: &str, mut block: Block) -> Result<PoolPolicy, String> {
@@ -141,28 +141,29 @@ impl PoolPolicy {
         };
         let selector = block.text("node_selector_strategy")?.unwrap_or_default();
         let second = Nanos::from_secs(1);
-        let read = PoolPolicy {
+        let parsed = PoolPolicy {
             pool: pool_name(block.text("node_pool")?.unwrap_or_else(|| name.to_owned()))?,
             min,
             max,
             policy,
             target,
             dry_run: block.flag("dry-run", false)? | block.flag("dry_run", false)?,
-            selector: selector.parse().map_err(|why| format!("node_selector_strategy: {why}"))?,
-            drain_deadline: block.span("node_drain_deadline", Nanos::from_mins(15), second)?,
+            selector: selector.parse().map_err(|error| format!("node_selector_strategy: {error}"))?,
+            drain_deadline: block.duration("node_drain_deadline", Nanos::from_mins(15), second)?,
             ignore_system_jobs: block.flag("node_drain_ignore_system_jobs", false)?,
             purge: block.flag("node_purge", true)?,
-            join_timeout: block.span("node_join_timeout", Nanos::from_mins(10), second)?,
-            down_timeout: block.span("node_down_timeout", Nanos::from_hours(1), second)?,
+            join_timeout: block.duration("node_join_timeout", Nanos::from_mins(10), second)?,
+            down_timeout: block.duration("node_down_timeout", Nanos::from_hours(1), second)?,
         };
-        block.end()?;
-        Ok(read)
+        block.finish()?;
+        Ok(parsed)
     }
 }
 
 fn pool_name(name: String) -> Result<String, String> {
-    let is_plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_') && name.trim_matches(['-', '_']) == name;
-    if is_plain && (1..=MAX_POOL_NAME_BYTES).contains(&name.len()) && name != ALL_NODE_POOL {
+    let has_valid_chars =
+        name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_') && name.trim_matches(['-', '_']) == name;
+    if has_valid_chars && (1..=MAX_POOL_NAME_BYTES).contains(&name.len()) && name != ALL_NODE_POOL {
         return Ok(name);
     }
     Err(format!(
@@ -207,7 +208,7 @@ fn labels(parent: &mut Block) -> Result<StringMap, String> {
         Value::String(text) => Ok((key, text)),
         _ => Err(format!("{}: expected text", quoted(&key))),
     };
-    Block::of(value).and_then(|block| block.fields.into_iter().map(label).collect()).map_err(|why| format!("labels: {why}"))
+    Block::from_value(value).and_then(|block| block.fields.into_iter().map(label).collect()).map_err(|error| format!("labels: {error}"))
 }
 
 impl Block {

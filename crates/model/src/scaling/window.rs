@@ -30,22 +30,22 @@ impl Window {
     /// Takes the `schedule` block out of `parent`.
     pub(super) fn take(parent: &mut Block) -> Result<Option<Window>, String> {
         let Some(value) = parent.fields.remove("schedule").filter(|value| !value.is_null()) else { return Ok(None) };
-        Block::of(value).and_then(Self::read).map(Some).map_err(|why| format!("schedule: {why}"))
+        Block::from_value(value).and_then(Self::parse).map(Some).map_err(|error| format!("schedule: {error}"))
     }
 
-    fn read(mut block: Block) -> Result<Window, String> {
+    fn parse(mut block: Block) -> Result<Window, String> {
         let start = block.text("start")?.filter(|text| !text.is_empty()).ok_or("start is missing: set a cron expression")?;
         let end = match (block.text("end")?.filter(|text| !text.is_empty()), block.text("duration")?) {
             (Some(cron), None) if cron == start => return Err("start and end must differ".to_owned()),
             (Some(cron), None) => WindowEnd::Cron(cron),
-            (None, Some(text)) => match Nanos::parse(&text).map_err(|why| format!("duration: {why}"))? {
-                span if span > Nanos::ZERO && span <= MAX_DURATION => WindowEnd::After(span),
-                span => return Err(format!("duration {span} must be above 0 and at most {MAX_DURATION}")),
+            (None, Some(text)) => match Nanos::parse(&text).map_err(|error| format!("duration: {error}"))? {
+                duration if duration > Nanos::ZERO && duration <= MAX_DURATION => WindowEnd::After(duration),
+                duration => return Err(format!("duration {duration} must be above 0 and at most {MAX_DURATION}")),
             },
             _ => return Err("set either end or duration".to_owned()),
         };
         let time_zone = block.text("time_zone")?.unwrap_or_default();
-        block.end()?;
+        block.finish()?;
         Ok(Window { start, end, time_zone })
     }
 }

@@ -1,6 +1,6 @@
 //! What `connect` means in floe: local ports for upstreams, and service ports that only declared upstreams reach.
 
-use super::{Service, needs::of_group};
+use super::{Service, requirements::group_services};
 use crate::{
     Allocation, TaskGroup,
     consul::{ConsulProxy, ConsulUpstream},
@@ -34,15 +34,15 @@ impl ConsulUpstream {
 }
 
 /// The port in the allocation's network that a label or a number stands for.
-pub fn inside_port(alloc: &Allocation, label: &str) -> Option<u16> {
+pub fn inner_port(alloc: &Allocation, label: &str) -> Option<u16> {
     let mapping = alloc.allocated_resources.shared.ports.iter().find(|port| port.label == label);
-    u16::try_from(mapping.map_or_else(|| label.parse().unwrap_or(0), |port| port.inside())).ok().filter(|port| *port > 0)
+    u16::try_from(mapping.map_or_else(|| label.parse().unwrap_or(0), |port| port.inner_port())).ok().filter(|port| *port > 0)
 }
 
 fn local_port(alloc: &Allocation, service: &Service) -> Option<u16> {
     service.connect.as_ref()?;
-    let stated = proxy(service).and_then(|proxy| u16::try_from(proxy.local_service_port).ok()).filter(|port| *port > 0);
-    stated.or_else(|| inside_port(alloc, &service.port_label))
+    let declared = proxy(service).and_then(|proxy| u16::try_from(proxy.local_service_port).ok()).filter(|port| *port > 0);
+    declared.or_else(|| inner_port(alloc, &service.port_label))
 }
 
 /// The port on the allocation's loopback to which connections for this `connect` service go.
@@ -56,13 +56,13 @@ pub fn public_labels(group: &TaskGroup) -> BTreeSet<&str> {
         return BTreeSet::new();
     }
     let fixed = group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0).map(|port| port.label.as_str());
-    let open = of_group(group).filter(|service| service.connect.is_none() || service.all_hostnames().next().is_some());
+    let open = group_services(group).filter(|service| service.connect.is_none() || service.all_hostnames().next().is_some());
     fixed.chain(open.map(|service| service.port_label.as_str())).filter(|label| !label.is_empty()).collect()
 }
 
 /// The ports in the allocation's network that nothing but `connect` may reach.
 pub fn private_ports(alloc: &Allocation) -> BTreeSet<u16> {
     let Some(group) = group_of(alloc) else { return BTreeSet::new() };
-    let public: BTreeSet<u16> = public_labels(group).into_iter().filter_map(|label| inside_port(alloc, label)).collect();
+    let public: BTreeSet<u16> = public_labels(group).into_iter().filter_map(|label| inner_port(alloc, label)).collect();
     group.services.iter().filter_map(|service| local_port(alloc, service)).filter(|port| !public.contains(port)).collect()
 }

@@ -3,7 +3,7 @@
 use super::{Service, ServiceCheck, ServiceRegistration};
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// The status of a check or of a service instance, from worst to best.
     pub enum CheckStatus { Critical = "critical", Warning = "warning", Passing = "passing" }
 }
@@ -30,10 +30,10 @@ impl Service {
 
     /// The worst status of the service's checks. A check that is not reported yet leaves an existing instance at its `previous` status.
     pub fn status(&self, owner: &str, reported: &CheckStates, previous: Option<CheckStatus>) -> CheckStatus {
-        let of = |(position, check): (usize, &ServiceCheck)| {
+        let check_status = |(position, check): (usize, &ServiceCheck)| {
             reported.get(&self.check_id(owner, position)).map(|state| state.status).or(previous).unwrap_or_else(|| check.initial())
         };
-        self.checks.iter().enumerate().map(of).min().unwrap_or(CheckStatus::Passing)
+        self.checks.iter().enumerate().map(check_status).min().unwrap_or(CheckStatus::Passing)
     }
 }
 

@@ -1,6 +1,6 @@
 //! A service's `ingress` block, and the routes that it declares. A route is a host name and a path prefix.
 
-use super::{Service, needs::of_group};
+use super::{Service, requirements::group_services};
 use crate::{Job, StringMap, TaskGroup};
 use std::net::IpAddr;
 
@@ -82,8 +82,8 @@ impl Service {
 
     /// Whether both services handle the requests of a shared route identically.
     pub fn has_settings_of(&self, other: &Self) -> bool {
-        let of = |service: &Self| Ingress { paths: Vec::new(), ..service.request_settings() };
-        self.ingress == other.ingress || of(self) == of(other)
+        let settings_of = |service: &Self| Ingress { paths: Vec::new(), ..service.request_settings() };
+        self.ingress == other.ingress || settings_of(self) == settings_of(other)
     }
 
     /// The host names that lead to an instance, and their settings. Without an `ingress` block, canaries are like other instances.
@@ -115,7 +115,7 @@ pub enum Role {
 
 /// The services of all groups and tasks.
 pub fn services(job: &Job) -> impl Iterator<Item = &Service> {
-    job.task_groups.iter().flat_map(of_group)
+    job.task_groups.iter().flat_map(group_services)
 }
 
 /// Whether `path` is `prefix` or lies below it.
@@ -138,10 +138,10 @@ pub fn is_address_range(text: &str) -> bool {
 /// Keeps public traffic from the canaries of a canonical job, by giving its services an empty `ingress` block. Returns a warning instead
 /// if the canaries of the `stored` version get such traffic: declared jobs are submitted again after every upgrade, and must not change.
 pub fn apply_canary_default(job: &mut Job, stored: Option<&Job>) -> Option<String> {
-    let is_undecided = |service: &Service| service.ingress.is_none() && !service.hostnames.is_empty();
-    let shares = |group: &TaskGroup| group.canaries() > 0 && of_group(group).any(is_undecided);
-    if stored.is_some_and(|stored| stored.task_groups.iter().any(shares)) {
-        let group = &job.task_groups.iter().find(|group| shares(group))?.name;
+    let lacks_ingress_block = |service: &Service| service.ingress.is_none() && !service.hostnames.is_empty();
+    let exposes_canaries = |group: &TaskGroup| group.canaries() > 0 && group_services(group).any(lacks_ingress_block);
+    if stored.is_some_and(|stored| stored.task_groups.iter().any(exposes_canaries)) {
+        let group = &job.task_groups.iter().find(|group| exposes_canaries(group))?.name;
         return Some(format!(
             "the canaries of group {group:?} get public traffic, as in the registered version of this job; in a new job they would not. \
              Set canary_traffic in an ingress block of the service"
@@ -149,7 +149,7 @@ pub fn apply_canary_default(job: &mut Job, stored: Option<&Job>) -> Option<Strin
     }
     for group in job.task_groups.iter_mut().filter(|group| group.canaries() > 0) {
         let all = group.services.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.services));
-        all.filter(|service| is_undecided(service)).for_each(|service| service.ingress = Some(Box::default()));
+        all.filter(|service| lacks_ingress_block(service)).for_each(|service| service.ingress = Some(Box::default()));
     }
     None
 }

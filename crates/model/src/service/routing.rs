@@ -40,20 +40,20 @@ impl Routing {
             let (port, address) = (literal?, if is_direct { alloc_address } else { node_address(node) });
             return (is_direct || mode == NetworkMode::Host).then(|| Self { service_port: port, address, port, ..Self::default() });
         };
-        let inside = number(mapping.inside())?;
-        if connect::private_ports(alloc).contains(&inside) {
+        let inner_port = number(mapping.inner_port())?;
+        if connect::private_ports(alloc).contains(&inner_port) {
             return None;
         }
         // The scheduler fills in the mapping's `to`, so only the job shows whether the number is the same for all instances.
         let is_fixed =
             group.networks.iter().flat_map(NetworkResource::ports).any(|p| p.label == mapping.label && (p.to > 0 || p.value > 0));
-        let service_port = if is_fixed { inside } else { DEFAULT_SERVICE_PORT };
+        let service_port = if is_fixed { inner_port } else { DEFAULT_SERVICE_PORT };
         if is_direct {
-            return Some(Self { service_port, address: alloc_address, port: inside, ..Self::default() });
+            return Some(Self { service_port, address: alloc_address, port: inner_port, ..Self::default() });
         }
-        let outside = Self { service_port, address: mapping.host_ip.clone(), port: number(mapping.value)?, ..Self::default() };
+        let via_host = Self { service_port, address: mapping.host_ip.clone(), port: number(mapping.value)?, ..Self::default() };
         let is_mapped = mode != NetworkMode::Host && mapped_ports(group).contains(mapping.label.as_str());
-        Some(if is_mapped { Self { alloc_address, alloc_port: inside, ..outside } } else { outside })
+        Some(if is_mapped { Self { alloc_address, alloc_port: inner_port, ..via_host } } else { via_host })
     }
 
     /// What cluster version 13 registers: a dynamic port without `to` is served on the instance's own number.
@@ -67,7 +67,7 @@ impl Routing {
 /// The allocation's port that a service names by its label or by its inner number.
 fn mapping_of<'a>(alloc: &'a Allocation, service: &Service) -> Option<&'a PortMapping> {
     let (ports, literal) = (&alloc.allocated_resources.shared.ports, service.port_label.parse::<u16>().ok().filter(|port| *port > 0));
-    let by_number = || ports.iter().find(|port| literal.map(i64::from) == Some(port.inside()));
+    let by_number = || ports.iter().find(|port| literal.map(i64::from) == Some(port.inner_port()));
     ports.iter().find(|port| port.label == service.port_label).or_else(by_number)
 }
 

@@ -48,14 +48,14 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
     for (i, s) in services.iter().enumerate() {
         r.within(labelled("service", &s.name, i), |r| service::service(r, s));
     }
-    r.refuse_if(asks_consul(consul.as_ref()), "consul", "services go to the cluster's own registry");
+    r.refuse_if(has_consul_settings(consul.as_ref()), "consul", "services go to the cluster's own registry");
     for (i, t) in tasks.iter().enumerate() {
         r.within(labelled("task", &t.name, i), |r| task::task(r, group, t));
     }
 }
 
 /// Whether a `consul` block sets anything. Some API clients write an empty block into every group.
-pub(crate) fn asks_consul(consul: Option<&Consul>) -> bool {
+pub(crate) fn has_consul_settings(consul: Option<&Consul>) -> bool {
     consul.is_some_and(|Consul { namespace, cluster, partition }| {
         !namespace.is_empty() || !partition.is_empty() || !matches!(cluster.as_str(), "" | "default")
     })

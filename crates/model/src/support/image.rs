@@ -4,7 +4,7 @@ use super::task::quoted_key;
 use crate::{
     Task, TaskGroup, Value,
     bind_mount::BindMount,
-    container::{SecurityOption, blocks, is_name, logging::Logging, needs::propagation},
+    container::{SecurityOption, blocks, is_valid_name, logging::Logging, requirements::propagation},
     container_network::cni_network_of,
     network::NetworkMode,
     report::{Report, quoted},
@@ -19,10 +19,12 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
         | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels" | "init" | "privileged"
         | "oom_score_adj" | "auth_soft_fail" => {}
         "cap_add" | "ports" | "interactive" | "tty" | "load" | "memory_reservation" | "arch" | "container_exists_attempts" => {}
-        "auth" => blocks(value).for_each(|block| r.within(key, |r| known(r, block, &["username", "password", "server_address", "email"]))),
+        "auth" => {
+            blocks(value).for_each(|block| r.within(key, |r| only_keys(r, block, &["username", "password", "server_address", "email"])))
+        }
         "volumes" => {
             let literal = blocks(value).filter_map(Value::as_str).filter(|text| !text.contains("${"));
-            literal.filter_map(|text| BindMount::parse(text).err()).for_each(|why| r.refuse_if(true, key, &why));
+            literal.filter_map(|text| BindMount::parse(text).err()).for_each(|error| r.refuse_if(true, key, &error));
         }
         "work_dir" if driver != "podman" => {}
         "working_dir" if driver != "docker" => {}
@@ -33,7 +35,7 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
         "mount" | "mounts" => blocks(value).for_each(|block| r.within(key, |r| mount(r, block))),
         "devices" => blocks(value)
             .filter(|block| !block.is_string())
-            .for_each(|block| r.within(key, |r| known(r, block, &["host_path", "container_path", "cgroup_permissions"]))),
+            .for_each(|block| r.within(key, |r| only_keys(r, block, &["host_path", "container_path", "cgroup_permissions"]))),
         "network_mode" => network_mode(r, group, value.as_str().unwrap_or_default()),
         "ipv4_address" | "ipv6_address" | "static_ips" | "mac_address" | "static_mac" | "network_aliases" => {
             let is_set = blocks(value).any(|item| item != "");
@@ -53,10 +55,10 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
         }
 
         "healthchecks" => {
-            let is_off = blocks(value).all(|block| block.get("disable") == Some(&Value::Bool(true)));
-            r.refuse_if(!is_off, key, "image health checks are not run; use a service check");
+            let is_disabled = blocks(value).all(|block| block.get("disable") == Some(&Value::Bool(true)));
+            r.refuse_if(!is_disabled, key, "image health checks are not run; use a service check");
         }
-        "logging" => Logging::parse(value).err().iter().for_each(|why| r.refuse_if(true, key, why)),
+        "logging" => Logging::parse(value).err().iter().for_each(|error| r.refuse_if(true, key, error)),
         "security_opt" => r.refuse_if(
             !blocks(value).all(|option| option.as_str().and_then(SecurityOption::parse).is_some()),
             key,
@@ -66,12 +68,12 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
         "advertise_ipv6_address" => r.refuse_if(*value != Value::Bool(false), key, "set the address_mode of the service"),
         "storage_opt" => r.refuse_if(true, key, "the writable layer is part of the group's ephemeral_disk; set its size"),
         "memory_swap" | "memory_swappiness" => r.refuse_if(true, key, "tasks do not swap; use resources.memory_max"),
-        key => choice(r, key, value),
+        key => restricted_value(r, key, value),
     }
 }
 
 /// Checks keys of which only some values are supported.
-fn choice(r: &mut Report, key: &str, value: &Value) {
+fn restricted_value(r: &mut Report, key: &str, value: &Value) {
     let supported: &[&str] = match key {
         "apparmor_profile" => &["unconfined"],
         "cgroupns" => &["private", "host"],
@@ -82,40 +84,40 @@ fn choice(r: &mut Report, key: &str, value: &Value) {
         "volume_driver" => &["local"],
         _ => return r.refuse_if(true, &quoted_key(key), "remove it"),
     };
-    let is_supported = blocks(value).all(|item| item == "" || supported.iter().any(|word| item == word));
+    let is_supported = blocks(value).all(|item| item == "" || supported.iter().any(|allowed| item == allowed));
     r.refuse_if(!is_supported, key, &format!("remove it, or use: {}", supported.join(", ")));
 }
 
 fn network_mode(r: &mut Report, group: &TaskGroup, mode: &str) {
-    let of_group = group.network().map_or(NetworkMode::Host, |n| n.network_mode());
-    let fits = match mode {
+    let group_mode = group.network().map_or(NetworkMode::Host, |n| n.network_mode());
+    let is_supported = match mode {
         "host" => true,
-        "none" => of_group == NetworkMode::None,
-        "bridge" => matches!(of_group, NetworkMode::Host | NetworkMode::Bridge),
-        name => is_name(name) && of_group != NetworkMode::None,
+        "none" => group_mode == NetworkMode::None,
+        "bridge" => matches!(group_mode, NetworkMode::Host | NetworkMode::Bridge),
+        name => is_valid_name(name) && group_mode != NetworkMode::None,
     };
-    r.refuse_if(!fits, "network_mode", "use \"host\", the mode of the group's network, or the name of a CNI network");
+    r.refuse_if(!is_supported, "network_mode", "use \"host\", the mode of the group's network, or the name of a CNI network");
 }
 
 fn volume(r: &mut Report, block: &Value) {
     let source = block.get("source").and_then(Value::as_str).unwrap_or_default();
-    let is_valid = source.is_empty() || source.contains("${") || is_name(source);
+    let is_valid = source.is_empty() || source.contains("${") || is_valid_name(source);
     r.refuse_if(!is_valid, "source", "a volume name has letters, digits, '_', '.' and '-'; for a path, set type to \"bind\"");
     for options in block.get("volume_options").into_iter().flat_map(blocks) {
-        r.within("volume_options", |r| known(r, options, &["no_copy", "driver_config"]));
+        r.within("volume_options", |r| only_keys(r, options, &["no_copy", "driver_config"]));
         let mut driver = options.get("driver_config").into_iter().flat_map(blocks).filter_map(Value::as_object).flatten();
         let is_local = driver.all(|(key, value)| value.is_null() || (key == "name" && value == "local"));
         r.refuse_if(!is_local, "driver_config", "named volumes are local directories; use the group's volume and a volume_mount");
     }
 }
 
-fn known(r: &mut Report, block: &Value, keys: &[&str]) {
+fn only_keys(r: &mut Report, block: &Value, keys: &[&str]) {
     let fields = block.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
     fields.filter(|(key, _)| !keys.contains(&key.as_str())).for_each(|(key, _)| r.refuse_if(true, &quoted_key(key), "remove it"));
 }
 
 fn mount(r: &mut Report, block: &Value) {
-    let own: &[&str] = match block.get("type").and_then(Value::as_str) {
+    let allowed_keys: &[&str] = match block.get("type").and_then(Value::as_str) {
         Some("bind") => &["type", "source", "target", "readonly", "bind_options"],
         Some("tmpfs") => &["type", "target", "readonly", "tmpfs_options"],
         None | Some("" | "volume") => {
@@ -124,19 +126,19 @@ fn mount(r: &mut Report, block: &Value) {
         }
         Some(other) => return r.refuse_if(true, &format!("type {}", quoted(other)), "use \"bind\", \"volume\" or \"tmpfs\""),
     };
-    known(r, block, own);
+    only_keys(r, block, allowed_keys);
     let is_empty = block.get("type") == Some(&Value::from("tmpfs")) && block.get("readonly") == Some(&Value::Bool(true));
     r.refuse_if(is_empty, "readonly", "a read-only tmpfs would always be empty; remove it");
     for options in block.get("bind_options").into_iter().flat_map(blocks) {
-        r.within("bind_options", |r| known(r, options, &["propagation"]));
+        r.within("bind_options", |r| only_keys(r, options, &["propagation"]));
         let is_host_path = block.get("source").and_then(Value::as_str).is_some_and(|source| source.starts_with(['/', '$']));
-        let fits = match propagation(block) {
+        let is_supported = match propagation(block) {
             "shared" | "rshared" => is_host_path,
             other => ["", "private", "rprivate", "slave", "rslave"].contains(&other),
         };
-        r.refuse_if(!fits, "propagation", "use rprivate, rslave or, for a host path, rshared");
+        r.refuse_if(!is_supported, "propagation", "use rprivate, rslave or, for a host path, rshared");
     }
     for options in block.get("tmpfs_options").into_iter().flat_map(blocks) {
-        r.within("tmpfs_options", |r| known(r, options, &["size", "mode"]));
+        r.within("tmpfs_options", |r| only_keys(r, options, &["size", "mode"]));
     }
 }

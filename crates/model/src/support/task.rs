@@ -1,13 +1,13 @@
 //! Unsupported features of a task.
 
-use super::{group::asks_consul, image, service, volume};
+use super::{group::has_consul_settings, image, service, volume};
 use crate::{
     Nanos, Task, TaskGroup, Value,
-    artifact::{self, BadSource},
+    artifact::{self, SourceError},
     report::{Report, labelled, quoted},
     resources::Resources,
     task::{LogConfig, TaskArtifact, Template, Vault, WorkloadIdentity},
-    validate::{OWN_DRIVERS, runs_images},
+    validate::{BUILTIN_DRIVERS, runs_images},
 };
 
 pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
@@ -59,8 +59,8 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
     for (i, a) in artifacts.iter().enumerate() {
         r.within(labelled("artifact", &a.getter_source, i), |r| artifact(r, a));
     }
-    vault.iter().for_each(|v| r.within("vault", |r| access_to_vault(r, v)));
-    r.refuse_if(asks_consul(consul.as_ref()), "consul", "services go to the cluster's own registry");
+    vault.iter().for_each(|v| r.within("vault", |r| vault_block(r, v)));
+    r.refuse_if(has_consul_settings(consul.as_ref()), "consul", "services go to the cluster's own registry");
     for (i, m) in volume_mounts.iter().enumerate() {
         let read_only = group.volumes.get(&m.volume).is_some_and(|v| v.read_only || v.access_mode.ends_with("reader-only"));
         r.within(labelled("volume_mount", &m.volume, i), |r| volume::mount(r, driver, read_only, m));
@@ -80,7 +80,7 @@ pub(super) fn task(r: &mut Report, group: &TaskGroup, task: &Task) {
 }
 
 /// Whether a container in the host network adds `NET_BIND_SERVICE`, which is ineffective there outside the host's user namespace.
-fn wants_low_ports_of_node(group: &TaskGroup, task: &Task, added: &Value) -> bool {
+fn wants_host_low_ports(group: &TaskGroup, task: &Task, added: &Value) -> bool {
     let is_container = runs_images(&task.driver) || ["exec", "nix", "java"].contains(&task.driver.as_str());
     let mut names = added.as_array().into_iter().flatten().filter_map(Value::as_str);
     is_container
@@ -88,7 +88,7 @@ fn wants_low_ports_of_node(group: &TaskGroup, task: &Task, added: &Value) -> boo
         && !crate::container_network::is_isolated(group, task)
         && !group.network().is_some_and(|n| n.reserved_ports.iter().any(|port| port.value < 1024))
         && !names.clone().any(crate::container::capabilities::is_restricted)
-        && names.any(|name| crate::task::capability(name) == "NET_BIND_SERVICE")
+        && names.any(|name| crate::task::capability_name(name) == "NET_BIND_SERVICE")
 }
 
 /// Checks the `config` keys of built-in drivers. For other drivers, placement reports when no node has them.
@@ -96,7 +96,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
     for (key, value) in task.config.iter().filter(|(_, v)| !v.is_null()) {
         match (task.driver.as_str(), key.as_str()) {
             (_, "cap_add") if task.wants_host_users() => {}
-            (_, "cap_add") if wants_low_ports_of_node(group, task, value) => {
+            (_, "cap_add") if wants_host_low_ports(group, task, value) => {
                 let remedy = "declare the port as a static port of the group, or set the group's network mode to \"bridge\"";
                 r.refuse_if(true, key, &format!("NET_BIND_SERVICE has no effect in host network mode; {remedy}"));
             }
@@ -110,7 +110,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
             ("wasm" | "wasm.spin", "http_port") => {
                 let label = value.as_str().unwrap_or_default();
                 if !group.network().is_some_and(|network| network.ports().any(|port| port.label == label)) {
-                    r.say(format_args!("http_port {} is not a port label; declare it in the group's network", quoted(label)));
+                    r.error(format_args!("http_port {} is not a port label; declare it in the group's network", quoted(label)));
                 }
             }
             ("qemu", "guest_agent") => {}
@@ -128,8 +128,8 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
 
 /// Formats a key for a message: bare if it is a short identifier, otherwise quoted.
 pub(super) fn quoted_key(key: &str) -> String {
-    let plain = key.len() <= 32 && key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
-    if plain { key.to_owned() } else { quoted(key) }
+    let is_identifier = key.len() <= 32 && key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+    if is_identifier { key.to_owned() } else { quoted(key) }
 }
 
 fn resources(r: &mut Report, driver: &str, resources: &Resources) {
@@ -141,11 +141,11 @@ fn resources(r: &mut Report, driver: &str, resources: &Resources) {
     for (i, d) in devices.iter().enumerate().filter(|_| driver == "raw_exec") {
         r.refuse_if(true, &labelled("device", &d.name, i), "driver raw_exec sees all devices of the node; use exec");
     }
-    let is_own = OWN_DRIVERS.contains(&driver);
-    for (i, d) in devices.iter().enumerate().filter(|_| !is_own) {
+    let is_builtin = BUILTIN_DRIVERS.contains(&driver);
+    for (i, d) in devices.iter().enumerate().filter(|_| !is_builtin) {
         r.refuse_if(true, &labelled("device", &d.name, i), "only built-in drivers receive devices; list them in config");
     }
-    r.refuse_if(is_set(cores) && !is_own, "cores", "only built-in drivers pin a task to cores; use cpu");
+    r.refuse_if(is_set(cores) && !is_builtin, "cores", "only built-in drivers pin a task to cores; use cpu");
     r.refuse_if(numa.is_some(), "numa", "");
     r.refuse_if(is_set(iops), "iops", "remove it");
 }
@@ -167,13 +167,13 @@ fn artifact(r: &mut Report, a: &TaskArtifact) {
         getter_options,
         getter_insecure,
     } = a;
-    if let Err(BadSource::NotYet { what, remedy }) = artifact::parse(getter_source, getter_options) {
+    if let Err(SourceError::Unsupported { what, remedy }) = artifact::parse(getter_source, getter_options) {
         r.refuse_if(true, &what, remedy);
     }
     r.refuse_if(*getter_insecure == Some(true), "insecure", "the server's certificate is always verified; set a checksum and use http");
 }
 
-fn access_to_vault(r: &mut Report, vault: &Vault) {
+fn vault_block(r: &mut Report, vault: &Vault) {
     let Vault {
         // Supported.
         role: _,

@@ -31,11 +31,11 @@ pub(super) fn request(r: &mut Report, request: &VolumeRequest) {
 
 /// Checks a volume mount. `read_only` is whether the group requests the volume read-only.
 pub(super) fn mount(r: &mut Report, driver: &str, read_only: bool, mount: &VolumeMount) {
-    let VolumeMount { volume: _, destination: _, read_only: own, propagation_mode, selinux_label } = mount;
+    let VolumeMount { volume: _, destination: _, read_only: mount_read_only, propagation_mode, selinux_label } = mount;
     r.refuse_if(driver == "raw_exec", "driver raw_exec", "it uses the host file system directly; use exec, or the host path");
     match propagation_mode.as_str() {
         // Later submounts propagate with the host's flags; nothing would make them read-only.
-        "host-to-task" if read_only || *own == Some(true) => {
+        "host-to-task" if read_only || *mount_read_only == Some(true) => {
             r.refuse_if(
                 true,
                 "propagation_mode \"host-to-task\"",
@@ -43,7 +43,7 @@ pub(super) fn mount(r: &mut Report, driver: &str, read_only: bool, mount: &Volum
             );
         }
         "bidirectional" => r.refuse_if(
-            read_only || *own == Some(true),
+            read_only || *mount_read_only == Some(true),
             "propagation_mode \"bidirectional\"",
             "later submounts would be writable; use \"private\", or remove read_only",
         ),

@@ -4,7 +4,7 @@ use super::runs_images;
 use crate::{
     Task, TaskGroup,
     bind_mount::BindMount,
-    container::{is_name, setting, strings},
+    container::{is_valid_name, setting, strings},
     report::{Report, quoted},
     task_path::unmounted_entry,
 };
@@ -26,7 +26,7 @@ fn undeclared_port(report: &mut Report, text: &str) {
     let (inner, outer) = (numbers.next().flatten(), numbers.next().flatten());
     if inner.is_some() || (text.contains(':') && !text.contains("${")) {
         let fixed = outer.map(|port| format!("static = {port}, ")).unwrap_or_default();
-        report.say(format_args!(
+        report.error(format_args!(
             "ports: {} is not a port label; in the group's network block, add port \"http\" {{ {fixed}to = {} }} with each setting on its \
              own line, and write ports = [\"http\"]",
             quoted(text),
@@ -40,7 +40,7 @@ fn undeclared_port(report: &mut Report, text: &str) {
 /// Warns about a relative source that no template or artifact populates: it is an empty directory in the allocation.
 fn volume(report: &mut Report, task: &Task, mount: &BindMount) {
     let source = mount.source.as_str();
-    let is_named = setting(task, "volume_driver").is_some() && is_name(source);
+    let is_named = setting(task, "volume_driver").is_some() && is_valid_name(source);
     if is_named || source.starts_with(['/', '$']) || source.starts_with("..") || unmounted_entry(source).is_none() {
         return;
     }
@@ -50,7 +50,7 @@ fn volume(report: &mut Report, task: &Task, mount: &BindMount) {
     if path.as_os_str().is_empty() || files.any(|file| file.starts_with(&path) || path.starts_with(&file)) {
         return;
     }
-    let advice = if mount.read_only || !is_name(source) {
+    let advice = if mount.read_only || !is_valid_name(source) {
         "For data, use a host volume or mount { type = \"volume\" }; for a file of your own, a template or an artifact"
     } else {
         "To keep the data, set volume_driver = \"local\", which makes it a named volume, or use a host volume"

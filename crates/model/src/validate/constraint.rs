@@ -45,7 +45,7 @@ const OPERATORS: &[(&str, Operator)] = &[
 ];
 
 pub(super) fn constraints(report: &mut Report, list: &[Constraint]) {
-    if report.list("constraints", list.len()) {
+    if report.check_len("constraints", list.len()) {
         for (i, Constraint { l_target, r_target, operand }) in list.iter().enumerate() {
             report.within(format!("constraint {}", i + 1), |r| _ = comparison(r, l_target, operand, r_target));
         }
@@ -56,23 +56,23 @@ pub(super) fn constraints(report: &mut Report, list: &[Constraint]) {
 pub(super) fn task_constraints(report: &mut Report, list: &[Constraint]) {
     constraints(report, list);
     for c in list.iter().filter(|c| c.operand.starts_with("distinct_")) {
-        report.say(format_args!("constraint {} is not allowed in a task; move it to the group", quoted(&c.operand)));
+        report.error(format_args!("constraint {} is not allowed in a task; move it to the group", quoted(&c.operand)));
     }
 }
 
 pub(super) fn affinities(report: &mut Report, list: &[Affinity]) {
-    if !report.list("affinities", list.len()) {
+    if !report.check_len("affinities", list.len()) {
         return;
     }
     for (i, Affinity { l_target, r_target, operand, weight }) in list.iter().enumerate() {
         report.within(format!("affinity {}", i + 1), |r| {
             let operator = comparison(r, l_target, operand, r_target);
             if matches!(operator, Some(Operator::DistinctHosts | Operator::DistinctProperty)) {
-                r.say(format_args!("operator {operand:?} is only for constraints; use spread"));
+                r.error(format_args!("operator {operand:?} is only for constraints; use spread"));
             }
             let weight = i64::from(weight.unwrap_or_default());
             if weight == 0 {
-                r.say("weight must not be 0: it would have no effect; set it from -100 to 100");
+                r.error("weight must not be 0: it would have no effect; set it from -100 to 100");
             }
             r.between("weight", weight, -100, 100, "");
         });
@@ -80,7 +80,7 @@ pub(super) fn affinities(report: &mut Report, list: &[Affinity]) {
 }
 
 pub(super) fn spreads(report: &mut Report, list: &[Spread]) {
-    if report.list("spreads", list.len()) {
+    if report.check_len("spreads", list.len()) {
         for (i, s) in list.iter().enumerate() {
             report.within(format!("spread {}", i + 1), |r| spread(r, s));
         }
@@ -91,7 +91,7 @@ fn spread(report: &mut Report, s: &Spread) {
     let Spread { attribute, weight, spread_target } = s;
     report.required("attribute", attribute, "name one, for example \"${node.datacenter}\"");
     report.between("weight", i64::from(weight.unwrap_or_default()), 1, 100, "");
-    if !report.list("targets", spread_target.len()) {
+    if !report.check_len("targets", spread_target.len()) {
         return;
     }
     super::names::unique(report, "target", spread_target.iter().map(|t| t.value.as_str()));
@@ -102,30 +102,30 @@ fn spread(report: &mut Report, s: &Spread) {
         total += i64::from(target.percent);
     }
     if total > 100 {
-        report.say(format_args!("the percentages of the targets must be at most 100 together (they are {total}); lower them"));
+        report.error(format_args!("the percentages of the targets must be at most 100 together (they are {total}); lower them"));
     }
 }
 
 /// Validates `left operand right`, and returns the operator if it is known.
 fn comparison(report: &mut Report, left: &str, operand: &str, right: &str) -> Option<Operator> {
-    let Some((_, operator)) = OPERATORS.iter().find(|(word, _)| *word == operand) else {
-        let known: Vec<&str> = OPERATORS.iter().map(|(word, _)| *word).collect();
-        let near = nearest(operand, &known).map(|n| format!("did you mean {n:?}? ")).unwrap_or_default();
-        report.say(format_args!("operator {} is unknown; {near}use one of: {}", quoted(operand), known.join(" ")));
+    let Some((_, operator)) = OPERATORS.iter().find(|(name, _)| *name == operand) else {
+        let known: Vec<&str> = OPERATORS.iter().map(|(name, _)| *name).collect();
+        let suggestion = nearest(operand, &known).map(|n| format!("did you mean {n:?}? ")).unwrap_or_default();
+        report.error(format_args!("operator {} is unknown; {suggestion}use one of: {}", quoted(operand), known.join(" ")));
         return None;
     };
     if left.is_empty() && *operator != Operator::DistinctHosts {
-        report.say("attribute is missing; name one, for example \"${attr.kernel.name}\"");
+        report.error("attribute is missing; name one, for example \"${attr.kernel.name}\"");
     }
     match operator {
         Operator::Compare | Operator::Set => report.required("value", right, "set the value to compare the attribute with"),
         Operator::Regexp => regexp(report, right),
         Operator::Version { strict } => version(report, right, *strict),
-        Operator::Presence if !right.is_empty() => report.say(format_args!("operator {operand:?} takes no value; remove it")),
+        Operator::Presence if !right.is_empty() => report.error(format_args!("operator {operand:?} takes no value; remove it")),
         Operator::Presence => {}
-        Operator::DistinctHosts => report.word("value of distinct_hosts", right, &["true", "false"]),
+        Operator::DistinctHosts => report.one_of("value of distinct_hosts", right, &["true", "false"]),
         Operator::DistinctProperty if right.is_empty() || right.parse::<u32>().is_ok_and(|n| n > 0) => {}
-        Operator::DistinctProperty => report.say(format_args!(
+        Operator::DistinctProperty => report.error(format_args!(
             "value of distinct_property must be a number from 1 (it is {}); it bounds how many allocations share one value",
             quoted(right)
         )),
@@ -141,8 +141,8 @@ fn regexp(report: &mut Report, pattern: &str) {
     if let Err(e) = regex::RegexBuilder::new(pattern).size_limit(MAX_PATTERN_BYTES).build() {
         // The last line of the error gives the reason; the earlier ones display the pattern.
         let text = e.to_string();
-        let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        report.say(format_args!("value {} is not a regular expression: {why}", quoted(pattern)));
+        let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        report.error(format_args!("value {} is not a regular expression: {reason}", quoted(pattern)));
     }
 }
 
@@ -154,7 +154,7 @@ fn version(report: &mut Report, value: &str, strict: bool) {
     for part in value.split(',').map(str::trim) {
         let version = ["!=", ">=", "<=", "~>", "=", ">", "<"].iter().find_map(|op| part.strip_prefix(op)).unwrap_or(part).trim();
         if !is_version(version, strict) {
-            report.say(format_args!("value {} is not a version constraint; write for example \">= 1.2, < 2.0\"", quoted(part)));
+            report.error(format_args!("value {} is not a version constraint; write for example \">= 1.2, < 2.0\"", quoted(part)));
         }
     }
 }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_known_by_their_form() {
+    fn version_syntax_is_recognized() {
         for good in ["1", "1.2", "v1.2.3", "1.2.3-rc.1", "1.2.3+build.5", "1.2.3-a+b"] {
             assert!(is_version(good, true), "{good}");
             assert!(is_version(good, false), "{good}");
@@ -195,8 +195,8 @@ mod tests {
     }
 
     #[test]
-    fn every_operator_is_there_once() {
-        let words: std::collections::BTreeSet<_> = OPERATORS.iter().map(|(w, _)| *w).collect();
-        assert_eq!(words.len(), OPERATORS.len());
+    fn operator_names_are_unique() {
+        let names: std::collections::BTreeSet<_> = OPERATORS.iter().map(|(w, _)| *w).collect();
+        assert_eq!(names.len(), OPERATORS.len());
     }
 }

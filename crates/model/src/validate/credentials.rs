@@ -15,7 +15,7 @@ const MAX_AUDIENCE_BYTES: usize = 2_048;
 pub(super) fn credentials(report: &mut Report, task: &Task) {
     for (block, count) in [("identity", task.declared_identities().count()), ("secret", task.secrets.len())] {
         if count > MAX_PER_TASK {
-            report.say(format_args!("at most {MAX_PER_TASK} {block} blocks are allowed (there are {count})"));
+            report.error(format_args!("at most {MAX_PER_TASK} {block} blocks are allowed (there are {count})"));
         }
     }
     names::unique(report, "identity", task.declared_identities().map(|identity| identity.name.as_str()));
@@ -31,7 +31,7 @@ pub(super) fn credentials(report: &mut Report, task: &Task) {
 
 fn name(report: &mut Report, name: &str) {
     if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)) {
-        report.say(format_args!("name {} must have 1 to {MAX_NAME_BYTES} letters, digits, - and _", quoted(name)));
+        report.error(format_args!("name {} must have 1 to {MAX_NAME_BYTES} letters, digits, - and _", quoted(name)));
     }
 }
 
@@ -39,19 +39,19 @@ fn identity(report: &mut Report, task: &Task, identity: &WorkloadIdentity) {
     let WorkloadIdentity { audience, change_mode, change_signal, ttl, .. } = identity;
     name(report, &identity.name);
     if audience.iter().any(String::is_empty) || audience.iter().map(String::len).sum::<usize>() > MAX_AUDIENCE_BYTES {
-        report.say(format_args!("aud must list non-empty names of at most {MAX_AUDIENCE_BYTES} bytes together"));
+        report.error(format_args!("aud must list non-empty names of at most {MAX_AUDIENCE_BYTES} bytes together"));
     }
     match (change_mode.as_str(), change_signal.is_empty()) {
         ("noop" | "restart", true) => {}
-        ("noop" | "restart", false) => report.say("change_signal needs change_mode = \"signal\""),
-        ("signal", true) => report.say("change_mode \"signal\" needs a change_signal, such as \"SIGHUP\""),
+        ("noop" | "restart", false) => report.error("change_signal needs change_mode = \"signal\""),
+        ("signal", true) => report.error("change_mode \"signal\" needs a change_signal, such as \"SIGHUP\""),
         ("signal", false) => names::signal(report, "change_signal", change_signal),
-        (other, _) => report.say(format_args!("change_mode {} must be \"noop\", \"restart\" or \"signal\"", quoted(other))),
+        (other, _) => report.error(format_args!("change_mode {} must be \"noop\", \"restart\" or \"signal\"", quoted(other))),
     }
     if *ttl != Nanos::ZERO && identity.name == DEFAULT_NAME {
-        report.say("the default identity is valid as long as its allocation; remove ttl, or give the identity a name");
+        report.error("the default identity is valid as long as its allocation; remove ttl, or give the identity a name");
     } else if *ttl != Nanos::ZERO && !(MIN_TTL..=MAX_TTL).contains(ttl) {
-        report.say(format_args!("ttl must be between {MIN_TTL} and {MAX_TTL} (it is {ttl})"));
+        report.error(format_args!("ttl must be between {MIN_TTL} and {MAX_TTL} (it is {ttl})"));
     }
     file_path(report, identity);
     for warning in warnings(task, identity) {
@@ -81,22 +81,22 @@ fn file_path(report: &mut Report, identity: &WorkloadIdentity) {
         return;
     }
     if !identity.file {
-        report.say("filepath needs file = true");
+        report.error("filepath needs file = true");
     }
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     if path.contains('\0') || path.ends_with('/') || parts.contains(&"..") || parts.first().is_none_or(|first| RESERVED.contains(first)) {
-        report.say(format_args!("filepath {} must name a file in the task's directory, such as \"secrets/token.jwt\"", quoted(path)));
+        report.error(format_args!("filepath {} must name a file in the task's directory, such as \"secrets/token.jwt\"", quoted(path)));
     }
 }
 
 fn vault(report: &mut Report, vault: &Vault) {
     if vault.change_mode == Some(ChangeMode::Script) {
-        report.say("change_mode must be \"noop\", \"restart\" or \"signal\"");
+        report.error("change_mode must be \"noop\", \"restart\" or \"signal\"");
     }
     names::signal(report, "change_signal", &vault.change_signal);
     // The namespace is sent as an HTTP header.
     if !vault.namespace.bytes().all(|b| b.is_ascii_graphic()) {
-        report.say(format_args!("namespace {} must be ASCII without spaces", quoted(&vault.namespace)));
+        report.error(format_args!("namespace {} must be ASCII without spaces", quoted(&vault.namespace)));
     }
     if !vault.policies.is_empty() {
         report.warn("policies has no effect, as in Nomad since 1.10: the token has the policies of its Vault role; set role");
@@ -113,17 +113,17 @@ fn secret(report: &mut Report, task: &Task, secret: &Secret) {
         _ => return,
     };
     if secret.provider == "vault" && task.vault_login().is_none() {
-        report.say("provider \"vault\" reads with the task's Vault token; add vault {} to the task");
+        report.error("provider \"vault\" reads with the task's Vault token; add vault {} to the task");
     }
     if !secret.env.is_empty() {
-        report.say("env is for provider plugins; remove it");
+        report.error("env is for provider plugins; remove it");
     }
     for (key, value) in &secret.config {
         match value.as_str() {
-            _ if key != option => report.say(format_args!("config {} is unknown; this provider has only {option}", quoted(key))),
-            Some(engine) if key == "engine" && !["kv", "kv_v2"].contains(&engine) => report.say("engine must be \"kv\" or \"kv_v2\""),
+            _ if key != option => report.error(format_args!("config {} is unknown; this provider has only {option}", quoted(key))),
+            Some(engine) if key == "engine" && !["kv", "kv_v2"].contains(&engine) => report.error("engine must be \"kv\" or \"kv_v2\""),
             Some(_) => {}
-            None => report.say(format_args!("config {option} must be a string")),
+            None => report.error(format_args!("config {option} must be a string")),
         }
     }
 }
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_refused_by_name() {
+    fn invalid_fields_are_rejected_by_name() {
         for (field, value, problem) in [
             ("Identity", json!({ "TTL": "1h" }), "remove ttl"),
             ("Identity", json!({ "ChangeMode": "signal" }), "needs a change_signal"),
@@ -160,8 +160,8 @@ mod tests {
             ("Secrets", json!([{ "Name": "a", "Path": "a", "Config": { "engine": "kv" } }]), "has only namespace"),
             ("Secrets", json!([{ "Name": "a" }]), "path"),
         ] {
-            let said = check(field, value).unwrap_err();
-            assert!(said.contains(problem), "{said}");
+            let error = check(field, value).unwrap_err();
+            assert!(error.contains(problem), "{error}");
         }
         let named = |count| (0..count).map(|n| json!({ "Name": format!("i{n}"), "TTL": "2s", "Audience": ["x".repeat(2_048)] })).collect();
         assert_eq!(check("Identities", named(MAX_PER_TASK)), Ok(String::new()));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_without_effect_are_warned_of() {
+    fn ineffective_fields_cause_warnings() {
         assert_eq!(check("Identity", json!({ "Env": true, "Audience": ["nomadproject.io"] })), Ok(String::new()));
         assert!(check("Identity", json!({ "Audience": ["a"] })).unwrap().contains("aud has no effect"));
         assert!(check("Vault", json!({ "Policies": ["a"] })).unwrap().contains("policies has no effect"));

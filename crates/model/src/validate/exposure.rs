@@ -12,7 +12,7 @@ use crate::{
         Service,
         connect::upstreams,
         ingress::{MAX_HOSTNAME_BYTES, is_hostname},
-        needs::of_group,
+        requirements::group_services,
         routes::route_name,
     },
 };
@@ -22,19 +22,19 @@ pub(super) fn connect(report: &mut Report, group: &TaskGroup, task: Option<&Task
     let Some(connect) = &s.connect else { return };
     let Some(sidecar) = &connect.sidecar_service else {
         if !connect.native && connect.gateway.is_none() {
-            report.say("connect is empty; add sidecar_service");
+            report.error("connect is empty; add sidecar_service");
         }
         return;
     };
     if task.is_some() {
-        report.say("connect is only for a service of the group; move the service there");
+        report.error("connect is only for a service of the group; move the service there");
     }
     let is_bridged = group.network().is_some_and(|network| network.network_mode() == NetworkMode::Bridge);
     if !is_bridged || group.tasks.iter().any(|task| !is_isolated(group, task)) {
-        report.say("connect cannot restrict access outside the group's own network; set the network's mode to \"bridge\" for all tasks");
+        report.error("connect cannot restrict access outside the group's own network; set the network's mode to \"bridge\" for all tasks");
     }
     if is_interpolated(&s.name) || is_interpolated(&s.port_label) {
-        report.say("connect needs a name and a port without runtime variables; write them out");
+        report.error("connect needs a name and a port without runtime variables; write them out");
     }
     let number = s.port_label.parse::<i64>().ok();
     let mut fixed = group.networks.iter().flat_map(NetworkResource::ports).filter(|port| port.value > 0);
@@ -43,19 +43,19 @@ pub(super) fn connect(report: &mut Report, group: &TaskGroup, task: Option<&Task
     }
     let Some(proxy) = &sidecar.proxy else { return };
     report.between("local_service_port", proxy.local_service_port, 0, super::network::MAX_PORT, "");
-    if !report.list("upstreams", proxy.upstreams.len()) {
+    if !report.check_len("upstreams", proxy.upstreams.len()) {
         return;
     }
     for (i, upstream) in proxy.upstreams.iter().enumerate() {
         report.within(labelled("upstreams", &upstream.destination_name, i), |r| {
             if !is_dns_label(&upstream.destination_name) {
-                r.say("destination_name must be the name of a service");
+                r.error("destination_name must be the name of a service");
             }
             match upstream.local_address() {
                 None if !upstream.local_bind_socket_path.is_empty() => {}
-                None => r.say("local_bind_port must be 1 to 65535, and local_bind_address an IPv4 loopback address"),
+                None => r.error("local_bind_port must be 1 to 65535, and local_bind_address an IPv4 loopback address"),
                 Some(own) if upstreams(group).filter(|other| other.local_address() == Some(own)).nth(1).is_some() => {
-                    r.say(format_args!("another upstream also listens on {own}; change local_bind_port"));
+                    r.error(format_args!("another upstream also listens on {own}; change local_bind_port"));
                 }
                 Some(_) => {}
             }
@@ -64,32 +64,32 @@ pub(super) fn connect(report: &mut Report, group: &TaskGroup, task: Option<&Task
 }
 
 pub(super) fn hostnames(report: &mut Report, group: &TaskGroup, s: &Service) {
-    let is_small = s.ingress.as_ref().is_none_or(|block| {
-        let mut fits = false;
-        report.within("ingress", |r| fits = ingress::block(r, s, block));
-        fits
+    let within_limits = s.ingress.as_ref().is_none_or(|block| {
+        let mut is_within_limits = false;
+        report.within("ingress", |r| is_within_limits = ingress::block(r, s, block));
+        is_within_limits
     });
-    if s.all_hostnames().next().is_none() || !is_small || !report.list("hostnames", s.hostnames.len()) {
+    if s.all_hostnames().next().is_none() || !within_limits || !report.check_len("hostnames", s.hostnames.len()) {
         return;
     }
     for host in s.all_hostnames().filter(|host| !is_hostname(host)) {
-        report.say(format_args!(
+        report.error(format_args!(
             "host name {} must be a DNS name such as shop.example.com or *.example.com, of at most {MAX_HOSTNAME_BYTES} characters, without a scheme, port or path",
             quoted(host)
         ));
     }
     for host in s.ingress.iter().flat_map(|block| &block.canary_hostnames).filter(|host| s.hostnames.contains(host)) {
-        report.say(format_args!("host name {} is also in canary_hostnames; remove one", quoted(host)));
+        report.error(format_args!("host name {} is also in canary_hostnames; remove one", quoted(host)));
     }
     let own: BTreeSet<_> = s.routes().collect();
-    for other in of_group(group).filter(|other| other.name != s.name) {
+    for other in group_services(group).filter(|other| other.name != s.name) {
         if let Some((host, path)) = other.routes().take(ingress::MAX_ROUTES).find(|route| own.contains(route)) {
             let name = quoted(&route_name(host, path));
-            report.say(format_args!("host name {name} is also claimed by service {}; remove one", quoted(&other.name)));
+            report.error(format_args!("host name {name} is also claimed by service {}; remove one", quoted(&other.name)));
         }
     }
     let has_port = group.networks.iter().flat_map(NetworkResource::ports).any(|port| port.label == s.port_label);
     if !has_port || !s.address.is_empty() || is_interpolated(&s.name) {
-        report.say("hostnames needs a fixed service name, the label of a port in the group's network, and no address");
+        report.error("hostnames needs a fixed service name, the label of a port in the group's network, and no address");
     }
 }

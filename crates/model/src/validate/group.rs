@@ -57,15 +57,15 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     migrate.iter().for_each(|m| report.within("migrate", |r| policy::migrate(r, job_type, m)));
     disconnect.iter().for_each(|d| report.within("disconnect", |r| policy::disconnect(r, job_type, d)));
     for (old, new) in crate::disconnect::legacy_conflicts(group) {
-        report.say(format_args!("{old} contradicts disconnect.{new}, which replaces it; remove {old}"));
+        report.error(format_args!("{old} contradicts disconnect.{new}, which replaces it; remove {old}"));
     }
     ephemeral_disk.iter().for_each(|d| report.within("ephemeral_disk", |r| disk(r, d)));
     names::environment(report, "meta", meta);
-    report.span("shutdown_delay", *shutdown_delay, Nanos::ZERO);
-    if let Some(most) = max_run_duration {
-        report.span("max_run_duration", Some(*most), Nanos(1));
+    report.min_duration("shutdown_delay", *shutdown_delay, Nanos::ZERO);
+    if let Some(limit) = max_run_duration {
+        report.min_duration("max_run_duration", Some(*limit), Nanos(1));
         if !job_type.is_batch() {
-            report.say(format_args!("max_run_duration is only for jobs of type batch and sysbatch (this is {job_type}); remove it"));
+            report.error(format_args!("max_run_duration is only for jobs of type batch and sysbatch (this is {job_type}); remove it"));
         }
     }
     for (i, (label, v)) in volumes.iter().enumerate() {
@@ -79,23 +79,23 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
 fn counts(report: &mut Report, job_type: JobType, count: i64, scaling: Option<&crate::job::ScalingPolicy>) {
     report.between("count", count, 0, super::MAX_JOB_COUNT, "");
     if job_type.is_system() && count > 1 {
-        report.say(format_args!("count must be at most 1 in a job of type {job_type} (it is {count}): each node runs one; remove it"));
+        report.error(format_args!("count must be at most 1 in a job of type {job_type} (it is {count}): each node runs one; remove it"));
     }
     if let Some(s) = scaling {
         let (min, max) = (s.min.unwrap_or(0), s.max.unwrap_or(0));
         report.within("scaling", |r| {
             if job_type.is_system() {
-                r.say(format_args!("each node runs one in a job of type {job_type}; remove it"));
+                r.error(format_args!("each node runs one in a job of type {job_type}; remove it"));
             }
-            r.word("type", &s.policy_type, &["horizontal"]);
-            if let Err(why) = Policy::read(&s.policy) {
-                r.say(format_args!("policy -> {why}"));
+            r.one_of("type", &s.policy_type, &["horizontal"]);
+            if let Err(error) = Policy::parse(&s.policy) {
+                r.error(format_args!("policy -> {error}"));
             }
             r.between("min", min, 0, super::MAX_JOB_COUNT, "");
             if s.max.is_none() {
-                r.say("max is missing; set it to the most allocations that scaling may ask for");
+                r.error("max is missing; set it to the most allocations that scaling may ask for");
             } else if max < min || count > max || count < min {
-                r.say(format_args!("min ({min}), count ({count}) and max ({max}) must satisfy min <= count <= max; change one"));
+                r.error(format_args!("min ({min}), count ({count}) and max ({max}) must satisfy min <= count <= max; change one"));
             }
         });
     }
@@ -110,37 +110,37 @@ fn volume(report: &mut Report, job_type: JobType, v: &VolumeRequest) {
     let VolumeRequest { name, volume_type, source, read_only, sticky: _, access_mode, attachment_mode, mount_options: _, per_alloc } = v;
     names::name(report, "name", name);
     report.required("type", volume_type, "set it to \"host\" or \"csi\"");
-    report.word("type", volume_type, &["host", "csi"]);
+    report.one_of("type", volume_type, &["host", "csi"]);
     report.required("source", source, "name the volume");
     if *per_alloc && job_type.is_system() {
-        report.say(format_args!("per_alloc is not allowed for jobs of type {job_type}; remove it"));
+        report.error(format_args!("per_alloc is not allowed for jobs of type {job_type}; remove it"));
     }
     if volume_type == "csi" {
         report.required("access_mode", access_mode, "a CSI volume needs one");
         report.required("attachment_mode", attachment_mode, "a CSI volume needs one");
         super::csi::request(report, v);
     } else {
-        report.word("access_mode", access_mode, AccessMode::WORDS);
-        let reads = access_mode == AccessMode::Reader.as_str();
-        if !access_mode.is_empty() && reads != *read_only {
-            let remedy = if reads { "set read_only, too" } else { "remove read_only, or use \"single-node-reader-only\"" };
-            report.say(format_args!("access_mode {} and read_only = {read_only} are mutually exclusive; {remedy}", quoted(access_mode)));
+        report.one_of("access_mode", access_mode, AccessMode::NAMES);
+        let is_reader = access_mode == AccessMode::Reader.as_str();
+        if !access_mode.is_empty() && is_reader != *read_only {
+            let remedy = if is_reader { "set read_only, too" } else { "remove read_only, or use \"single-node-reader-only\"" };
+            report.error(format_args!("access_mode {} and read_only = {read_only} are mutually exclusive; {remedy}", quoted(access_mode)));
         }
     }
-    report.word("attachment_mode", attachment_mode, &["file-system", "block-device"]);
+    report.one_of("attachment_mode", attachment_mode, &["file-system", "block-device"]);
 }
 
 fn group_tasks(report: &mut Report, job_type: JobType, group: &TaskGroup, tasks: &[crate::Task]) {
-    if !report.list_of("tasks", tasks.len(), MAX_TASKS) {
+    if !report.check_max_len("tasks", tasks.len(), MAX_TASKS) {
         return;
     }
     if tasks.iter().all(|t| t.lifecycle.is_some()) {
-        let what = if tasks.is_empty() { "add a task" } else { "remove lifecycle from the task that does the work" };
-        report.say(format_args!("a group needs at least one main task; {what}"));
+        let remedy = if tasks.is_empty() { "add a task" } else { "remove lifecycle from the task that does the work" };
+        report.error(format_args!("a group needs at least one main task; {remedy}"));
     }
     names::unique(report, "task", tasks.iter().map(|t| t.name.as_str()));
     if tasks.iter().filter(|t| t.leader).count() > 1 {
-        report.say("only one task may be the leader; remove leader from the others");
+        report.error("only one task may be the leader; remove leader from the others");
     }
     for (i, t) in tasks.iter().enumerate() {
         report.within(labelled("task", &t.name, i), |r| task::task(r, group, t));

@@ -50,12 +50,12 @@ pub(super) fn job(report: &mut Report, job: &Job) {
         version_tag: _,
     } = job;
     job_id(report, id.as_str());
-    names::name_of(report, "name", name, MAX_JOB_ID_BYTES);
-    names::plain_word(report, "region", region);
-    names::plain_word(report, "namespace", namespace.as_str());
-    names::plain_word(report, "node_pool", node_pool);
+    names::bounded_name(report, "name", name, MAX_JOB_ID_BYTES);
+    names::identifier(report, "region", region);
+    names::identifier(report, "namespace", namespace.as_str());
+    names::identifier(report, "node_pool", node_pool);
     report.between("priority", priority.unwrap_or(crate::job::DEFAULT_PRIORITY), 1, MAX_PRIORITY, "");
-    if report.list("datacenters", datacenters.len()) {
+    if report.check_len("datacenters", datacenters.len()) {
         datacenters.iter().for_each(|d| names::name(report, "a datacenter", d));
     }
     constraint::constraints(report, constraints);
@@ -66,10 +66,10 @@ pub(super) fn job(report: &mut Report, job: &Job) {
         report.within("update", |r| policy::update(r, *job_type, update));
     }
     if migrate.is_some() && *job_type != JobType::Service {
-        report.say(format_args!("migrate is only for jobs of type service (this is {job_type}); remove it"));
+        report.error(format_args!("migrate is only for jobs of type service (this is {job_type}); remove it"));
     }
     if reschedule.is_some() && job_type.is_system() {
-        report.say(format_args!("reschedule is not allowed for jobs of type {job_type}: each node runs its own; remove it"));
+        report.error(format_args!("reschedule is not allowed for jobs of type {job_type}: each node runs its own; remove it"));
     }
     periodic.iter().for_each(|p| periodic_config(report, *job_type, p));
     parameterized_job.iter().for_each(|p| parameterized(report, *job_type, p));
@@ -80,16 +80,16 @@ pub(super) fn job(report: &mut Report, job: &Job) {
 
 fn groups(report: &mut Report, job: &Job, groups: &[crate::TaskGroup]) {
     if groups.is_empty() {
-        report.say("a job needs at least one group; add a group with a task");
+        report.error("a job needs at least one group; add a group with a task");
     }
-    if !report.list_of("groups", groups.len(), MAX_GROUPS) {
+    if !report.check_max_len("groups", groups.len(), MAX_GROUPS) {
         return;
     }
     super::rollout::job(report, job);
     names::unique(report, "group", groups.iter().map(|g| g.name.as_str()));
     let total = groups.iter().filter_map(|g| g.count).fold(0i64, |sum, c| sum.saturating_add(c.max(0)));
     if total > MAX_JOB_COUNT {
-        report.say(format_args!("the counts of all groups must be at most {MAX_JOB_COUNT} together (they are {total}); split the job"));
+        report.error(format_args!("the counts of all groups must be at most {MAX_JOB_COUNT} together (they are {total}); split the job"));
     }
     for (i, g) in groups.iter().enumerate() {
         report.within(labelled("group", &g.name, i), |r| group::group(r, job, g));
@@ -98,19 +98,19 @@ fn groups(report: &mut Report, job: &Job, groups: &[crate::TaskGroup]) {
 
 /// Spaces are rejected because users and scripts split lists of IDs on them. Slashes and line feeds are legal, as in Nomad.
 fn job_id(report: &mut Report, id: &str) {
-    names::name_of(report, "id", &id.replace('\n', "/"), MAX_JOB_ID_BYTES);
+    names::bounded_name(report, "id", &id.replace('\n', "/"), MAX_JOB_ID_BYTES);
     if id.contains(' ') {
-        report.say(format_args!("id {} must not contain spaces; write - instead", quoted(id)));
+        report.error(format_args!("id {} must not contain spaces; write - instead", quoted(id)));
     }
 }
 
 /// Rejects placement preferences in jobs that run on every node.
 pub(super) fn system_preferences(report: &mut Report, job_type: JobType, affinity: bool, spread: bool) {
     if affinity && job_type == JobType::System {
-        report.say("affinity is not allowed for jobs of type system: they run on every node; use constraint");
+        report.error("affinity is not allowed for jobs of type system: they run on every node; use constraint");
     }
     if spread && job_type.is_system() {
-        report.say(format_args!("spread is not allowed for jobs of type {job_type}: they run on every node; remove it"));
+        report.error(format_args!("spread is not allowed for jobs of type {job_type}: they run on every node; remove it"));
     }
 }
 
@@ -118,14 +118,14 @@ fn periodic_config(report: &mut Report, job_type: JobType, p: &PeriodicConfig) {
     let PeriodicConfig { enabled: _, spec, specs, spec_type, prohibit_overlap: _, time_zone: _ } = p;
     report.within("periodic", |r| {
         if !job_type.is_batch() {
-            r.say(format_args!("periodic is only for jobs of type batch and sysbatch (this is {job_type}); remove it or set the type"));
+            r.error(format_args!("periodic is only for jobs of type batch and sysbatch (this is {job_type}); remove it or set the type"));
         }
         match (spec.is_empty(), specs.is_empty()) {
-            (true, true) => r.say("the schedule is missing; set cron or crons"),
-            (false, false) => r.say("cron and crons are both set; keep one of them"),
+            (true, true) => r.error("the schedule is missing; set cron or crons"),
+            (false, false) => r.error("cron and crons are both set; keep one of them"),
             _ => {}
         }
-        r.word("spec_type", spec_type, &["cron"]);
+        r.one_of("spec_type", spec_type, &["cron"]);
     });
 }
 
@@ -133,11 +133,11 @@ fn parameterized(report: &mut Report, job_type: JobType, p: &ParameterizedJobCon
     let ParameterizedJobConfig { payload, meta_required, meta_optional } = p;
     report.within("parameterized", |r| {
         if !job_type.is_batch() {
-            r.say(format_args!(
+            r.error(format_args!(
                 "parameterized is only for jobs of type batch and sysbatch (this is {job_type}); remove it or set the type"
             ));
         }
-        r.word("payload", payload, &["optional", "required", "forbidden"]);
+        r.one_of("payload", payload, &["optional", "required", "forbidden"]);
         names::unique(r, "metadata key", meta_required.iter().chain(meta_optional).map(String::as_str));
     });
 }
@@ -146,9 +146,9 @@ fn ui_config(report: &mut Report, ui: &JobUiConfig) {
     let JobUiConfig { description, links } = ui;
     let chars = description.chars().count();
     if chars > MAX_UI_DESCRIPTION_CHARS {
-        report.say(format_args!("description must be at most {MAX_UI_DESCRIPTION_CHARS} characters (it is {chars}); shorten it"));
+        report.error(format_args!("description must be at most {MAX_UI_DESCRIPTION_CHARS} characters (it is {chars}); shorten it"));
     }
-    if report.list("links", links.len()) {
+    if report.check_len("links", links.len()) {
         for (i, link) in links.iter().enumerate() {
             report.within(labelled("link", &link.label, i), |r| {
                 r.required("label", &link.label, "set the link text");

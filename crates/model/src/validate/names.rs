@@ -50,35 +50,35 @@ const MAX_DNS_NAME: usize = 253;
 
 /// Checks that a user-chosen name is non-empty, not too long and free of control characters.
 pub(super) fn name(report: &mut Report, field: &str, value: &str) {
-    name_of(report, field, value, MAX_NAME_BYTES);
+    bounded_name(report, field, value, MAX_NAME_BYTES);
 }
 
-pub(super) fn name_of(report: &mut Report, field: &str, value: &str, max_bytes: usize) {
+pub(super) fn bounded_name(report: &mut Report, field: &str, value: &str, max_bytes: usize) {
     if value.is_empty() {
-        report.say(format_args!("{field} is missing; give it a name"));
+        report.error(format_args!("{field} is missing; give it a name"));
     } else if value.len() > max_bytes {
-        report.say(format_args!("{field} must be at most {max_bytes} bytes (it is {}); shorten it", value.len()));
+        report.error(format_args!("{field} must be at most {max_bytes} bytes (it is {}); shorten it", value.len()));
     }
     if value.chars().any(char::is_control) {
-        report.say(format_args!("{field} {} must not contain control characters; remove them", quoted(value)));
+        report.error(format_args!("{field} {} must not contain control characters; remove them", quoted(value)));
     }
 }
 
 /// Checks that a name is safe in paths and URLs: only letters, digits, dashes and underscores.
-pub(super) fn plain_word(report: &mut Report, field: &str, value: &str) {
+pub(super) fn identifier(report: &mut Report, field: &str, value: &str) {
     name(report, field, value);
     if !value.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_') || c.is_control()) {
-        report.say(format_args!("{field} {} may only contain letters, digits, - and _; rename it", quoted(value)));
+        report.error(format_args!("{field} {} may only contain letters, digits, - and _; rename it", quoted(value)));
     }
 }
 
 /// Checks that sibling names are unique.
-pub(super) fn unique<'a>(report: &mut Report, what: &str, names: impl Iterator<Item = &'a str>) {
+pub(super) fn unique<'a>(report: &mut Report, kind: &str, names: impl Iterator<Item = &'a str>) {
     let mut seen = BTreeSet::new();
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     for n in names.filter(|n| !n.is_empty()) {
-        if !seen.insert(n) && told.insert(n) {
-            report.say(format_args!("{what} {} is defined more than once; use unique names", quoted(n)));
+        if !seen.insert(n) && reported.insert(n) {
+            report.error(format_args!("{kind} {} is defined more than once; use unique names", quoted(n)));
         }
     }
 }
@@ -89,8 +89,8 @@ pub(super) fn signal(report: &mut Report, field: &str, value: &str) {
         return;
     }
     let with_prefix = format!("SIG{value}");
-    let near = nearest(value, SIGNALS).or_else(|| nearest(&with_prefix, SIGNALS)).unwrap_or("SIGTERM");
-    report.say(format_args!("{field} {} is not a Linux signal; did you mean {near:?}?", quoted(value)));
+    let suggestion = nearest(value, SIGNALS).or_else(|| nearest(&with_prefix, SIGNALS)).unwrap_or("SIGTERM");
+    report.error(format_args!("{field} {} is not a Linux signal; did you mean {suggestion:?}?", quoted(value)));
 }
 
 /// A label of RFC 1123: letters, digits and inner dashes, at most 63.
@@ -133,18 +133,18 @@ pub(super) fn without_placeholders(text: &str) -> String {
 /// Validates `meta` or `env`. Each pair becomes one `KEY=value` entry of the task's environment.
 pub(super) fn environment(report: &mut Report, field: &str, map: &StringMap) {
     if map.len() > MAX_LIST {
-        report.say(format_args!("{field} may have at most {MAX_LIST} entries (there are {}); pass a file instead", map.len()));
+        report.error(format_args!("{field} may have at most {MAX_LIST} entries (there are {}); pass a file instead", map.len()));
         return;
     }
     for (key, value) in map {
         if key.is_empty() {
-            report.say(format_args!("{field} has a value without a name; name it"));
+            report.error(format_args!("{field} has a value without a name; name it"));
         }
         if key.contains(['=', '\0']) || value.contains('\0') {
-            report.say(format_args!("{field} {} must not contain NUL, or = in its name; remove it", quoted(key)));
+            report.error(format_args!("{field} {} must not contain NUL, or = in its name; remove it", quoted(key)));
         }
         if key.len() + 1 + value.len() > MAX_ARGUMENT_BYTES {
-            report.say(format_args!("{field} {} must be at most {MAX_ARGUMENT_BYTES} bytes; pass a file instead", quoted(key)));
+            report.error(format_args!("{field} {} must be at most {MAX_ARGUMENT_BYTES} bytes; pass a file instead", quoted(key)));
         }
     }
 }

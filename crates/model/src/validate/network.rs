@@ -14,9 +14,9 @@ const MAX_NETWORKS: usize = 16;
 pub(super) const MAX_PORT: i64 = 65_535;
 
 pub(super) fn group_networks(report: &mut Report, group: &TaskGroup, networks: &[NetworkResource]) {
-    if report.list_of("networks", networks.len(), MAX_NETWORKS) {
+    if report.check_max_len("networks", networks.len(), MAX_NETWORKS) {
         networks.iter().for_each(|n| report.within("network", |r| network(r, n)));
-        further_networks(report, networks);
+        additional_networks(report, networks);
     }
     container_ports(report, group);
     let in_tasks = group.tasks.iter().filter_map(|t| t.resources.as_ref()).flat_map(|r| &r.networks);
@@ -24,16 +24,16 @@ pub(super) fn group_networks(report: &mut Report, group: &TaskGroup, networks: &
     names::unique(report, "port", labels);
 }
 
-fn further_networks(report: &mut Report, networks: &[NetworkResource]) {
-    let Some((first, further @ [_, ..])) = networks.split_first() else { return };
+fn additional_networks(report: &mut Report, networks: &[NetworkResource]) {
+    let Some((first, additional @ [_, ..])) = networks.split_first() else { return };
     let is_cni = |n: &NetworkResource| matches!(n.network_mode(), NetworkMode::Cni(_));
-    if !further.iter().all(is_cni) || !(is_cni(first) || first.network_mode() == NetworkMode::Bridge) {
-        return report.say(
+    if !additional.iter().all(is_cni) || !(is_cni(first) || first.network_mode() == NetworkMode::Bridge) {
+        return report.error(
             "with several networks, the first must be \"bridge\" or \"cni/<name>\" and the others \"cni/<name>\"; change their modes",
         );
     }
-    if further.iter().any(|n| n.ports().next().is_some() || n.dns.is_some() || !n.hostname.is_empty()) {
-        report.say("ports, dns and hostname belong to the first network; move them there");
+    if additional.iter().any(|n| n.ports().next().is_some() || n.dns.is_some() || !n.hostname.is_empty()) {
+        report.error("ports, dns and hostname belong to the first network; move them there");
     }
     names::unique(report, "network", networks.iter().map(|n| n.mode.as_str()));
 }
@@ -75,40 +75,40 @@ fn network(report: &mut Report, n: &NetworkResource) {
         ip: _,
     } = n;
     match n.network_mode() {
-        NetworkMode::Cni("") => report.say("mode \"cni/\" names no configuration; write \"cni/<name>\""),
-        NetworkMode::Cni(name) if !crate::container::is_name(name) => {
-            report.say(format_args!("mode {} is not a CNI network name; use letters, digits, '_', '.' and '-'", quoted(mode)));
+        NetworkMode::Cni("") => report.error("mode \"cni/\" names no configuration; write \"cni/<name>\""),
+        NetworkMode::Cni(name) if !crate::container::is_valid_name(name) => {
+            report.error(format_args!("mode {} is not a CNI network name; use letters, digits, '_', '.' and '-'", quoted(mode)));
         }
         NetworkMode::Unknown(_) => {
-            report.say(format_args!("mode {} is unknown; use one of: bridge, host, none, cni/<name>", quoted(mode)));
+            report.error(format_args!("mode {} is unknown; use one of: bridge, host, none, cni/<name>", quoted(mode)));
         }
         NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None | NetworkMode::Cni(_) => {}
     }
     if !hostname.is_empty() && !is_interpolated(hostname) && !is_dns_name(hostname) {
-        report.say(format_args!("hostname {} is not a host name (letters, digits, dashes and dots); rename it", quoted(hostname)));
+        report.error(format_args!("hostname {} is not a host name (letters, digits, dashes and dots); rename it", quoted(hostname)));
     }
     if mbits.is_some_and(|m| m != 0) {
         report.warn("mbits has no effect; remove it");
     }
-    dns.iter().for_each(|d| report.within("dns", |r| name_service(r, d)));
+    dns.iter().for_each(|d| report.within("dns", |r| dns_config(r, d)));
     cni.iter().for_each(|CniConfig { args }| report.within("cni", |r| names::environment(r, "args", args)));
     for (key, _) in cni.iter().flat_map(|cni| &cni.args).filter(|(key, value)| key.contains(';') || value.contains(';')) {
-        report.say(format_args!("cni argument {} contains ';', which separates arguments; remove it", quoted(key)));
+        report.error(format_args!("cni argument {} contains ';', which separates arguments; remove it", quoted(key)));
     }
-    if report.list("ports", reserved_ports.len().saturating_add(dynamic_ports.len())) {
+    if report.check_len("ports", reserved_ports.len().saturating_add(dynamic_ports.len())) {
         ports(report, n);
     }
 }
 
 fn ports(report: &mut Report, n: &NetworkResource) {
-    let mut held: BTreeMap<(&str, i64), &str> = BTreeMap::new();
+    let mut taken: BTreeMap<(&str, i64), &str> = BTreeMap::new();
     let fixed = n.reserved_ports.iter().map(|p| (p, true));
     for (i, (p, is_fixed)) in fixed.chain(n.dynamic_ports.iter().map(|p| (p, false))).enumerate() {
         report.within(labelled("port", &p.label, i), |r| {
             port(r, p, is_fixed);
             let is_exclusive = is_fixed && !p.ignore_collision;
-            if let Some(other) = is_exclusive.then(|| held.insert((&p.host_network, p.value), &p.label)).flatten() {
-                r.say(format_args!("static port {} is also port {}; choose another", p.value, quoted(other)));
+            if let Some(other) = is_exclusive.then(|| taken.insert((&p.host_network, p.value), &p.label)).flatten() {
+                r.error(format_args!("static port {} is also port {}; choose another", p.value, quoted(other)));
             }
         });
     }
@@ -117,27 +117,27 @@ fn ports(report: &mut Report, n: &NetworkResource) {
 fn port(report: &mut Report, p: &Port, is_fixed: bool) {
     let Port { label, value, to, host_network, ignore_collision: _, protocol } = p;
     if !protocol.is_empty() {
-        report.word("protocol", protocol, &["tcp", "udp", "both"]);
+        report.one_of("protocol", protocol, &["tcp", "udp", "both"]);
     }
     names::name(report, "label", label);
     names::name(report, "host_network", host_network);
     if is_fixed {
         report.between("static", *value, 1, MAX_PORT, "");
     } else if *value != 0 {
-        report.say(format_args!("a dynamic port has no number (it is {value}); set static instead"));
+        report.error(format_args!("a dynamic port has no number (it is {value}); set static instead"));
     }
     report.between("to", *to, -1, MAX_PORT, "");
 }
 
-fn name_service(report: &mut Report, dns: &DnsConfig) {
+fn dns_config(report: &mut Report, dns: &DnsConfig) {
     let DnsConfig { servers, searches, options } = dns;
     for server in servers.iter().filter(|s| !is_interpolated(s) && s.parse::<IpAddr>().is_err()) {
-        report.say(format_args!("server {} is not an IP address; write for example \"192.0.2.53\"", quoted(server)));
+        report.error(format_args!("server {} is not an IP address; write for example \"192.0.2.53\"", quoted(server)));
     }
     // Each becomes one token on a line of resolv.conf.
-    for word in searches.iter().chain(options) {
-        if word.is_empty() || word.contains(char::is_whitespace) || word.chars().any(char::is_control) {
-            report.say(format_args!("{} must be one word; split it", quoted(word)));
+    for token in searches.iter().chain(options) {
+        if token.is_empty() || token.contains(char::is_whitespace) || token.chars().any(char::is_control) {
+            report.error(format_args!("{} must be one word; split it", quoted(token)));
         }
     }
 }

@@ -17,7 +17,7 @@ const MAX_WEIGHT: i64 = 65_535;
 
 /// Validates the services of a group, or of one of its tasks.
 pub(super) fn services(report: &mut Report, group: &TaskGroup, task: Option<&Task>, services: &[Service]) {
-    if !report.list("services", services.len()) {
+    if !report.check_len("services", services.len()) {
         return;
     }
     let mut seen = BTreeSet::new();
@@ -25,7 +25,7 @@ pub(super) fn services(report: &mut Report, group: &TaskGroup, task: Option<&Tas
         report.within(labelled("service", &s.name, i), |r| {
             service(r, group, task, s);
             if !seen.insert((&s.name, &s.port_label)) {
-                r.say(format_args!("it is defined more than once with port {}; rename or remove one", quoted(&s.port_label)));
+                r.error(format_args!("it is defined more than once with port {}; rename or remove one", quoted(&s.port_label)));
             }
         });
     }
@@ -57,24 +57,24 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         ingress: _,
     } = s;
     if !is_dns_label(&without_placeholders(name)) {
-        report.say(format_args!(
+        report.error(format_args!(
             "name {} must be letters, digits and inner dashes, at most {} (it names a host in DNS); rename it",
             quoted(name),
             names::MAX_DNS_LABEL
         ));
     }
-    report.word("provider", provider, &[PROVIDER_NATIVE, PROVIDER_CONSUL]);
+    report.one_of("provider", provider, &[PROVIDER_NATIVE, PROVIDER_CONSUL]);
     super::exposure::connect(report, group, task, s);
     super::exposure::hostnames(report, group, s);
-    report.word("address_mode", address_mode, &["auto", "alloc", "alloc_ipv6", "driver", "host"]);
+    report.one_of("address_mode", address_mode, &["auto", "alloc", "alloc_ipv6", "driver", "host"]);
     if !address.is_empty() && address_mode != "auto" {
-        report.say(format_args!("address {} needs address_mode \"auto\" (it is {address_mode:?}); remove one", quoted(address)));
+        report.error(format_args!("address {} needs address_mode \"auto\" (it is {address_mode:?}); remove one", quoted(address)));
     }
-    report.word("on_update", on_update, ON_UPDATE);
+    report.one_of("on_update", on_update, ON_UPDATE);
     for tag in tags.iter().chain(canary_tags).filter(|t| t.contains('\0')) {
-        report.say(format_args!("tag {} must not contain NUL; remove it", quoted(tag)));
+        report.error(format_args!("tag {} must not contain NUL; remove it", quoted(tag)));
     }
-    if report.list("tags", tags.len().saturating_add(canary_tags.len())) {
+    if report.check_len("tags", tags.len().saturating_add(canary_tags.len())) {
         names::environment(report, "meta", meta);
         names::environment(report, "canary_meta", canary_meta);
         names::environment(report, "tagged_addresses", tagged_addresses);
@@ -83,10 +83,10 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         report.between("weights passing", weights.passing, 1, MAX_WEIGHT, "");
         report.between("weights warning", weights.warning, 1, MAX_WEIGHT, "");
     }
-    has_address(report, group, address_mode);
+    require_address(report, group, address_mode);
     port_exists(report, group, port_label);
     service_task(report, group, task, task_name);
-    if report.list("checks", checks.len()) {
+    if report.check_len("checks", checks.len()) {
         for (i, c) in checks.iter().enumerate() {
             report.within(labelled("check", &c.name, i), |r| {
                 check(r, group, s, c);
@@ -110,8 +110,8 @@ fn port_exists(report: &mut Report, group: &TaskGroup, label: &str) {
     if let Ok(number) = label.parse::<i64>() {
         report.between("port", number, 1, super::network::MAX_PORT, "");
     } else {
-        let near = crate::wire::nearest(label, &labels).map(|n| format!("did you mean {n:?}? ")).unwrap_or_default();
-        report.say(format_args!("port {} is not a port of the group; {near}add it to the group's network", quoted(label)));
+        let suggestion = crate::wire::nearest(label, &labels).map(|n| format!("did you mean {n:?}? ")).unwrap_or_default();
+        report.error(format_args!("port {} is not a port of the group; {suggestion}add it to the group's network", quoted(label)));
     }
 }
 
@@ -121,9 +121,11 @@ fn service_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, nam
     }
     match task {
         Some(own) if own.name != name => {
-            report.say(format_args!("task {} is not the task that defines the service; remove task", quoted(name)));
+            report.error(format_args!("task {} is not the task that defines the service; remove task", quoted(name)));
         }
-        None if group.task(name).is_none() => report.say(format_args!("task {} is not in the group; name one of its tasks", quoted(name))),
+        None if group.task(name).is_none() => {
+            report.error(format_args!("task {} is not in the group; name one of its tasks", quoted(name)))
+        }
         _ => {}
     }
 }
@@ -159,18 +161,18 @@ fn check(report: &mut Report, group: &TaskGroup, s: &Service, c: &ServiceCheck) 
         on_update,
     } = c;
     report.required("type", check_type, "set it to \"http\", \"tcp\", \"grpc\" or \"script\"");
-    report.word("type", check_type, &["http", "tcp", "grpc", "script"]);
+    report.one_of("type", check_type, &["http", "tcp", "grpc", "script"]);
     match check_type.as_str() {
         "http" => report.required("path", path, "write for example \"/health\""),
         "script" => report.required("command", command, "set the command to run"),
         _ => {}
     }
-    report.word("protocol", protocol, &["http", "https"]);
-    report.word("address_mode", address_mode, &["alloc", "alloc_ipv6", "driver", "host"]);
-    report.word("initial_status", initial_status, &["passing", "warning", "critical"]);
-    report.word("on_update", on_update, ON_UPDATE);
-    report.span("interval", Some(*interval), MIN_CHECK_TIME);
-    report.span("timeout", Some(*timeout), MIN_CHECK_TIME);
+    report.one_of("protocol", protocol, &["http", "https"]);
+    report.one_of("address_mode", address_mode, &["alloc", "alloc_ipv6", "driver", "host"]);
+    report.one_of("initial_status", initial_status, &["passing", "warning", "critical"]);
+    report.one_of("on_update", on_update, ON_UPDATE);
+    report.min_duration("interval", Some(*interval), MIN_CHECK_TIME);
+    report.min_duration("timeout", Some(*timeout), MIN_CHECK_TIME);
     for (field, n) in [
         ("success_before_passing", success_before_passing),
         ("failures_before_critical", failures_before_critical),
@@ -180,15 +182,15 @@ fn check(report: &mut Report, group: &TaskGroup, s: &Service, c: &ServiceCheck) 
         report.between(field, *n, 0, super::policy::MAX_ATTEMPTS, "");
     }
     if check_type != "script" && port_label.is_empty() && s.port_label.is_empty() {
-        report.say("port is missing; set it here or in the service");
+        report.error("port is missing; set it here or in the service");
     }
     port_exists(report, group, port_label);
-    has_address(report, group, address_mode);
+    require_address(report, group, address_mode);
 }
 
-fn has_address(report: &mut Report, group: &TaskGroup, address_mode: &str) {
+fn require_address(report: &mut Report, group: &TaskGroup, address_mode: &str) {
     if address_mode == "alloc_ipv6" && crate::container_network::namespace_mode(group) == crate::network::NetworkMode::Host {
-        report.say("address_mode \"alloc_ipv6\" needs the allocation's own network; set the network's mode to \"bridge\"");
+        report.error("address_mode \"alloc_ipv6\" needs the allocation's own network; set the network's mode to \"bridge\"");
     }
 }
 
@@ -199,25 +201,25 @@ fn check_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &S
     }
     service_task(report, group, task, &c.task_name);
     if task.is_none() && group.tasks.len() > 1 && c.task_name.is_empty() && s.task_name.is_empty() {
-        report.say("task is missing; name the task in which the script runs");
+        report.error("task is missing; name the task in which the script runs");
     }
 }
 
 /// Checks for settings that contradict each other, or do not apply to the check's type.
 fn check_combinations(report: &mut Report, c: &ServiceCheck) {
     if c.failures_before_warning > c.failures_before_critical.max(1) {
-        report.say("failures_before_warning must not be greater than failures_before_critical");
+        report.error("failures_before_warning must not be greater than failures_before_critical");
     }
     match (c.on_update.as_str(), c.check_restart.as_ref().filter(|restart| restart.limit > 0)) {
-        ("ignore", Some(_)) => report.say("on_update \"ignore\" cannot be combined with check_restart; remove one"),
+        ("ignore", Some(_)) => report.error("on_update \"ignore\" cannot be combined with check_restart; remove one"),
         ("ignore_warnings", Some(restart)) if !restart.ignore_warnings => {
-            report.say("on_update \"ignore_warnings\" needs ignore_warnings in check_restart too");
+            report.error("on_update \"ignore_warnings\" needs ignore_warnings in check_restart too");
         }
         _ => {}
     }
     let kind = c.check_type.as_str();
     if kind != "http" && c.protocol == "https" {
-        report.say("protocol \"https\" is only for type \"http\"; for gRPC, set grpc_use_tls");
+        report.error("protocol \"https\" is only for type \"http\"; for gRPC, set grpc_use_tls");
     }
     let uses_tls = c.protocol == "https" || (kind == "grpc" && c.grpc_use_tls);
     for (is_unused, fields) in [

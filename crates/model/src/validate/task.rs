@@ -56,11 +56,11 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     task_name(report, name);
     let is_invalid = |file: &str| file.contains('\0') || file.ends_with('/') || file == "." || file.split('/').any(|part| part == "..");
     if let Some(payload) = dispatch_payload.as_ref().filter(|payload| is_invalid(&payload.file)) {
-        report.say(format_args!("dispatch_payload file {} must name a file under local/, without \"..\"", quoted(&payload.file)));
+        report.error(format_args!("dispatch_payload file {} must name a file under local/, without \"..\"", quoted(&payload.file)));
     }
     report.required("driver", driver, "set it to \"exec\", \"raw_exec\", \"nix\" or \"docker\"");
     if user.contains('\0') {
-        report.say(format_args!("user {} must not contain NUL; remove it", quoted(user)));
+        report.error(format_args!("user {} must not contain NUL; remove it", quoted(user)));
     }
     driver::name(report, driver);
     driver::config(report, driver, config);
@@ -74,7 +74,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     // A policy inherited unchanged from the group was already validated there.
     let own = restart_policy.iter().filter(|p| group.restart_policy.as_ref() != Some(*p));
     own.for_each(|p| report.within("restart", |r| policy::restart(r, p)));
-    report.span("shutdown_delay", Some(*shutdown_delay), Nanos::ZERO);
+    report.min_duration("shutdown_delay", Some(*shutdown_delay), Nanos::ZERO);
     names::signal(report, "kill_signal", kill_signal);
     timeout(report, group, kill_timeout.unwrap_or_default());
     log_config.iter().for_each(|l| report.within("logs", |r| logs(r, group, l)));
@@ -88,7 +88,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
             r.required("command", &action.command, "write for example \"/bin/sh\"");
             let bytes = action.command.len() + action.args.iter().map(String::len).sum::<usize>();
             if bytes > MAX_ACTION_BYTES {
-                r.say(format_args!(
+                r.error(format_args!(
                     "command and args have {bytes} bytes; the limit is {MAX_ACTION_BYTES}; move them to a script in the task"
                 ));
             }
@@ -102,19 +102,19 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
 fn task_name(report: &mut Report, name: &str) {
     names::name(report, "name", name);
     if name.contains(['/', '\\']) {
-        report.say(format_args!("name {} must not contain / or \\: it names a directory; write - instead", quoted(name)));
+        report.error(format_args!("name {} must not contain / or \\: it names a directory; write - instead", quoted(name)));
     }
     if matches!(name, SHARED_DIRECTORY | "." | "..") {
-        report.say(format_args!("name {name:?} is taken by a directory of the allocation; choose another"));
+        report.error(format_args!("name {name:?} is taken by a directory of the allocation; choose another"));
     }
 }
 
 fn timeout(report: &mut Report, group: &TaskGroup, kill_timeout: Nanos) {
-    report.span("kill_timeout", Some(kill_timeout), Nanos::ZERO);
+    report.min_duration("kill_timeout", Some(kill_timeout), Nanos::ZERO);
     let rolling = group.update.as_ref().filter(|u| u.max_parallel != Some(0));
     let deadline = rolling.and_then(|u| u.progress_deadline).unwrap_or_default();
     if deadline > Nanos::ZERO && kill_timeout > deadline {
-        report.say(format_args!(
+        report.error(format_args!(
             "kill_timeout ({kill_timeout}) must be at most the progress_deadline of the group's update ({deadline}); raise that"
         ));
     }
@@ -125,22 +125,22 @@ fn logs(report: &mut Report, group: &TaskGroup, logs: &LogConfig) {
     report.between("max_files", max_files.unwrap_or(0), 1, MAX_LOG_FILES, "");
     report.between("max_file_size", max_file_size_mb.unwrap_or(0), 1, super::MAX_AMOUNT, " MB");
     if enabled.is_some() && enabled == disabled {
-        report.say("enabled and disabled contradict each other; remove enabled");
+        report.error("enabled and disabled contradict each other; remove enabled");
     }
     let (used, disk) = (logs.total_mb(), group.disk_mb());
     if *disabled != Some(true) && used >= disk {
-        report.say(format_args!(
+        report.error(format_args!(
             "max_files times max_file_size ({used} MB) must be less than the group's ephemeral_disk ({disk} MB); raise its size"
         ));
     }
 }
 
 /// Checks that a template's `change_mode` has the signal or script that it needs.
-pub(super) fn change(report: &mut Report, mode: Option<ChangeMode>, signal: &str, script: bool) {
+pub(super) fn change_action(report: &mut Report, mode: Option<ChangeMode>, signal: &str, has_script: bool) {
     names::signal(report, "change_signal", signal);
     match mode {
         Some(ChangeMode::Signal) => report.required("change_signal", signal, "name one, for example \"SIGHUP\""),
-        Some(ChangeMode::Script) if !script => report.say("change_script is missing; add it, or choose another change_mode"),
+        Some(ChangeMode::Script) if !has_script => report.error("change_script is missing; add it, or choose another change_mode"),
         _ => {}
     }
 }

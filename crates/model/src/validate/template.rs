@@ -1,6 +1,6 @@
 //! Validates templates.
 
-use super::{names, task::change};
+use super::{names, task::change_action};
 use crate::{
     Nanos,
     report::{Report, labelled, quoted},
@@ -15,11 +15,11 @@ const MAX_PERMS: u32 = 0o7777;
 const MAX_OWNER: i64 = u32::MAX as i64 - 1;
 
 pub(super) fn templates(report: &mut Report, templates: &[Template]) {
-    if !report.list("templates", templates.len()) {
+    if !report.check_len("templates", templates.len()) {
         return;
     }
-    let clean: Vec<String> = templates.iter().map(|t| normal(&t.dest_path)).collect();
-    names::unique(report, "template destination", clean.iter().map(String::as_str));
+    let normalized: Vec<String> = templates.iter().map(|t| normalize(&t.dest_path)).collect();
+    names::unique(report, "template destination", normalized.iter().map(String::as_str));
     for (i, t) in templates.iter().enumerate() {
         report.within(labelled("template", &t.dest_path, i), |r| template(r, t));
     }
@@ -46,39 +46,40 @@ fn template(report: &mut Report, t: &Template) {
         err_missing_key: _,
     } = t;
     match (source_path.is_empty(), embedded_tmpl.is_empty()) {
-        (true, true) => report.say("the text is missing; set data or source"),
-        (false, false) => report.say("source and data are both set; keep one of them"),
+        (true, true) => report.error("the text is missing; set data or source"),
+        (false, false) => report.error("source and data are both set; keep one of them"),
         _ => {}
     }
     source(report, source_path);
     destination(report, dest_path);
-    change(report, *change_mode, change_signal, change_script.is_some());
+    change_action(report, *change_mode, change_signal, change_script.is_some());
     if let Some(script) = change_script {
         report.required("change_script command", &script.command, "name a program that the task has");
-        report.span("change_script timeout", script.timeout, Nanos::ZERO);
+        report.min_duration("change_script timeout", script.timeout, Nanos::ZERO);
         if *change_mode != Some(ChangeMode::Script) {
-            report.say("change_script requires change_mode \"script\"; set that, or remove the block");
+            report.error("change_script requires change_mode \"script\"; set that, or remove the block");
         }
     }
     if *envvars == Some(true) && matches!(change_mode, Some(ChangeMode::Signal | ChangeMode::Script)) {
-        report
-            .say("env = true with change_mode \"signal\" or \"script\" cannot work: a running task keeps its environment; use \"restart\"");
+        report.error(
+            "env = true with change_mode \"signal\" or \"script\" cannot work: a running task keeps its environment; use \"restart\"",
+        );
     }
-    report.span("splay", *splay, Nanos::ZERO);
+    report.min_duration("splay", *splay, Nanos::ZERO);
     if !u32::from_str_radix(perms, 8).is_ok_and(|p| p <= MAX_PERMS) {
-        report.say(format_args!("perms {} is not octal permissions; write for example \"0644\"", quoted(perms)));
+        report.error(format_args!("perms {} is not octal permissions; write for example \"0644\"", quoted(perms)));
     }
     report.between("uid", uid.unwrap_or(0), 0, MAX_OWNER, "");
     report.between("gid", gid.unwrap_or(0), 0, MAX_OWNER, "");
     report.required("left_delimiter", left_delim, "write for example \"{{\"");
     report.required("right_delimiter", right_delim, "write for example \"}}\"");
     if let Some(WaitConfig { min, max }) = wait {
-        report.span("wait min", *min, Nanos::ZERO);
-        report.span("wait max", *max, Nanos::ZERO);
+        report.min_duration("wait min", *min, Nanos::ZERO);
+        report.min_duration("wait max", *max, Nanos::ZERO);
         if let (Some(min), Some(max)) = (min, max)
             && min > max
         {
-            report.say(format_args!("wait min ({min}) must be at most wait max ({max}); raise max"));
+            report.error(format_args!("wait min ({min}) must be at most wait max ({max}); raise max"));
         }
     }
 }
@@ -86,17 +87,17 @@ fn template(report: &mut Report, t: &Template) {
 /// Like a destination, a source must be a file inside the task's directory.
 fn source(report: &mut Report, path: &str) {
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
-    if inner.is_none() && path.starts_with('/') && !is_seen(path) {
-        let words = "must be relative to the task's directory; a task that runs before this one can write it to alloc/";
-        report.say(format_args!("source {} {words}", quoted(path)));
+    if inner.is_none() && path.starts_with('/') && !is_visible(path) {
+        let advice = "must be relative to the task's directory; a task that runs before this one can write it to alloc/";
+        report.error(format_args!("source {} {advice}", quoted(path)));
     }
     if escapes(inner.unwrap_or(path)) {
-        report.say(format_args!("source {} escapes the task's directory; remove the ..", quoted(path)));
+        report.error(format_args!("source {} escapes the task's directory; remove the ..", quoted(path)));
     }
 }
 
 /// Whether the path is in a directory that the task can see.
-fn is_seen(path: &str) -> bool {
+fn is_visible(path: &str) -> bool {
     crate::task_path::unmounted_entry(path).is_none()
 }
 
@@ -104,11 +105,11 @@ fn is_seen(path: &str) -> bool {
 fn destination(report: &mut Report, path: &str) {
     report.required("destination", path, "write for example \"local/app.conf\"");
     let inner = TASK_DIRECTORIES.iter().find_map(|d| path.strip_prefix(d));
-    if inner.is_none() && path.starts_with('/') && !is_seen(path) {
+    if inner.is_none() && path.starts_with('/') && !is_visible(path) {
         report.warn(crate::task_path::mount_hint(path));
     }
     if escapes(inner.unwrap_or(path)) {
-        report.say(format_args!("destination {} escapes the task's directory; remove the ..", quoted(path)));
+        report.error(format_args!("destination {} escapes the task's directory; remove the ..", quoted(path)));
     }
     if inner == Some("")
         || path.contains('\0')
@@ -116,7 +117,7 @@ fn destination(report: &mut Report, path: &str) {
         || path.ends_with("/.")
         || matches!(path, "." | "local" | "secrets" | "tmp")
     {
-        report.say(format_args!("destination {} is not a file; add the file's name", quoted(path)));
+        report.error(format_args!("destination {} is not a file; add the file's name", quoted(path)));
     }
 }
 
@@ -134,7 +135,7 @@ pub(super) fn escapes(path: &str) -> bool {
 }
 
 /// Resolves `.`, `..` and repeated slashes, so that equivalent paths compare equal.
-fn normal(path: &str) -> String {
+fn normalize(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
@@ -151,13 +152,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_that_climb_out_are_seen() {
+    fn escaping_paths_are_detected() {
         for bad in ["..", "../x", "a/../../x", "./../x", "/../x", "a/b/../../.."] {
             assert!(escapes(bad), "{bad}");
         }
         for good in ["a", "a/..", "a/../b", "./a", "..a", "a..", "a/...", ""] {
             assert!(!escapes(good), "{good}");
         }
-        assert_eq!(normal("./local//a/../b"), "local/b");
+        assert_eq!(normalize("./local//a/../b"), "local/b");
     }
 }

@@ -8,12 +8,12 @@ use crate::{
 use std::path::{Component, Path, PathBuf};
 
 /// Directories that every task already has.
-const TAKEN: &[&str] = &["/", "/alloc", "/local", "/secrets"];
+const RESERVED_DIRS: &[&str] = &["/", "/alloc", "/local", "/secrets"];
 /// Kernel file systems.
-const KERNEL: &[&str] = &["/dev", "/proc", "/sys"];
+const KERNEL_DIRS: &[&str] = &["/dev", "/proc", "/sys"];
 
 pub(super) fn mounts(report: &mut Report, group: &TaskGroup, task: &Task) {
-    if !report.list("volume mounts", task.volume_mounts.len()) {
+    if !report.check_len("volume mounts", task.volume_mounts.len()) {
         return;
     }
     let mut seen: Vec<PathBuf> = Vec::new();
@@ -25,9 +25,9 @@ pub(super) fn mounts(report: &mut Report, group: &TaskGroup, task: &Task) {
 fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<PathBuf>) {
     let VolumeMount { volume, destination, read_only: _, propagation_mode, selinux_label: _ } = m;
     if !group.volumes.contains_key(volume) {
-        r.say(format_args!("the group has no volume {}; add a volume block with this label", quoted(volume)));
+        r.error(format_args!("the group has no volume {}; add a volume block with this label", quoted(volume)));
     }
-    r.word("propagation_mode", propagation_mode, &["private", "host-to-task", "bidirectional"]);
+    r.one_of("propagation_mode", propagation_mode, &["private", "host-to-task", "bidirectional"]);
     r.required("destination", destination, "set the mount path inside the task");
     // A destination with variables is validated when the task starts, after interpolation.
     if destination.is_empty() || destination.contains("${") {
@@ -35,16 +35,16 @@ fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<Path
     }
     if group.volumes.get(volume).is_some_and(|request| request.volume_type == crate::csi::CSI && request.is_block_device()) {
         if !destination.starts_with("/dev/") || destination.contains("..") {
-            r.say(format_args!("destination {} of a block device must be below /dev, such as /dev/data", quoted(destination)));
+            r.error(format_args!("destination {} of a block device must be below /dev, such as /dev/data", quoted(destination)));
         }
         return;
     }
-    match place(destination) {
-        Err(why) => r.say(format_args!("destination {} {why}", quoted(destination))),
-        Ok(place) if seen.contains(&place) => {
-            r.say(format_args!("destination {} has a volume already; choose another", quoted(destination)));
+    match mount_path(destination) {
+        Err(reason) => r.error(format_args!("destination {} {reason}", quoted(destination))),
+        Ok(mount_path) if seen.contains(&mount_path) => {
+            r.error(format_args!("destination {} has a volume already; choose another", quoted(destination)));
         }
-        Ok(place) => seen.push(place),
+        Ok(mount_path) => seen.push(mount_path),
     }
 }
 
@@ -52,24 +52,24 @@ fn mount(r: &mut Report, group: &TaskGroup, m: &VolumeMount, seen: &mut Vec<Path
 ///
 /// # Errors
 /// The problem and its fix, worded to follow the destination in a sentence.
-pub fn place(destination: &str) -> Result<PathBuf, &'static str> {
-    let mut place = PathBuf::from("/");
+pub fn mount_path(destination: &str) -> Result<PathBuf, &'static str> {
+    let mut mount_path = PathBuf::from("/");
     for part in Path::new(destination).components() {
         match part {
-            Component::Normal(name) => place.push(name),
+            Component::Normal(name) => mount_path.push(name),
             Component::RootDir | Component::CurDir => {}
             Component::ParentDir | Component::Prefix(_) => return Err("must not contain \"..\"; use the resolved path"),
         }
     }
-    let shown = || place.as_path();
+    let path = || mount_path.as_path();
     if destination.contains('\0') {
         Err("must not contain NUL; remove it")
-    } else if TAKEN.iter().any(|taken| shown() == Path::new(taken)) {
+    } else if RESERVED_DIRS.iter().any(|reserved| path() == Path::new(reserved)) {
         Err("is a directory that every task has; choose another, or one below it")
-    } else if KERNEL.iter().any(|kernel| shown().starts_with(kernel)) {
+    } else if KERNEL_DIRS.iter().any(|kernel| path().starts_with(kernel)) {
         Err("is a kernel file system; choose another")
     } else {
-        Ok(place)
+        Ok(mount_path)
     }
 }
 
@@ -78,10 +78,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_below_the_tasks_root_and_hide_nothing_of_its_own() {
+    fn destinations_stay_under_task_root_and_avoid_reserved_dirs() {
         for (destination, want) in [("/data", "/data"), ("data", "/data"), ("./local/x", "/local/x"), ("/tmp", "/tmp"), ("//a//b/", "/a/b")]
         {
-            assert_eq!(place(destination), Ok(PathBuf::from(want)), "{destination}");
+            assert_eq!(mount_path(destination), Ok(PathBuf::from(want)), "{destination}");
         }
         for (destination, want) in [
             ("/", "every task has"),
@@ -95,7 +95,7 @@ mod tests {
             ("../etc", "\"..\""),
             ("/a\0b", "NUL"),
         ] {
-            assert!(place(destination).is_err_and(|why| why.contains(want)), "{destination}");
+            assert!(mount_path(destination).is_err_and(|reason| reason.contains(want)), "{destination}");
         }
     }
 }

@@ -14,7 +14,7 @@ const GROUP: &str = "/TaskGroups/0";
 const TASK: &str = "/TaskGroups/0/Tasks/0";
 
 /// Applies `given` to an ordinary job, canonicalizes it, and returns the value at the JSON pointer `at`.
-fn after(job_type: JobType, given: &[(&str, Value)], at: &str) -> Value {
+fn canonical_value(job_type: JobType, given: &[(&str, Value)], at: &str) -> Value {
     let mut job = generate::ordinary(job_type);
     for (pointer, value) in given {
         set(&mut job, pointer, value.clone());
@@ -54,13 +54,13 @@ fn absent_fields_have_the_defaults_of_the_job_language() {
         ("/TaskGroups/0/Tasks/0/Templates/0/Uid", Value::Null),
     ];
     for (at, want) in table {
-        assert_eq!(after(JobType::Service, &[], at), want, "{at}");
+        assert_eq!(canonical_value(JobType::Service, &[], at), want, "{at}");
     }
     assert_eq!(
-        after(JobType::Service, &[("/TaskGroups/0/Tasks/0/Resources", Value::Null)], "/TaskGroups/0/Tasks/0/Resources/MemoryMB"),
+        canonical_value(JobType::Service, &[("/TaskGroups/0/Tasks/0/Resources", Value::Null)], "/TaskGroups/0/Tasks/0/Resources/MemoryMB"),
         300
     );
-    assert_eq!(after(JobType::Service, &[("/TaskGroups/0/Networks/0/Mode", json!(""))], "/TaskGroups/0/Networks/0/Mode"), "host");
+    assert_eq!(canonical_value(JobType::Service, &[("/TaskGroups/0/Networks/0/Mode", json!(""))], "/TaskGroups/0/Networks/0/Mode"), "host");
 }
 
 #[test]
@@ -82,28 +82,28 @@ fn policies_depend_on_the_type() {
 }
 
 #[test]
-fn what_is_said_nearer_wins_and_the_rest_is_inherited() {
+fn inner_blocks_override_and_inherit() {
     let given = [("/Update", json!({"MaxParallel": 3, "Canary": 2})), ("/TaskGroups/0/Update", json!({"Canary": 0}))];
-    let update = after(JobType::Service, &given, "/TaskGroups/0/Update");
+    let update = canonical_value(JobType::Service, &given, "/TaskGroups/0/Update");
     assert_eq!((&update["MaxParallel"], &update["Canary"], &update["Stagger"]), (&json!(3), &json!(0), &json!(30_000_000_000i64)));
     // A job type without updates keeps the block, so that `validate` can reject it.
-    assert_eq!(after(JobType::Batch, &given, "/TaskGroups/0/Update")["MaxParallel"], 3);
+    assert_eq!(canonical_value(JobType::Batch, &given, "/TaskGroups/0/Update")["MaxParallel"], 3);
 
     let given = [("/TaskGroups/0/RestartPolicy", json!({"Attempts": 9})), ("/TaskGroups/0/Tasks/0/RestartPolicy", json!({"Delay": "1s"}))];
-    let restart = after(JobType::Service, &given, "/TaskGroups/0/Tasks/0/RestartPolicy");
+    let restart = canonical_value(JobType::Service, &given, "/TaskGroups/0/Tasks/0/RestartPolicy");
     assert_eq!(
         restart,
         json!({"Attempts": 9, "Delay": 1_000_000_000i64, "Interval": 1_800_000_000_000i64, "Mode": "fail", "RenderTemplates": false})
     );
 
     let given = [("/Migrate", json!({"MaxParallel": 5}))];
-    assert_eq!(after(JobType::Service, &given, "/TaskGroups/0/Migrate")["MaxParallel"], 5);
+    assert_eq!(canonical_value(JobType::Service, &given, "/TaskGroups/0/Migrate")["MaxParallel"], 5);
 }
 
 #[test]
 fn rescheduling_is_limited_or_unlimited_but_never_both() {
     let policy = |job_type, given: Value| {
-        let r = after(job_type, &[("/Reschedule", given)], "/TaskGroups/0/ReschedulePolicy");
+        let r = canonical_value(job_type, &[("/Reschedule", given)], "/TaskGroups/0/ReschedulePolicy");
         (r["Attempts"].as_i64().unwrap(), r["Interval"].as_i64().unwrap(), r["Unlimited"].as_bool().unwrap())
     };
     assert_eq!(policy(JobType::Batch, json!({"Unlimited": true})), (0, 0, true));
@@ -115,11 +115,11 @@ fn rescheduling_is_limited_or_unlimited_but_never_both() {
 }
 
 #[test]
-fn blocks_are_completed_where_they_are_written() {
+fn present_blocks_get_their_defaults() {
     let scaling = [("/TaskGroups/0/Scaling", json!({"Min": 4, "Max": 8}))];
-    assert_eq!(after(JobType::Service, &scaling, "/TaskGroups/0/Count"), 4);
+    assert_eq!(canonical_value(JobType::Service, &scaling, "/TaskGroups/0/Count"), 4);
     let scaling = [("/TaskGroups/0/Scaling", json!({"Max": 8})), ("/TaskGroups/0/Count", json!(3))];
-    assert_eq!(after(JobType::Service, &scaling, "/TaskGroups/0/Scaling/Min"), 3);
+    assert_eq!(canonical_value(JobType::Service, &scaling, "/TaskGroups/0/Scaling/Min"), 3);
     let table: &[(&str, Value, &str, Value)] = &[
         ("/Priority", json!(0), "/Priority", json!(50)),
         ("/Constraints", json!([{"LTarget": "a", "RTarget": "b"}]), "/Constraints/0/Operand", json!("=")),
@@ -169,24 +169,28 @@ fn blocks_are_completed_where_they_are_written() {
         ("/TaskGroups/0/Services/0/Checks", json!([{"Type": "http"}]), "/TaskGroups/0/Services/0/Checks/0/Method", json!("GET")),
     ];
     for (given, value, at, want) in table {
-        assert_eq!(after(JobType::Service, &[(given, value.clone())], at), *want, "{given} = {value}");
+        assert_eq!(canonical_value(JobType::Service, &[(given, value.clone())], at), *want, "{given} = {value}");
     }
 }
 
 #[test]
-fn services_are_named_after_where_they_stand() {
-    let name =
-        |name: &str| after(JobType::Service, &[(&format!("{GROUP}/Services/0/Name"), json!(name))], &format!("{GROUP}/Services/0/Name"));
+fn service_names_derive_from_job_group_and_task() {
+    let name = |name: &str| {
+        canonical_value(JobType::Service, &[(&format!("{GROUP}/Services/0/Name"), json!(name))], &format!("{GROUP}/Services/0/Name"))
+    };
     assert_eq!(name(""), "web-front");
     assert_eq!(name("${JOB}-api"), "web-api");
     assert_eq!(name("${NOMAD_DC}-${TASKGROUP}"), "${NOMAD_DC}-front");
-    let in_task =
-        after(JobType::Service, &[(&format!("{TASK}/Services"), json!([{}, {"Name": "${BASE}-x"}]))], &format!("{TASK}/Services"));
+    let in_task = canonical_value(
+        JobType::Service,
+        &[(&format!("{TASK}/Services"), json!([{}, {"Name": "${BASE}-x"}]))],
+        &format!("{TASK}/Services"),
+    );
     assert_eq!((&in_task[0]["Name"], &in_task[1]["Name"]), (&json!("web-front-server"), &json!("web-front-server-x")));
 }
 
 #[test]
-fn metadata_of_the_task_covers_the_groups_and_the_jobs() {
+fn task_meta_overrides_group_and_job_meta() {
     let job = generate::changed(&[
         ("/Meta", json!({"a": "job", "b": "job", "c": "job"})),
         ("/TaskGroups/0/Meta", json!({"b": "group", "c": "group"})),
@@ -209,7 +213,7 @@ fn an_ordinary_job_of_each_type_is_valid_and_supported() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn defaults_are_filled_in_once(job in generate::job()) {
+    fn canonicalize_is_idempotent(job in generate::job()) {
         let mut once: Job = job;
         canonicalize(&mut once);
         let mut twice = once.clone();

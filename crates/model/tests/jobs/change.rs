@@ -14,7 +14,7 @@ fn reason(pointer: &str, value: Value) -> Option<String> {
 }
 
 #[test]
-fn what_a_task_was_started_with_cannot_change_under_it() {
+fn startup_settings_require_replacement() {
     let table = [
         ("/TaskGroups/0/Tasks/0/Driver", json!("raw_exec"), "task \"server\": driver changed"),
         ("/TaskGroups/0/Tasks/0/User", json!("www"), "task \"server\": user changed"),
@@ -58,7 +58,7 @@ fn what_a_task_was_started_with_cannot_change_under_it() {
 }
 
 #[test]
-fn the_rest_is_taken_over_in_place() {
+fn other_changes_update_in_place() {
     let table = [
         ("/Priority", json!(60)),
         ("/Datacenters", json!(["x"])),
@@ -92,7 +92,7 @@ fn the_rest_is_taken_over_in_place() {
 }
 
 #[test]
-fn the_order_of_ports_and_tasks_means_nothing() {
+fn port_and_task_order_is_ignored() {
     let ports = "/TaskGroups/0/Networks/0/DynamicPorts";
     let (a, b) = (json!({"Label": "a"}), json!({"Label": "b"}));
     let old = changed(&[(ports, json!([a, b])), ("/TaskGroups/0/Tasks/1", json!({"Name": "z"}))]);
@@ -102,7 +102,7 @@ fn the_order_of_ports_and_tasks_means_nothing() {
 }
 
 #[test]
-fn what_the_server_writes_is_no_change_but_stop_is() {
+fn server_fields_are_not_a_change_but_stop_is() {
     let full = canonical(generate::full());
     let mut cleared = full.clone();
     clear_server_fields(&mut cleared);
@@ -134,17 +134,17 @@ fn what_the_server_writes_is_no_change_but_stop_is() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn the_same_job_needs_nothing(job in generate::job(), other in generate::job()) {
+    fn identical_job_needs_no_replacement(job in generate::job(), other in generate::job()) {
         let [mut job, mut other] = [job, other];
         canonicalize(&mut job);
         canonicalize(&mut other);
         prop_assert!(!spec_changed(&job, &job));
         // With duplicate names only the first is compared, so skip those jobs.
-        let names_once = |names: Vec<&str>| names.iter().collect::<std::collections::BTreeSet<_>>().len() == names.len();
+        let are_unique = |names: Vec<&str>| names.iter().collect::<std::collections::BTreeSet<_>>().len() == names.len();
         for group in &job.task_groups {
             _ = needs_replacement(&job, &other, &group.name);
-            if names_once(job.task_groups.iter().map(|g| g.name.as_str()).collect())
-                && names_once(group.tasks.iter().map(|t| t.name.as_str()).collect())
+            if are_unique(job.task_groups.iter().map(|g| g.name.as_str()).collect())
+                && are_unique(group.tasks.iter().map(|t| t.name.as_str()).collect())
             {
                 prop_assert_eq!(needs_replacement(&job, &job, &group.name), None);
             }

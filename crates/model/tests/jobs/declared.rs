@@ -3,7 +3,7 @@
 use crate::generate::changed;
 use floe_model::{
     JobId,
-    declared::{Leftovers, MAX_OWNER_BYTES, Marked, OWNER_KEY, Owner, Present, Step, owner_of, steps},
+    declared::{ExistingJob, Leftovers, MAX_OWNER_BYTES, OWNER_KEY, Owner, ReservedMetaKey, Step, owner_of, plan_steps},
 };
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -12,18 +12,18 @@ fn me() -> Owner {
     Owner::new("me").unwrap()
 }
 
-fn present(id: &str, owner: Option<&str>, stop: bool) -> Present {
-    Present { id: id.into(), index: 7, owner: owner.map(str::to_owned), stop }
+fn present(id: &str, owner: Option<&str>, stop: bool) -> ExistingJob {
+    ExistingJob { id: id.into(), index: 7, owner: owner.map(str::to_owned), stop }
 }
 
 #[test]
-fn floe_says_whose_a_job_is_and_nobody_else() {
+fn only_floe_sets_the_owner() {
     let mut job = changed(&[]);
     assert_eq!(owner_of(&job.meta), None);
     me().mark(&mut job).unwrap();
     assert_eq!(owner_of(&job.meta), Some("me"));
-    assert_eq!(me().mark(&mut job), Err(Marked));
-    assert!(Marked.to_string().contains(OWNER_KEY));
+    assert_eq!(me().mark(&mut job), Err(ReservedMetaKey));
+    assert!(ReservedMetaKey.to_string().contains(OWNER_KEY));
     for good in ["a", "nixos-1.prod_x", &"x".repeat(MAX_OWNER_BYTES)] {
         assert_eq!(Owner::new(good).unwrap().name(), good);
     }
@@ -34,7 +34,7 @@ fn floe_says_whose_a_job_is_and_nobody_else() {
 
 #[test]
 fn each_job_has_one_step() {
-    let there = [
+    let existing = [
         present("same", Some("me"), false),
         present("back", Some("me"), true),
         present("foreign", Some("you"), false),
@@ -44,14 +44,14 @@ fn each_job_has_one_step() {
         present("others", Some("you"), false),
     ];
     let declared: Vec<JobId> = ["new", "same", "back", "foreign", "by-hand", "twice", "twice"].map(JobId::new).to_vec();
-    let words = |leftovers| {
-        let each = steps(&me(), &declared, &there, leftovers).into_iter().map(|s| match s {
+    let describe = |leftovers| {
+        let lines = plan_steps(&me(), &declared, &existing, leftovers).into_iter().map(|s| match s {
             Step::Submit { id, index } => format!("submit {id} at {index}"),
-            Step::Refuse { id, why } => format!("refuse {id}: {}", why.split([':', ' ']).take(3).collect::<Vec<_>>().join(" ")),
+            Step::Refuse { id, reason } => format!("refuse {id}: {}", reason.split([':', ' ']).take(3).collect::<Vec<_>>().join(" ")),
             Step::Prune { id, index } => format!("prune {id} at {index}"),
             Step::Keep { id } => format!("keep {id}"),
         });
-        each.collect::<Vec<_>>()
+        lines.collect::<Vec<_>>()
     };
     let common = [
         "submit new at 0",
@@ -62,72 +62,72 @@ fn each_job_has_one_step() {
         "refuse twice: several files declare",
         "refuse twice: several files declare",
     ];
-    assert_eq!(words(Leftovers::Prune), [common.as_slice(), &["prune old at 7"]].concat());
-    assert_eq!(words(Leftovers::Keep), [common.as_slice(), &["keep old"]].concat());
+    assert_eq!(describe(Leftovers::Prune), [common.as_slice(), &["prune old at 7"]].concat());
+    assert_eq!(describe(Leftovers::Keep), [common.as_slice(), &["keep old"]].concat());
 }
 
 /// The cluster's jobs after applying the steps.
-fn after(owner: &Owner, there: &[Present], steps: &[Step]) -> Vec<Present> {
-    let mut there = there.to_vec();
+fn apply_steps(owner: &Owner, existing: &[ExistingJob], steps: &[Step]) -> Vec<ExistingJob> {
+    let mut existing = existing.to_vec();
     for step in steps {
         match step {
             Step::Submit { id, index } => {
-                let found = there.iter_mut().find(|p| p.id == *id);
-                assert_eq!(found.as_ref().map_or(0, |p| p.index), *index, "by the index that it has");
-                match found {
+                let job_entry = existing.iter_mut().find(|p| p.id == *id);
+                assert_eq!(job_entry.as_ref().map_or(0, |p| p.index), *index, "the step has the job's current index");
+                match job_entry {
                     Some(job) => job.stop = false,
-                    None => there.push(Present { id: id.clone(), index: 9, owner: Some(owner.name().to_owned()), stop: false }),
+                    None => existing.push(ExistingJob { id: id.clone(), index: 9, owner: Some(owner.name().to_owned()), stop: false }),
                 }
             }
             Step::Prune { id, index } => {
-                let job = there.iter_mut().find(|p| p.id == *id && p.index == *index).unwrap();
+                let job = existing.iter_mut().find(|p| p.id == *id && p.index == *index).unwrap();
                 job.stop = true;
             }
             Step::Refuse { .. } | Step::Keep { .. } => {}
         }
     }
-    there
+    existing
 }
 
 proptest! {
     #[test]
-    fn nobody_elses_job_is_touched_and_all_of_the_owners_end_as_declared(
+    fn foreign_jobs_are_untouched_and_owned_jobs_converge(
         declared in prop::collection::vec(0..12u8, 0..10),
-        there in prop::collection::btree_map(0..12u8, (0..3u8, any::<bool>(), 1..99u64), 0..10),
+        existing in prop::collection::btree_map(0..12u8, (0..3u8, any::<bool>(), 1..99u64), 0..10),
         prune in any::<bool>(),
     ) {
         let id = |n: &u8| JobId::new(format!("j{n}"));
         let declared: Vec<JobId> = declared.iter().map(id).collect();
-        let there: Vec<Present> = there
+        let existing: Vec<ExistingJob> = existing
             .iter()
             .map(|(n, (owner, stop, index))| {
                 let owner = [None, Some("me"), Some("you")][usize::from(*owner)].map(str::to_owned);
-                Present { id: id(n), index: *index, owner, stop: *stop }
+                ExistingJob { id: id(n), index: *index, owner, stop: *stop }
             })
             .collect();
         let leftovers = if prune { Leftovers::Prune } else { Leftovers::Keep };
-        let found = steps(&me(), &declared, &there, leftovers);
-        prop_assert!(declared.iter().zip(&found).all(|(id, step)| step.id() == id), "one step each, in order");
+        let planned = plan_steps(&me(), &declared, &existing, leftovers);
+        prop_assert!(declared.iter().zip(&planned).all(|(id, step)| step.id() == id), "one step each, in order");
 
         let wanted: BTreeSet<&JobId> = declared.iter().collect();
-        let twice = |id: &JobId| declared.iter().filter(|d| *d == id).count() > 1;
-        let end = after(&me(), &there, &found);
-        for job in &end {
-            let was = there.iter().find(|p| p.id == job.id);
-            if was.is_some_and(|p| p.owner.as_deref() != Some("me")) {
-                prop_assert_eq!(Some(job), was, "not ours");
-            } else if wanted.contains(&job.id) && !twice(&job.id) {
+        let is_duplicate = |id: &JobId| declared.iter().filter(|d| *d == id).count() > 1;
+        let result = apply_steps(&me(), &existing, &planned);
+        for job in &result {
+            let before = existing.iter().find(|p| p.id == job.id);
+            if before.is_some_and(|p| p.owner.as_deref() != Some("me")) {
+                prop_assert_eq!(Some(job), before, "not ours");
+            } else if wanted.contains(&job.id) && !is_duplicate(&job.id) {
                 prop_assert!(!job.stop);
-            } else if prune && !twice(&job.id) {
+            } else if prune && !is_duplicate(&job.id) {
                 prop_assert!(job.stop, "{} is declared no longer", job.id);
             } else {
-                prop_assert_eq!(Some(job), was);
+                prop_assert_eq!(Some(job), before);
             }
         }
         // A second run has nothing to prune or create.
-        let again = steps(&me(), &declared, &end, leftovers);
-        let quiet = |s: &Step| !matches!(s, Step::Prune { .. } | Step::Submit { index: 0, .. });
-        prop_assert!(again.iter().all(quiet), "{:?}", again);
-        prop_assert_eq!(found.iter().filter(|s| matches!(s, Step::Refuse { .. })).count(), again.iter().filter(|s| matches!(s, Step::Refuse { .. })).count());
+        let again = plan_steps(&me(), &declared, &result, leftovers);
+        let is_noop = |s: &Step| !matches!(s, Step::Prune { .. } | Step::Submit { index: 0, .. });
+        prop_assert!(again.iter().all(is_noop), "{:?}", again);
+        prop_assert_eq!(planned.iter().filter(|s| matches!(s, Step::Refuse { .. })).count(), again.iter().filter(|s| matches!(s, Step::Refuse { .. })).count());
     }
 }

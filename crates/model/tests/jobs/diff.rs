@@ -18,39 +18,39 @@ fn base() -> Job {
 /// Every field and object that differs, as lines: `group front -> task server -> Env[A]: Added "" "1"`.
 fn lines(diff: &JobDiff) -> Vec<String> {
     let mut out = Vec::new();
-    level(&mut out, "", &diff.fields, &diff.objects);
+    push_fields(&mut out, "", &diff.fields, &diff.objects);
     for group in &diff.task_groups {
-        let place = format!("group {} -> ", group.name);
-        whole(&mut out, &place, group.diff_type);
-        level(&mut out, &place, &group.fields, &group.objects);
+        let prefix = format!("group {} -> ", group.name);
+        push_added_or_deleted(&mut out, &prefix, group.diff_type);
+        push_fields(&mut out, &prefix, &group.fields, &group.objects);
         for task in &group.tasks {
-            let place = format!("{place}task {} -> ", task.name);
-            whole(&mut out, &place, task.diff_type);
-            level(&mut out, &place, &task.fields, &task.objects);
+            let prefix = format!("{prefix}task {} -> ", task.name);
+            push_added_or_deleted(&mut out, &prefix, task.diff_type);
+            push_fields(&mut out, &prefix, &task.fields, &task.objects);
         }
     }
     out
 }
 
-fn whole(out: &mut Vec<String>, place: &str, diff_type: DiffType) {
+fn push_added_or_deleted(out: &mut Vec<String>, prefix: &str, diff_type: DiffType) {
     if matches!(diff_type, DiffType::Added | DiffType::Deleted) {
-        out.push(format!("{place}{diff_type}"));
+        out.push(format!("{prefix}{diff_type}"));
     }
 }
 
-fn level(out: &mut Vec<String>, place: &str, fields: &[FieldDiff], objects: &[ObjectDiff]) {
+fn push_fields(out: &mut Vec<String>, prefix: &str, fields: &[FieldDiff], objects: &[ObjectDiff]) {
     let differing = fields.iter().filter(|f| f.diff_type != DiffType::None);
-    out.extend(differing.map(|f| format!("{place}{}: {} {:?} {:?}", f.name, f.diff_type, f.old, f.new)));
+    out.extend(differing.map(|f| format!("{prefix}{}: {} {:?} {:?}", f.name, f.diff_type, f.old, f.new)));
     for object in objects {
-        let place = format!("{place}{} {} -> ", object.diff_type, object.name);
+        let prefix = format!("{prefix}{} {} -> ", object.diff_type, object.name);
         if object.fields.is_empty() && object.objects.is_empty() {
-            out.push(place.clone());
+            out.push(prefix.clone());
         }
-        level(out, &place, &object.fields, &object.objects);
+        push_fields(out, &prefix, &object.fields, &object.objects);
     }
 }
 
-fn of(changes: &[(&str, Value)]) -> Vec<String> {
+fn diff_of(changes: &[(&str, Value)]) -> Vec<String> {
     lines(&diff(Some(&base()), Some(&changed(changes))))
 }
 
@@ -60,12 +60,12 @@ fn equal_jobs_do_not_differ() {
     (later.version, later.modify_index, later.submit_time, later.stable) = (7, 9, 11, true);
     let same = diff(Some(&base()), Some(&later));
     assert_eq!((same.diff_type, same.id.as_str(), lines(&same)), (DiffType::None, "web", vec![]));
-    assert_eq!(same.task_groups.len(), 1, "groups that stay are there, for what is done to them");
+    assert_eq!(same.task_groups.len(), 1, "unchanged groups are listed, to carry their annotations");
     assert_eq!(same.task_groups[0].tasks[0].diff_type, DiffType::None);
 }
 
 #[test]
-fn each_change_stands_where_it_was_made_and_nowhere_else() {
+fn each_change_appears_only_at_its_path() {
     let g = "group front -> ";
     let t = "group front -> task server -> ";
     let table: &[(&str, Value, String)] = &[
@@ -88,7 +88,7 @@ fn each_change_stands_where_it_was_made_and_nowhere_else() {
         ("/TaskGroups/0/Tasks/0/Templates/0/EmbeddedTmpl", json!("y"), format!(r#"{t}Edited Template -> EmbeddedTmpl: Edited "x" "y""#)),
     ];
     for (pointer, value, line) in table {
-        let found = of(&[(pointer, value.clone())]);
+        let found = diff_of(&[(pointer, value.clone())]);
         assert!(found.contains(line), "{pointer}: {found:#?}");
         let more = usize::from(*pointer == "/TaskGroups/0/Tasks/0/Config/args");
         assert_eq!(found.len(), 1 + more, "{pointer}: {found:#?}");
@@ -98,37 +98,37 @@ fn each_change_stands_where_it_was_made_and_nowhere_else() {
 #[test]
 fn lists_are_sets_until_only_their_order_differs() {
     let job = |list: Value| changed(&[("/Datacenters", list)]);
-    let of = |a: Value, b: Value| lines(&diff(Some(&job(a)), Some(&job(b))));
+    let diff_of = |a: Value, b: Value| lines(&diff(Some(&job(a)), Some(&job(b))));
     assert_eq!(
-        of(json!(["a", "b"]), json!(["b", "c"])),
+        diff_of(json!(["a", "b"]), json!(["b", "c"])),
         [r#"Edited Datacenters -> Datacenters: Deleted "a" """#, r#"Edited Datacenters -> Datacenters: Added "" "c""#]
     );
-    assert_eq!(of(json!(["a"]), json!(["a", "a"])), [r#"Edited Datacenters -> Datacenters: Added "" "a""#]);
+    assert_eq!(diff_of(json!(["a"]), json!(["a", "a"])), [r#"Edited Datacenters -> Datacenters: Added "" "a""#]);
     assert_eq!(
-        of(json!(["a", "b"]), json!(["b", "a"])),
+        diff_of(json!(["a", "b"]), json!(["b", "a"])),
         [r#"Edited Datacenters -> Datacenters[0]: Edited "a" "b""#, r#"Edited Datacenters -> Datacenters[1]: Edited "b" "a""#]
     );
 }
 
 #[test]
-fn blocks_are_matched_by_what_they_are_called() {
+fn blocks_are_matched_by_name() {
     let job = |services: &[&str]| {
         let list: Vec<Value> =
             services.iter().map(|text| json!({"Name": text.trim_end_matches('!'), "Tags": [text.len().to_string()]})).collect();
         changed(&[("/TaskGroups/0/Services", json!(list))])
     };
-    let of = |a: &[&str], b: &[&str]| lines(&diff(Some(&job(a)), Some(&job(b))));
+    let diff_of = |a: &[&str], b: &[&str]| lines(&diff(Some(&job(a)), Some(&job(b))));
     assert_eq!(
-        of(&["a", "b"], &["b!", "a"]),
+        diff_of(&["a", "b"], &["b!", "a"]),
         [
             r#"group front -> Services[order]: Edited "a, b" "b, a""#,
             r#"group front -> Edited Service -> Edited Tags -> Tags: Deleted "1" """#,
             r#"group front -> Edited Service -> Edited Tags -> Tags: Added "" "2""#,
         ]
     );
-    let gone = of(&["a", "b"], &["b"]);
-    assert!(gone.contains(&r#"group front -> Deleted Service -> Name: Deleted "a" """#.to_owned()), "{gone:#?}");
-    assert!(gone.iter().all(|l| l.starts_with("group front -> Deleted Service")), "{gone:#?}");
+    let deleted = diff_of(&["a", "b"], &["b"]);
+    assert!(deleted.contains(&r#"group front -> Deleted Service -> Name: Deleted "a" """#.to_owned()), "{deleted:#?}");
+    assert!(deleted.iter().all(|l| l.starts_with("group front -> Deleted Service")), "{deleted:#?}");
     // An edited block includes its unchanged fields for context.
     let edited = diff(Some(&job(&["a", "b"])), Some(&job(&["a", "b!"])));
     let [service] = edited.task_groups[0].objects.as_slice() else { panic!("{edited:#?}") };
@@ -137,14 +137,14 @@ fn blocks_are_matched_by_what_they_are_called() {
 }
 
 #[test]
-fn constraints_have_no_name_so_one_goes_and_another_comes() {
+fn changed_constraint_is_deleted_and_added() {
     let job = |value: &str| changed(&[("/Constraints", json!([{"LTarget": "${attr.kernel.name}", "RTarget": value, "Operand": "="}]))]);
     let types: Vec<_> = diff(Some(&job("linux")), Some(&job("plan9"))).objects.iter().map(|o| (o.name.clone(), o.diff_type)).collect();
     assert_eq!(types, [("Constraint".to_owned(), DiffType::Deleted), ("Constraint".to_owned(), DiffType::Added)]);
 }
 
 #[test]
-fn what_comes_and_goes_is_added_and_deleted_as_a_whole() {
+fn new_and_removed_objects_are_added_and_deleted_whole() {
     let new = diff(None, Some(&base()));
     assert_eq!(
         (new.diff_type, new.task_groups[0].diff_type, new.task_groups[0].tasks[0].diff_type),
@@ -155,12 +155,12 @@ fn what_comes_and_goes_is_added_and_deleted_as_a_whole() {
         all.contains(&r#"Datacenters: Added "" "*""#.to_owned()) || all.iter().any(|l| l.ends_with(r#"Datacenters: Added "" "*""#)),
         "{all:#?}"
     );
-    for written_by_the_server in ["Status:", "Version:", "ModifyIndex:", "CreateIndex:", "SubmitTime:", "Stable:"] {
-        assert!(!all.iter().any(|l| l.starts_with(written_by_the_server)), "{written_by_the_server} {all:#?}");
+    for server_field in ["Status:", "Version:", "ModifyIndex:", "CreateIndex:", "SubmitTime:", "Stable:"] {
+        assert!(!all.iter().any(|l| l.starts_with(server_field)), "{server_field} {all:#?}");
     }
     assert!(!all.iter().any(|l| l.ends_with(r#""" """#)), "empty fields are not added: {all:#?}");
-    let gone = diff(Some(&base()), None);
-    assert_eq!((gone.diff_type, gone.id.as_str()), (DiffType::Deleted, "web"));
+    let deleted = diff(Some(&base()), None);
+    assert_eq!((deleted.diff_type, deleted.id.as_str()), (DiffType::Deleted, "web"));
     let mut two = ordinary(JobType::Service);
     set(
         &mut two,
@@ -186,18 +186,21 @@ fn annotations(changes: &[(&str, Value)], desired: DesiredUpdates) -> (Vec<Strin
 }
 
 #[test]
-fn what_a_change_leads_to_stands_beside_it() {
-    let quiet = DesiredUpdates::default;
-    assert_eq!(annotations(&[], DesiredUpdates { ignore: 2, ..quiet() }), (vec![], vec![], [("ignore".to_owned(), 2)].into()));
-    let env =
-        annotations(&[("/TaskGroups/0/Tasks/0/Env", json!({"A": "1"}))], DesiredUpdates { destructive_update: 1, ignore: 1, ..quiet() });
+fn changes_are_annotated_with_their_effect() {
+    let no_updates = DesiredUpdates::default;
+    assert_eq!(annotations(&[], DesiredUpdates { ignore: 2, ..no_updates() }), (vec![], vec![], [("ignore".to_owned(), 2)].into()));
+    let env = annotations(
+        &[("/TaskGroups/0/Tasks/0/Env", json!({"A": "1"}))],
+        DesiredUpdates { destructive_update: 1, ignore: 1, ..no_updates() },
+    );
     assert_eq!(env.0, ["forces create/destroy update"]);
     assert_eq!(env.2, [("create/destroy update".to_owned(), 1), ("ignore".to_owned(), 1)].into());
-    let patient = annotations(&[("/TaskGroups/0/Tasks/0/KillTimeout", json!("9s"))], DesiredUpdates { in_place_update: 1, ..quiet() });
-    assert_eq!((patient.0, patient.2), (vec!["forces in-place update".to_owned()], [("in-place update".to_owned(), 1)].into()));
-    let more = annotations(&[("/TaskGroups/0/Count", json!(3))], DesiredUpdates { place: 2, ..quiet() });
+    let in_place =
+        annotations(&[("/TaskGroups/0/Tasks/0/KillTimeout", json!("9s"))], DesiredUpdates { in_place_update: 1, ..no_updates() });
+    assert_eq!((in_place.0, in_place.2), (vec!["forces in-place update".to_owned()], [("in-place update".to_owned(), 1)].into()));
+    let more = annotations(&[("/TaskGroups/0/Count", json!(3))], DesiredUpdates { place: 2, ..no_updates() });
     assert_eq!((more.0, more.1), (vec![], vec!["forces create".to_owned()]));
-    let fewer = annotations(&[("/TaskGroups/0/Count", json!(0))], DesiredUpdates { stop: 1, migrate: 1, canary: 1, ..quiet() });
+    let fewer = annotations(&[("/TaskGroups/0/Count", json!(0))], DesiredUpdates { stop: 1, migrate: 1, canary: 1, ..no_updates() });
     assert_eq!(fewer.1, ["forces destroy"]);
     assert_eq!(fewer.2, [("canary".to_owned(), 1), ("destroy".to_owned(), 1), ("migrate".to_owned(), 1)].into());
     let mut new = diff(None, Some(&base()));
@@ -216,11 +219,11 @@ fn scalars(value: &Value, path: &str, found: &mut Vec<String>) {
 }
 
 #[test]
-fn each_field_of_the_model_shows_by_its_name_when_it_alone_is_changed() {
+fn every_changed_field_appears_by_name() {
     let document = full();
     let mut all = Vec::new();
     scalars(&document, "", &mut all);
-    let (old, mut shown) = (floe_model::wire::from_value::<Job>(document.clone()).unwrap().value, 0);
+    let (old, mut tested) = (floe_model::wire::from_value::<Job>(document.clone()).unwrap().value, 0);
     // Test each kind of field once, because repeated fields are compared in the same way. The ID identifies the job and is skipped.
     let mut kinds = BTreeSet::new();
     let kind =
@@ -228,8 +231,8 @@ fn each_field_of_the_model_shows_by_its_name_when_it_alone_is_changed() {
     all.retain(|pointer| pointer != "/ID" && kinds.insert(kind(pointer)));
     for pointer in &all {
         let mut edited = document.clone();
-        let place = edited.pointer_mut(pointer).unwrap();
-        *place = match &*place {
+        let target = edited.pointer_mut(pointer).unwrap();
+        *target = match &*target {
             Value::Bool(b) => json!(!b),
             Value::Number(n) => json!(n.as_i64().unwrap_or(1) + 1),
             Value::String(s) => json!(format!("{s}x")),
@@ -243,21 +246,21 @@ fn each_field_of_the_model_shows_by_its_name_when_it_alone_is_changed() {
             continue;
         }
         let key = pointer.rsplit('/').find(|part| part.parse::<usize>().is_err()).unwrap();
-        let said = lines(&found);
+        let diff_lines = lines(&found);
         // A renamed block is a different block: it is deleted and added as a whole.
-        let renamed = said.iter().any(|l| l.contains("Added") || l.contains("Deleted"));
-        assert!(said.iter().any(|l| l.contains(key)) || renamed, "{pointer} is not in {said:#?}");
-        assert!(renamed || said.len() == 1, "{pointer}: {said:#?}");
-        shown += 1;
+        let renamed = diff_lines.iter().any(|l| l.contains("Added") || l.contains("Deleted"));
+        assert!(diff_lines.iter().any(|l| l.contains(key)) || renamed, "{pointer} is not in {diff_lines:#?}");
+        assert!(renamed || diff_lines.len() == 1, "{pointer}: {diff_lines:#?}");
+        tested += 1;
     }
-    assert!(shown > 150, "only {shown} of {} fields could be changed", all.len());
+    assert!(tested > 150, "only {tested} of {} fields could be changed", all.len());
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn jobs_differ_here_exactly_when_they_differ(mut a in generate::job(), mut b in generate::job()) {
+    fn diff_agrees_with_spec_changed(mut a in generate::job(), mut b in generate::job()) {
         canonicalize(&mut a);
         canonicalize(&mut b);
         b.id = a.id.clone();
@@ -266,7 +269,7 @@ proptest! {
         let found = diff(Some(&a), Some(&b));
         prop_assert_eq!(found.diff_type != DiffType::None, spec_changed(&a, &b));
         prop_assert_eq!(found.diff_type == DiffType::None, lines(&found).is_empty());
-        prop_assert_eq!(lines(&found).len(), lines(&diff(Some(&b), Some(&a))).len(), "the way back shows as much");
+        prop_assert_eq!(lines(&found).len(), lines(&diff(Some(&b), Some(&a))).len(), "the reverse diff has the same size");
     }
 
     #[test]

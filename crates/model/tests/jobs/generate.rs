@@ -30,7 +30,7 @@ pub(crate) fn ordinary(job_type: JobType) -> Value {
 /// Decodes and canonicalizes a job.
 pub(crate) fn canonical(json: Value) -> Job {
     let decoded = wire::from_value::<Job>(json).unwrap();
-    assert_eq!(decoded.unknown, Vec::<String>::new(), "a key of the test's job is unknown");
+    assert_eq!(decoded.unknown, Vec::<String>::new(), "the test job has an unknown key");
     let mut job = decoded.value;
     canonicalize(&mut job);
     job
@@ -38,29 +38,29 @@ pub(crate) fn canonical(json: Value) -> Job {
 
 /// Sets the value at a JSON pointer, creating missing parents.
 pub(crate) fn set(job: &mut Value, pointer: &str, value: Value) {
-    let mut at = job;
+    let mut current = job;
     for key in pointer.trim_start_matches('/').split('/') {
         let key = key.replace("~1", "/");
-        at = match key.parse::<usize>() {
+        current = match key.parse::<usize>() {
             Ok(i) => {
-                if !at.is_array() {
-                    *at = json!([]);
+                if !current.is_array() {
+                    *current = json!([]);
                 }
-                let items = at.as_array_mut().unwrap();
+                let items = current.as_array_mut().unwrap();
                 while items.len() <= i {
                     items.push(json!({}));
                 }
                 &mut items[i]
             }
             Err(_) => {
-                if !at.is_object() {
-                    *at = json!({});
+                if !current.is_object() {
+                    *current = json!({});
                 }
-                at.as_object_mut().unwrap().entry(key).or_insert(Value::Null)
+                current.as_object_mut().unwrap().entry(key).or_insert(Value::Null)
             }
         };
     }
-    *at = value;
+    *current = value;
 }
 
 /// An ordinary service job with these changes, canonicalized.
@@ -73,22 +73,22 @@ pub(crate) fn changed(changes: &[(&str, Value)]) -> Job {
 /// One edit of a document. Scalars usually keep their type, so that most documents stay decodable.
 #[derive(Clone, Debug)]
 struct Edit {
-    place: Index,
+    position: Index,
     change: Change,
 }
 
 #[derive(Clone, Debug)]
 enum Change {
     /// Empty a list or an object, or set a scalar to `null`.
-    Nothing,
+    Clear,
     /// Duplicate a list's items, or replace a scalar with the value of its type.
-    More(bool, i64, String),
+    Vary(bool, i64, String),
     /// Replace any value with this text.
     Text(String),
 }
 
 /// Strings that trigger specific rules.
-const TELLING: &[&str] = &[
+const SPECIAL_STRINGS: &[&str] = &[
     "",
     "..",
     "/",
@@ -122,19 +122,19 @@ const TELLING: &[&str] = &[
 ];
 
 fn change() -> impl Strategy<Value = Change> {
-    let text = || prop_oneof![proptest::sample::select(TELLING).prop_map(str::to_owned), "\\PC{0,8}"];
+    let text = || prop_oneof![proptest::sample::select(SPECIAL_STRINGS).prop_map(str::to_owned), "\\PC{0,8}"];
     let number = prop_oneof![any::<i64>(), -2i64..70_000];
     prop_oneof![
-        2 => Just(Change::Nothing),
-        6 => (any::<bool>(), number, text()).prop_map(|(b, n, t)| Change::More(b, n, t)),
+        2 => Just(Change::Clear),
+        6 => (any::<bool>(), number, text()).prop_map(|(b, n, t)| Change::Vary(b, n, t)),
         1 => text().prop_map(Change::Text),
     ]
 }
 
-fn nodes(value: &Value) -> usize {
+fn count_nodes(value: &Value) -> usize {
     1 + match value {
-        Value::Array(items) => items.iter().map(nodes).sum(),
-        Value::Object(map) => map.values().map(nodes).sum(),
+        Value::Array(items) => items.iter().map(count_nodes).sum(),
+        Value::Object(map) => map.values().map(count_nodes).sum(),
         _ => 0,
     }
 }
@@ -143,14 +143,14 @@ fn nodes(value: &Value) -> usize {
 fn apply(value: &mut Value, n: &mut usize, change: &Change) {
     if *n == 0 {
         match (change, &mut *value) {
-            (Change::Nothing, Value::Array(items)) => items.clear(),
-            (Change::Nothing, Value::Object(map)) => map.clear(),
-            (Change::Nothing, v) => *v = Value::Null,
-            (Change::More(..), Value::Array(items)) => items.extend(items.clone()),
-            (Change::More(..), Value::Object(_)) => {}
-            (Change::More(b, ..), v @ Value::Bool(_)) => *v = json!(b),
-            (Change::More(_, n, _), v @ Value::Number(_)) => *v = json!(n),
-            (Change::More(_, _, t) | Change::Text(t), v) => *v = json!(t),
+            (Change::Clear, Value::Array(items)) => items.clear(),
+            (Change::Clear, Value::Object(map)) => map.clear(),
+            (Change::Clear, v) => *v = Value::Null,
+            (Change::Vary(..), Value::Array(items)) => items.extend(items.clone()),
+            (Change::Vary(..), Value::Object(_)) => {}
+            (Change::Vary(b, ..), v @ Value::Bool(_)) => *v = json!(b),
+            (Change::Vary(_, n, _), v @ Value::Number(_)) => *v = json!(n),
+            (Change::Vary(_, _, t) | Change::Text(t), v) => *v = json!(t),
         }
     }
     *n = n.wrapping_sub(1);
@@ -171,20 +171,20 @@ pub(crate) fn job() -> impl Strategy<Value = Job> {
         Some(JobType::System),
         Some(JobType::Sysbatch),
     ]);
-    let edits = proptest::collection::vec((any::<Index>(), change()).prop_map(|(place, change)| Edit { place, change }), 0..24);
-    (kind, edits).prop_map(|(kind, edits)| decodable(kind.map_or_else(full, ordinary), &edits))
+    let edits = proptest::collection::vec((any::<Index>(), change()).prop_map(|(position, change)| Edit { position, change }), 0..24);
+    (kind, edits).prop_map(|(kind, edits)| decode_edited(kind.map_or_else(full, ordinary), &edits))
 }
 
 /// Decodes the edited document, dropping edits from the end until it is decodable.
-fn decodable(document: Value, edits: &[Edit]) -> Job {
+fn decode_edited(document: Value, edits: &[Edit]) -> Job {
     let mut edited = document.clone();
-    for Edit { place, change } in edits {
-        let n = nodes(&edited);
-        apply(&mut edited, &mut place.index(n), change);
+    for Edit { position, change } in edits {
+        let n = count_nodes(&edited);
+        apply(&mut edited, &mut position.index(n), change);
     }
     match (wire::from_value::<Job>(edited), edits) {
         (Ok(decoded), _) => decoded.value,
-        (Err(_), [rest @ .., _]) => decodable(document, rest),
+        (Err(_), [rest @ .., _]) => decode_edited(document, rest),
         (Err(e), []) => panic!("the document itself is undecodable: {e}"),
     }
 }

@@ -7,6 +7,6 @@ mod declared;
 mod diff;
 mod generate;
 mod reference;
+mod round_trip;
 mod support;
 mod validate;
-mod wire_form;

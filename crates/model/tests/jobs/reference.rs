@@ -53,7 +53,7 @@ const PROBES: &[(&str, &str)] = &[
 ];
 
 /// An ordinary job with one field set. It is a service job, because that type allows the most fields.
-fn tried(pointer: &str, value: Value) -> Result<Job, String> {
+fn job_with(pointer: &str, value: Value) -> Result<Job, String> {
     let mut json = generate::ordinary(JobType::Service);
     set(&mut json, pointer, value);
     if let Some((network, _)) = pointer.split_once("/CNI/") {
@@ -70,13 +70,13 @@ fn tried(pointer: &str, value: Value) -> Result<Job, String> {
 fn kind(pointer: &str, sample: &Value) -> String {
     match sample {
         Value::Bool(_) => "boolean".into(),
-        Value::Number(_) if tried(pointer, json!("1s")).is_ok() => "duration".into(),
+        Value::Number(_) if job_with(pointer, json!("1s")).is_ok() => "duration".into(),
         Value::Number(_) => "number".into(),
-        Value::String(_) => match tried(pointer, json!("?")) {
+        Value::String(_) => match job_with(pointer, json!("?")) {
             Err(e) => {
-                let words = e.split("expected one of: ").nth(1).unwrap_or_else(|| panic!("{pointer}: {e}")).split(", ");
-                let usable = words.filter(|word| is_usable(pointer, word));
-                usable.map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")
+                let variants = e.split("expected one of: ").nth(1).unwrap_or_else(|| panic!("{pointer}: {e}")).split(", ");
+                let usable = variants.filter(|variant| is_usable(pointer, variant));
+                usable.map(|variant| format!("`{variant}`")).collect::<Vec<_>>().join(", ")
             }
             Ok(_) => "string".into(),
         },
@@ -84,18 +84,18 @@ fn kind(pointer: &str, sample: &Value) -> String {
         Value::Array(_) => "list of strings".into(),
         Value::Object(_) if MAPS.iter().any(|m| pointer.rsplit('/').next() == Some(*m)) => "map".into(),
         Value::Object(_) => "block".into(),
-        Value::Null => panic!("{pointer}: the full job says nothing"),
+        Value::Null => panic!("{pointer}: the full job has no value"),
     }
 }
 
 /// Whether a value of an enumeration is accepted in this field.
-fn is_usable(pointer: &str, word: &str) -> bool {
-    let job = tried(pointer, json!(word)).unwrap();
+fn is_usable(pointer: &str, variant: &str) -> bool {
+    let job = job_with(pointer, json!(variant)).unwrap();
     let is_invalid = pointer.ends_with("/HealthCheck") && floe_model::validate::validate(&job).is_err();
     !is_invalid && refusal(&job).is_none()
 }
 
-fn shown(kind: &str, value: &Value) -> String {
+fn format_default(kind: &str, value: &Value) -> String {
     match value {
         Value::Number(n) if kind == "duration" => format!("`{}`", Nanos(n.as_i64().unwrap())),
         Value::Null => String::new(),
@@ -110,13 +110,13 @@ fn shown(kind: &str, value: &Value) -> String {
 /// The default of a field whose enclosing blocks are present but empty, by job type.
 fn default(pointer: &str, kind: &str) -> String {
     let (block, field) = pointer.rsplit_once('/').unwrap();
-    let of = |job_type: JobType| {
+    let default_for = |job_type: JobType| {
         let mut json = generate::ordinary(job_type);
         set(&mut json, &format!("{block}/{field}"), Value::Null);
         let job = serde_json::to_value(canonical(json)).unwrap();
-        shown(kind, job.pointer(pointer).unwrap_or(&Value::Null))
+        format_default(kind, job.pointer(pointer).unwrap_or(&Value::Null))
     };
-    let all: Vec<(String, JobType)> = JobType::ALL.iter().map(|t| (of(*t), *t)).collect();
+    let all: Vec<(String, JobType)> = JobType::ALL.iter().map(|t| (default_for(*t), *t)).collect();
     if all.iter().all(|(d, _)| *d == all[0].0) {
         return all[0].0.clone();
     }
@@ -127,8 +127,8 @@ fn default(pointer: &str, kind: &str) -> String {
             None => parts.push((d.clone(), vec![t.as_str()])),
         }
     }
-    let said = parts.iter().filter(|(d, _)| !d.is_empty());
-    said.map(|(d, types)| format!("{d} ({})", types.join(", "))).collect::<Vec<_>>().join("; ")
+    let with_default = parts.iter().filter(|(d, _)| !d.is_empty());
+    with_default.map(|(d, types)| format!("{d} ({})", types.join(", "))).collect::<Vec<_>>().join("; ")
 }
 
 /// The job's first unsupported-field message, without the path.
@@ -137,7 +137,7 @@ fn refusal(job: &Job) -> Option<String> {
     let line = lines.first()?;
     // Block names may contain colons.
     let field = line.rsplit_once(" -> ").map_or(line.trim_start_matches("not supported yet: "), |(_, field)| field);
-    Some(field.split_once(": ").map(|(_, why)| why.to_owned()).unwrap_or_default())
+    Some(field.split_once(": ").map(|(_, reason)| reason.to_owned()).unwrap_or_default())
 }
 
 /// The reason why the field is unsupported, if it is.
@@ -150,11 +150,11 @@ fn probe(name: &str, pointer: &str, kind: &str, sample: &Value) -> Option<String
         ("blocks", _) => json!([{}]),
         _ => sample.clone(),
     };
-    refusal(&tried(pointer, value).unwrap())
+    refusal(&job_with(pointer, value).unwrap())
 }
 
 /// Renders one section of the source, and adds any mismatch with the code to `errors`.
-fn section(source: &str, server: &[String], faults: &mut Vec<String>) -> String {
+fn section(source: &str, server_pointers: &[String], errors: &mut Vec<String>) -> String {
     let mut lines = source.lines();
     let (heading, introduction) = (lines.next().unwrap(), lines.next().unwrap());
     let (path, block) = heading.split_once(' ').unwrap_or((heading, ""));
@@ -169,22 +169,24 @@ fn section(source: &str, server: &[String], faults: &mut Vec<String>) -> String 
         let label = if row[0].starts_with('(') { row[0].to_owned() } else { format!("`{name}`") };
         match (row.get(2), probe(&name, &pointer, &kind, &sample)) {
             (Some(meaning), None) if kind.starts_with("block") && !links_to_section(meaning) => {
-                faults.push(format!("{name} does not link to a section"));
+                errors.push(format!("{name} does not link to a section"));
             }
             (Some(meaning), None) => {
                 let default = row.get(3).map_or_else(|| default(&pointer, &kind), |text| (*text).to_owned());
                 _ = writeln!(text, "| {label} | `{json}` | {kind} | {default} | {meaning} |");
             }
-            (None, Some(why)) => _ = writeln!(refused, "| {label} | `{json}` | {} |", if why.is_empty() { "remove it" } else { &why }),
-            (Some(_), Some(why)) => faults.push(format!("{name} is described but refused: {why}")),
-            (None, None) => faults.push(format!("{name} is supported but not described")),
+            (None, Some(reason)) => {
+                _ = writeln!(refused, "| {label} | `{json}` | {} |", if reason.is_empty() { "remove it" } else { &reason })
+            }
+            (Some(_), Some(reason)) => errors.push(format!("{name} is described but refused: {reason}")),
+            (None, None) => errors.push(format!("{name} is supported but not described")),
         }
     }
     if !refused.is_empty() {
         _ = write!(text, "\n| Not supported yet | JSON | Advice |\n|---|---|---|\n{refused}");
     }
-    let unlisted = fields.keys().map(|json| format!("{block}/{json}")).filter(|pointer| !server.contains(pointer));
-    faults.extend(unlisted.map(|pointer| format!("{pointer} is missing")));
+    let unlisted = fields.keys().map(|json| format!("{block}/{json}")).filter(|pointer| !server_pointers.contains(pointer));
+    errors.extend(unlisted.map(|pointer| format!("{pointer} is missing")));
     if !fields.is_empty() {
         _ = writeln!(text, "\nSet by the server: {}.", fields.keys().map(|json| format!("`{json}`")).collect::<Vec<_>>().join(", "));
     }
@@ -222,21 +224,21 @@ fn differing(name: &str, before: &Value, after: &Value, found: &mut Vec<String>)
 }
 
 fn page() -> String {
-    let (mut parts, server, mut faults) = (SOURCE.split("\n## "), server_fields(), Vec::new());
+    let (mut parts, server_pointers, mut errors) = (SOURCE.split("\n## "), server_fields(), Vec::new());
     let mut text = parts.next().unwrap().to_owned();
-    text.extend(parts.map(|part| section(part, &server, &mut faults)));
-    assert!(faults.is_empty(), "update reference.txt: {faults:#?}");
+    text.extend(parts.map(|part| section(part, &server_pointers, &mut errors)));
+    assert!(errors.is_empty(), "update reference.txt: {errors:#?}");
     text
 }
 
 #[test]
-fn the_page_is_what_the_code_does() {
+fn page_is_current() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/jobs.md");
-    let made = page();
+    let generated = page();
     if std::env::var_os("ACCEPT").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(&path, &made).unwrap();
+        std::fs::write(&path, &generated).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == made, "docs/reference/jobs.md is stale; run: ACCEPT=1 cargo test -p floe-model --test jobs reference");
+    assert!(written == generated, "docs/reference/jobs.md is stale; run: ACCEPT=1 cargo test -p floe-model --test jobs reference");
 }

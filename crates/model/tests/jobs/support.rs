@@ -13,10 +13,10 @@ fn refusals(changes: &[(&str, Value)]) -> Vec<String> {
 type Refused<'a> = (&'a str, Value, &'a str, &'a str);
 
 fn refuses_each(table: &[Refused<'_>]) {
-    for (pointer, value, place, want) in table {
+    for (pointer, value, location, want) in table {
         let lines = refusals(&[(pointer, value.clone())]);
         let [line] = lines.as_slice() else { panic!("{pointer}: {lines:#?}") };
-        let rest = line.strip_prefix(place).unwrap_or_else(|| panic!("{pointer}: {line}"));
+        let rest = line.strip_prefix(location).unwrap_or_else(|| panic!("{pointer}: {line}"));
         // A reason must follow if the expected text ends with a colon; otherwise nothing may follow.
         let named = if want.ends_with(": ") { rest.len() > want.len() && rest.starts_with(want) } else { rest == *want };
         assert!(named, "{pointer}: {line}");
@@ -24,7 +24,7 @@ fn refuses_each(table: &[Refused<'_>]) {
 }
 
 #[test]
-fn each_field_that_is_not_acted_on_is_refused_by_name() {
+fn unsupported_fields_are_refused_by_name() {
     let g = "group \"front\" -> ";
     let t = "group \"front\" -> task \"server\" -> ";
     let s = "group \"front\" -> service \"front\" -> ";
@@ -112,13 +112,13 @@ fn checks_are_accepted_except_for_proxy_settings() {
         assert!(line.contains(&format!("check \"c\" -> {want}")), "{line}");
     }
     let check = json!([{"Type": "tcp", "Interval": "5s", "Timeout": "1s"}]);
-    let of_service = [
+    let service_fields = [
         ("/TaskGroups/0/Services/0/CheckRestart", limit),
         ("/TaskGroups/0/Services/0/TaskName", json!("server")),
         ("/TaskGroups/0/Services/0/Checks", check),
     ];
-    assert_eq!(refusals(&of_service), Vec::<String>::new());
-    let [alone] = refusals(&of_service[..2]).try_into().unwrap();
+    assert_eq!(refusals(&service_fields), Vec::<String>::new());
+    let [alone] = refusals(&service_fields[..2]).try_into().unwrap();
     assert!(alone.ends_with("-> check_restart without a check: add a check, or remove it"), "{alone}");
 }
 
@@ -142,7 +142,7 @@ fn raw_exec_has_its_own_keys() {
 }
 
 #[test]
-fn what_is_not_done_with_volumes_is_refused_by_name() {
+fn unsupported_volume_fields_are_refused_by_name() {
     let g = "group \"front\" -> ";
     let t = "group \"front\" -> task \"server\" -> ";
     refuses_each(&[
@@ -170,7 +170,7 @@ fn what_is_not_done_with_volumes_is_refused_by_name() {
 }
 
 #[test]
-fn volumes_of_nodes_are_acted_on() {
+fn host_volumes_are_supported() {
     let volumes = json!({
         "data": {"Type": "host", "Source": "data", "ReadOnly": true},
         "own": {"Type": "host", "Source": "own", "PerAlloc": true},
@@ -184,12 +184,12 @@ fn volumes_of_nodes_are_acted_on() {
     let set =
         |mounts: &Value| refusals(&[("/TaskGroups/0/Volumes", volumes.clone()), ("/TaskGroups/0/Tasks/0/VolumeMounts", mounts.clone())]);
     assert_eq!(set(&mounts), Vec::<String>::new());
-    let of_the_group = set(&json!([{"Volume": "data", "Destination": "/x", "PropagationMode": "host-to-task"}]));
-    assert!(of_the_group.len() == 1 && of_the_group[0].contains("remove read_only"), "{of_the_group:?}");
+    let inherited = set(&json!([{"Volume": "data", "Destination": "/x", "PropagationMode": "host-to-task"}]));
+    assert!(inherited.len() == 1 && inherited[0].contains("remove read_only"), "{inherited:?}");
 }
 
 #[test]
-fn packages_of_nix_have_their_own_keys() {
+fn nix_driver_has_its_own_keys() {
     let lines =
         |config: serde_json::Value| refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!("nix")), ("/TaskGroups/0/Tasks/0/Config", config)]);
     let accepted = json!({ "packages": ["nixpkgs#hello"], "command": "hello", "args": ["x"], "work_dir": "/local", "fetch_timeout": "10m",
@@ -204,7 +204,7 @@ fn packages_of_nix_have_their_own_keys() {
 }
 
 #[test]
-fn only_floes_own_drivers_are_told_of_devices_and_cores() {
+fn only_built_in_drivers_support_devices_and_cores() {
     let resources = ("/TaskGroups/0/Tasks/0/Resources", json!({"Devices": [{"Name": "gpu"}], "Cores": 1}));
     let lines = |driver: &str| refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), resources.clone()]);
     let found = lines("firecracker");
@@ -212,12 +212,12 @@ fn only_floes_own_drivers_are_told_of_devices_and_cores() {
         "cores: only built-in drivers pin a task to cores; use cpu",
         "device \"gpu\": only built-in drivers receive devices; list them in config",
     ];
-    assert!(found.len() == 2 && wanted.iter().all(|words| found.iter().any(|line| line.ends_with(words))), "{found:?}");
+    assert!(found.len() == 2 && wanted.iter().all(|message| found.iter().any(|line| line.ends_with(message))), "{found:?}");
     assert_eq!(lines("exec"), Vec::<String>::new());
 }
 
 #[test]
-fn programs_of_the_node_have_their_own_keys() {
+fn java_qemu_and_wasm_have_their_own_keys() {
     let lines = |driver: &str, config: serde_json::Value| {
         refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), ("/TaskGroups/0/Tasks/0/Config", config)])
     };
@@ -230,7 +230,7 @@ fn programs_of_the_node_have_their_own_keys() {
 }
 
 #[test]
-fn images_have_their_own_keys() {
+fn container_drivers_have_their_own_keys() {
     let lines = |driver: &str, config: serde_json::Value| {
         refusals(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), ("/TaskGroups/0/Tasks/0/Config", config)])
     };
@@ -247,11 +247,11 @@ fn images_have_their_own_keys() {
         ],
     });
     for driver in ["docker", "podman", "oci"] {
-        let further = json!({
+        let additional = json!({
             "image": "x", "memory_hard_limit": 512, "group_add": ["video", "44"], "security_opt": ["no-new-privileges"],
             "auth_soft_fail": true, "devices": ["/dev/dri:/dev/dri:rw"], "pid_mode": "host", "uts_mode": "host", "userns": "auto", "userns_mode": "host", "oom_score_adj": 1000,
         });
-        for config in [&accepted, &further] {
+        for config in [&accepted, &additional] {
             assert_eq!(lines(driver, config.clone()), Vec::<String>::new());
         }
         for key in ["runtime", "port_map", "security_opt", "storage_opt", "ipc_mode"] {
@@ -285,7 +285,7 @@ fn images_have_their_own_keys() {
 }
 
 #[test]
-fn what_is_acted_on_is_accepted() {
+fn supported_fields_are_accepted() {
     let table = [
         ("/Datacenters", json!(["fsn*"])),
         ("/NodePool", json!("gpu")),
@@ -361,7 +361,7 @@ fn a_system_job_takes_an_update_block_with_canaries() {
 }
 
 #[test]
-fn a_job_with_everything_is_refused_in_every_place() {
+fn full_job_reports_many_unsupported_fields() {
     let lines = unsupported(&canonical(generate::full()));
     assert!(lines.len() > 30, "{} lines", lines.len());
 }
@@ -369,7 +369,7 @@ fn a_job_with_everything_is_refused_in_every_place() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn no_job_makes_it_panic(job in generate::job()) {
+    fn arbitrary_jobs_never_panic(job in generate::job()) {
         let lines = unsupported(&job);
         let mut job = job;
         canonicalize(&mut job);

@@ -148,9 +148,9 @@ impl Condition {
     fn test(&self, packet: &Packet<'_>) -> Match {
         let Self::OneOf { field, mask, values, is_negated } = self else { return Match::Maybe };
         let actual = packet.read(*field);
-        let byte = |(i, wanted): (usize, &u8)| {
+        let byte = |(i, expected): (usize, &u8)| {
             let ((value, known), mask) = (actual.get(i).copied().unwrap_or_default(), mask.get(i).copied().unwrap_or(u8::MAX));
-            match ((value ^ wanted) & mask & known, mask & !known) {
+            match ((value ^ expected) & mask & known, mask & !known) {
                 (0, 0) => Match::Yes,
                 (0, _) => Match::Maybe,
                 _ => Match::No,

@@ -36,11 +36,11 @@ impl Firewall {
             (false, true) => "tasks cannot reach other machines",
             (false, false) => return None,
         };
-        let place = match &self.origin {
+        let location = match &self.origin {
             Origin::Nftables { family, table } => format!("chain {} of nftables table {family} {table}", self.filter.entry),
             Origin::Legacy => "chain FORWARD of iptables-legacy".to_owned(),
         };
-        Some(format!("{place} drops forwarded packets, so {effect}: {}", self.remedy(&config.bridge)))
+        Some(format!("{location} drops forwarded packets, so {effect}: {}", self.remedy(&config.bridge)))
     }
 
     fn remedy(&self, bridge: &str) -> String {

@@ -20,19 +20,19 @@ pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> 
     let is_query = || step::port_is(End::Destination, DNS_PORT);
     let to = |address: Ipv4Addr| step::destination_is_in(Subnet::new(address, 32).any());
     // Only a connection's first translation applies, so an identity NAT shields it from port maps on all addresses.
-    let keep = || vec![step::load_destination_address(V4), step::translate_address(End::Destination)];
+    let identity_nat = || vec![step::load_destination_address(V4), step::translate_address(End::Destination)];
     for (chain, hook) in [("arriving", InetHookNumber::PreRouting), ("local", InetHookNumber::LocalOut)] {
         requests.push(table.chain(chain, "nat", hook, PRIORITY_DESTINATION_NAT - 1));
-        requests.extend(rules.addresses.iter().map(|address| table.rule(chain, vec![to(*address), is_query(), keep()])));
+        requests.extend(rules.addresses.iter().map(|address| table.rule(chain, vec![to(*address), is_query(), identity_nat()])));
     }
     let to_gateway = vec![step::load_value(&gateway.octets()), step::translate_address(End::Destination)];
     requests.push(table.rule("local", vec![step::destination_is_in(table.subnet), is_query(), to_gateway]));
-    requests.push(table.rule("local", vec![is_loopback_alias(), is_query(), keep()]));
+    requests.push(table.rule("local", vec![is_loopback_alias(), is_query(), identity_nat()]));
     // The server identifies the namespace by the source address, so the source is set to the address that the task queried.
     requests.push(table.chain("leaving", "nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT - 1));
     let from_resolver = vec![step::load_original_destination(), step::translate_address(End::Source)];
-    let asked_resolver = step::address_is_in(step::load_original_destination(), table.subnet);
-    requests.push(table.rule("leaving", vec![to(gateway), is_query(), asked_resolver, from_resolver]));
+    let queried_resolver = step::address_is_in(step::load_original_destination(), table.subnet);
+    requests.push(table.rule("leaving", vec![to(gateway), is_query(), queried_resolver, from_resolver]));
     if rules.port != DNS_PORT {
         requests.extend(divert(table, rules));
     }

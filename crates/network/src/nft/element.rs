@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_can_be_read() {
+    fn elements_round_trip() {
         let elements = [element(None, 8080), element(Some([127, 0, 0, 1]), 8081)];
         let read: Vec<_> =
             add_elements("floe", &elements).iter().flat_map(|r| parse_elements(frames(r.bytes()).next().unwrap().payload)).collect();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_from_the_kernel_is_no_element() {
+    fn garbage_yields_no_elements() {
         assert!(parse_elements(&[]).is_empty());
         assert!(parse_elements(&[0xff; 64]).is_empty());
     }

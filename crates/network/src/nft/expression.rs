@@ -242,8 +242,8 @@ pub(super) fn set_port(end: End, port: u16) -> Vec<Expression> {
     const SREG: u16 = 5;
     const CHECKSUM_FLAGS: u16 = 8;
     const TRANSPORT_CHECKSUM: u32 = 1;
-    let place = [(BASE, TRANSPORT_HEADER), (OFFSET, end.port_offset()), (LENGTH, 2)];
-    let attributes = place.into_iter().chain([(SREG, Register::Reg1.into()), (CHECKSUM_FLAGS, TRANSPORT_CHECKSUM)]).collect();
+    let location = [(BASE, TRANSPORT_HEADER), (OFFSET, end.port_offset()), (LENGTH, 2)];
+    let attributes = location.into_iter().chain([(SREG, Register::Reg1.into()), (CHECKSUM_FLAGS, TRANSPORT_CHECKSUM)]).collect();
     vec![load_value(&port.to_be_bytes()), untyped("payload", attributes)]
 }
 

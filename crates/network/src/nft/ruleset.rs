@@ -68,7 +68,7 @@ impl Ruleset<'_> {
     ///
     /// Existing chains and maps are kept, not replaced. A packet sees each chain and map as of the time it reaches it, so a packet in
     /// flight while they are replaced, even in one transaction, can miss both the old and the new ones.
-    pub(crate) fn renew(&self, wrong: &[Element<'_>], missing: &[Element<'_>]) -> Vec<Request> {
+    pub(crate) fn sync(&self, stale: &[Element<'_>], missing: &[Element<'_>]) -> Vec<Request> {
         let mut requests = vec![
             self.create_table(),
             self.map(1, MAP_ONE_ADDRESS, &[self.family().pick(TYPE_IPV4, TYPE_IPV6), TYPE_PROTOCOL, TYPE_SERVICE]),
@@ -77,7 +77,7 @@ impl Ruleset<'_> {
         requests.extend(self.chains());
         requests.extend(CHAINS.map(|chain| self.flush(chain)));
         requests.extend(self.rules());
-        requests.extend(delete_elements(self.table, wrong));
+        requests.extend(delete_elements(self.table, stale));
         requests.extend(add_elements(self.table, missing));
         requests
     }
@@ -87,7 +87,7 @@ impl Ruleset<'_> {
     pub(crate) fn rebuild(&self, elements: &[Element<'_>]) -> Vec<Request> {
         // Deleting a missing table fails, so create it first.
         let mut requests = vec![self.create_table(), delete_table(self.family(), self.table)];
-        requests.extend(self.renew(&[], elements));
+        requests.extend(self.sync(&[], elements));
         requests
     }
 
@@ -259,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_replaced_before_anything_is_put_in() {
+    fn rebuild_recreates_the_table_first() {
         let kinds: Vec<u16> = requests().iter().map(|r| frames(r.bytes()).next().unwrap().kind & 0xff).collect();
         // Create, delete and create the table, 2 maps, 4 chains, 4 chain flushes, 8 rules.
         assert_eq!(kinds, [0, 2, 0, 9, 9, 3, 3, 3, 3, 8, 8, 8, 8, 6, 6, 6, 6, 6, 6, 6, 6]);
     }
 
     #[test]
-    fn the_rules_have_this_shape() {
+    fn rules_have_the_expected_expressions() {
         let outline: Vec<String> =
             requests().iter().filter_map(outline).map(|(chain, steps)| format!("{chain}: {}", steps.join(" "))).collect();
         assert_eq!(CHAINS.len() + outline.len(), CHAINS_AND_RULES);

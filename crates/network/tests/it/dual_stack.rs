@@ -28,8 +28,8 @@ fn dial(from: &Path, to: &str, millis: u64) -> std::io::Result<TcpStream> {
 async fn ports_are_mapped_in_both_families() {
     let mut world = dual_stack();
     let (network, _) = world.open(&[]).await;
-    let only_six = PortMap { host_ip: "2001:db8::1".parse().ok(), ..tcp(8081) };
-    let a = network.attach(request("a", &[tcp(8080), only_six])).await.unwrap();
+    let ipv6_only = PortMap { host_ip: "2001:db8::1".parse().ok(), ..tcp(8081) };
+    let a = network.attach(request("a", &[tcp(8080), ipv6_only])).await.unwrap();
     let (host, outside) = (world.host(), world.outside());
     let (server, remote) = (listen(&a.netns), listen(&outside));
     for _ in 0..2 {
@@ -50,7 +50,7 @@ async fn ports_are_mapped_in_both_families() {
     for (from, to) in [(&host, "[::1]:8080"), (&outside, "192.0.2.1:8081")] {
         assert_eq!(dial(from, to, 5000).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused, "{to}");
     }
-    check_clean(&network).await;
+    assert_clean(&network).await;
     drop((network, server));
 
     world.config.subnet_ipv6 = Some("2001:db8::/80".parse().unwrap());

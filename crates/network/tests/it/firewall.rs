@@ -23,9 +23,9 @@ async fn every_kind_of_damage_is_repaired_and_an_intact_table_is_not_written() {
     let world = World::new();
     let (network, a) = serving(&world).await;
     let listed = || {
-        let mut words: Vec<String> = world.nft("list table ip floe").split([' ', ',', '\n', '\t']).map(str::to_owned).collect();
-        words.sort();
-        words
+        let mut tokens: Vec<String> = world.nft("list table ip floe").split([' ', ',', '\n', '\t']).map(str::to_owned).collect();
+        tokens.sort();
+        tokens
     };
     let intact = listed();
     for damage in [
@@ -68,12 +68,12 @@ async fn udp_flows_that_began_without_the_table_recover() {
     let flows = [(world.outside(), (HOST, 8080)), (a.netns.clone(), (OUTSIDE, 90))]
         .map(|(netns, to)| (inside(&netns, || UdpSocket::bind("0.0.0.0:0").unwrap()), to));
     for (socket, to) in &flows {
-        assert!(udp_ask(socket, *to, Duration::from_millis(100)).is_err());
+        assert!(udp_request(socket, *to, Duration::from_millis(100)).is_err());
     }
     problems(&network).await;
     network.settle().await.unwrap();
     for (socket, to) in &flows {
-        udp_ask(socket, *to, Duration::from_secs(10)).unwrap();
+        udp_request(socket, *to, Duration::from_secs(10)).unwrap();
     }
     close(&world, &network).await;
 }
@@ -104,7 +104,7 @@ async fn compare(cases: Vec<(String, [bool; 2])>) {
     for (rules, works) in cases {
         run_in(&world.host(), &rules);
         let report = problems(&network).await;
-        assert_eq!(["reach mapped ports", "tasks cannot reach"].map(|words| !report.contains(words)), works, "{rules}: {report}");
+        assert_eq!(["reach mapped ports", "tasks cannot reach"].map(|symptom| !report.contains(symptom)), works, "{rules}: {report}");
         check_traffic(works, &rules);
         report.split('`').skip(1).step_by(2).for_each(|command| drop(run_in(&world.host(), command)));
         assert_eq!(problems(&network).await, "", "{rules}");

@@ -36,7 +36,7 @@ async fn attach_and_detach_leave_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn detach_may_be_repeated_and_may_find_half() {
+async fn detach_is_idempotent_and_tolerates_partial_state() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     network.detach("never-attached").await.unwrap();
@@ -49,10 +49,10 @@ async fn detach_may_be_repeated_and_may_find_half() {
     assert_eq!(network.audit().await.unwrap().missing.len(), 3);
     network.detach("a").await.unwrap();
     network.detach("a").await.unwrap();
-    check_clean(&network).await;
+    assert_clean(&network).await;
     assert!(matches!(network.detach("../etc").await, Err(NetworkError::Request(_))));
     network.attach(request("a", &[tcp(8080), tcp(8081)])).await.unwrap();
-    check_clean(&network).await;
+    assert_clean(&network).await;
     close(&world, &network).await;
 }
 
@@ -61,8 +61,8 @@ async fn an_id_can_be_attached_again_at_once() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let first = network.attach(request("a", &[tcp(8080)])).await.unwrap();
-    assert!(matches!(network.attach(request("a", &[])).await, Err(AttachError::Attached(_))));
-    assert!(matches!(network.attach_none("a").await, Err(AttachError::Attached(_))));
+    assert!(matches!(network.attach(request("a", &[])).await, Err(AttachError::AlreadyAttached(_))));
+    assert!(matches!(network.attach_none("a").await, Err(AttachError::AlreadyAttached(_))));
     network.detach("a").await.unwrap();
     let second = network.attach(request("a", &[tcp(8080)])).await.unwrap();
     assert_ne!(address(&first), address(&second), "a just-freed address is not used again at once");
@@ -72,7 +72,7 @@ async fn an_id_can_be_attached_again_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_that_a_process_holds_loses_its_link_all_the_same() {
+async fn held_namespace_still_loses_its_link() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[])).await.unwrap();
@@ -105,14 +105,14 @@ async fn ports_that_are_taken_are_refused_with_their_holder() {
     assert!(matches!(error, AttachError::NotALocalAddress { .. }));
     // The refused requests left nothing behind, so their ports are free. Retry, because a process that another test has just forked holds
     // the listener until it calls exec.
-    let mut again = network.attach(request("b", &[tcp(9000), udp(8080)])).await;
+    let mut retried = network.attach(request("b", &[tcp(9000), udp(8080)])).await;
     for _ in 0..200 {
-        let Err(AttachError::PortInUse { holder: PortHolder::Process { .. }, .. }) = &again else { break };
+        let Err(AttachError::PortInUse { holder: PortHolder::Process { .. }, .. }) = &retried else { break };
         tokio::time::sleep(Duration::from_millis(50)).await;
-        again = network.attach(request("b", &[tcp(9000), udp(8080)])).await;
+        retried = network.attach(request("b", &[tcp(9000), udp(8080)])).await;
     }
-    again.unwrap();
-    check_clean(&network).await;
+    retried.unwrap();
+    assert_clean(&network).await;
     close(&world, &network).await;
 }
 
@@ -131,9 +131,9 @@ async fn a_full_subnet_is_a_clear_error() {
     );
     network.detach("a3").await.unwrap();
     network.settle().await.unwrap();
-    let again = network.attach(request("one-more", &[tcp(8080)])).await.unwrap();
-    assert_eq!(address(&again).octets(), [172, 26, 64, 5]);
-    check_clean(&network).await;
+    let retried = network.attach(request("one-more", &[tcp(8080)])).await.unwrap();
+    assert_eq!(address(&retried).octets(), [172, 26, 64, 5]);
+    assert_clean(&network).await;
     close(&world, &network).await;
 }
 
@@ -153,7 +153,7 @@ async fn a_full_bridge_is_a_clear_error() {
     network.detach("last").await.unwrap();
     network.settle().await.unwrap();
     network.attach(request("one-more", &[tcp(8080), tcp(8081)])).await.unwrap();
-    check_clean(&network).await;
+    assert_clean(&network).await;
     close(&world, &network).await;
 }
 
@@ -186,13 +186,13 @@ async fn a_failure_in_the_middle_undoes_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_attachment_nobody_waits_for_is_undone() {
+async fn abandoned_attachment_is_rolled_back() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     loop {
-        let mut asking = Box::pin(network.attach(request("a", &[tcp(8080)])));
+        let mut attaching = Box::pin(network.attach(request("a", &[tcp(8080)])));
         // One poll sends the request; then the caller drops the future.
-        let polled = std::future::poll_fn(|context| std::task::Poll::Ready(asking.as_mut().poll(context).is_pending()));
+        let polled = std::future::poll_fn(|context| std::task::Poll::Ready(attaching.as_mut().poll(context).is_pending()));
         if polled.await {
             break;
         }
@@ -208,20 +208,20 @@ async fn an_attachment_nobody_waits_for_is_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_live_on_while_the_network_is_opened_again() {
+async fn connections_survive_reopening() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[tcp(8080)])).await.unwrap();
     serve(&a.netns, "a", 80);
     let mut connection = connect(&world.outside(), (HOST, 8080), Duration::from_secs(5)).unwrap();
-    assert_eq!(ask(&mut connection).unwrap(), format!("a sees {OUTSIDE}"));
+    assert_eq!(tcp_request(&mut connection).unwrap(), format!("a sees {OUTSIDE}"));
     drop(network);
     for _ in 0..3 {
         let (network, report) = world.open(std::slice::from_ref(&a)).await;
         assert_eq!(report, floe_network::OpenReport::default());
         assert_eq!(network.attachments().await.unwrap(), std::slice::from_ref(&a));
-        check_clean(&network).await;
-        assert_eq!(ask(&mut connection).unwrap(), format!("a sees {OUTSIDE}"));
+        assert_clean(&network).await;
+        assert_eq!(tcp_request(&mut connection).unwrap(), format!("a sees {OUTSIDE}"));
     }
     assert!(tcp_from(&world.outside(), (HOST, 8080)).is_ok());
     let (network, _) = world.open(&[a]).await;
@@ -233,7 +233,7 @@ async fn connections_live_on_while_the_network_is_opened_again() {
 /// A packet in flight while a chain or map is replaced misses both the old and the new one: 1,958 replacements caused 38 of 607,000
 /// connections to be refused.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_packets_ask_is_not_replaced_when_the_network_is_opened_again() {
+async fn reopening_does_not_replace_chains_or_maps() {
     let world = World::new();
     let handles = || {
         let listing = run_in(&world.host(), "nft --handle list table ip floe");
@@ -250,14 +250,14 @@ async fn what_packets_ask_is_not_replaced_when_the_network_is_opened_again() {
     world.nft("add element ip floe ports { tcp . 8080 : 172.26.64.9 . 80 }");
     let (network, _) = world.open(std::slice::from_ref(&a)).await;
     assert_eq!(handles(), before);
-    check_clean(&network).await;
+    assert_clean(&network).await;
     serve(&a.netns, "a", 80);
     assert_eq!(tcp_from(&world.outside(), (HOST, 8080)), Ok(format!("a sees {OUTSIDE}")));
     close(&world, &network).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_is_made_in_another_way_is_replaced() {
+async fn incompatible_table_is_replaced() {
     let world = World::new();
     let others = [
         "add chain ip floe arriving { type filter hook prerouting priority 0; }",
@@ -272,14 +272,14 @@ async fn a_table_that_is_made_in_another_way_is_replaced() {
         let a = network.attach(request("a", &[tcp(8080)])).await.unwrap();
         serve(&a.netns, "a", 80);
         assert_eq!(tcp_from(&world.outside(), (HOST, 8080)), Ok(format!("a sees {OUTSIDE}")), "{other}");
-        check_clean(&network).await;
+        assert_clean(&network).await;
         network.detach("a").await.unwrap();
         close(&world, &network).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_killed_agent_leaves_is_removed() {
+async fn leftovers_of_a_killed_agent_are_removed() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     network.attach(request("forgotten", &[tcp(8080), udp(8080)])).await.unwrap();
@@ -288,7 +288,7 @@ async fn what_a_killed_agent_leaves_is_removed() {
     // Simulates a kill between any two steps: a file without a namespace, a namespace without a link, a link without a namespace, and a
     // port map without either.
     std::fs::write(world.config.netns_dir.join("file"), "").unwrap();
-    world.plant_netns("namespace");
+    world.create_leftover_netns("namespace");
     world.ip("link add fl0123456789ab master floe type veth peer name planted");
     world.nft("add element ip floe ports { tcp . 9000 : 172.26.64.9 . 80 }");
     // Other programs' objects, on floe's bridge and elsewhere.
@@ -320,7 +320,7 @@ async fn after_a_reboot_every_attachment_is_reported_and_everything_is_rebuilt()
     assert!(network.attachments().await.unwrap().is_empty());
     network.detach("a").await.unwrap();
     network.attach(request("a", &[tcp(8080)])).await.unwrap();
-    check_clean(&network).await;
+    assert_clean(&network).await;
     close(&world, &network).await;
 }
 
@@ -343,15 +343,15 @@ async fn damage_is_repaired_without_restarting_the_allocation() {
         ("its link to the bridge was missing", Box::new(|| drop(world.ip(&format!("link del {outer}"))))),
         ("", Box::new(|| drop(world.nft("delete table ip floe")))),
     ];
-    for (what, damage) in &damages {
+    for (problem, damage) in &damages {
         damage();
         let (network, report) = world.open(std::slice::from_ref(&a)).await;
-        let repaired: Vec<_> = report.repaired.iter().map(|r| r.what).collect();
-        let expected: Vec<_> = [*what].into_iter().filter(|w| !w.is_empty()).collect();
+        let repaired: Vec<_> = report.repaired.iter().map(|r| r.problem).collect();
+        let expected: Vec<_> = [*problem].into_iter().filter(|w| !w.is_empty()).collect();
         assert_eq!(repaired, expected);
-        check_clean(&network).await;
-        assert_eq!(tcp_from(&world.outside(), (HOST, 8080)), Ok(format!("a sees {OUTSIDE}")), "{what}");
-        assert_eq!(udp_from(&a.netns, (HOST, 8080)), Ok("a sees 172.26.64.1".into()), "{what}");
+        assert_clean(&network).await;
+        assert_eq!(tcp_from(&world.outside(), (HOST, 8080)), Ok(format!("a sees {OUTSIDE}")), "{problem}");
+        assert_eq!(udp_from(&a.netns, (HOST, 8080)), Ok("a sees 172.26.64.1".into()), "{problem}");
     }
     let (network, report) = world.open(std::slice::from_ref(&a)).await;
     assert!(report.repaired.is_empty(), "{report:?}");
@@ -359,7 +359,7 @@ async fn damage_is_repaired_without_restarting_the_allocation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subnet_that_is_in_use_is_refused_with_its_user() {
+async fn overlapping_subnet_error_names_the_conflict() {
     let mut world = World::new();
     world.ip("route add 172.16.0.0/12 via 192.0.2.9");
     let error = Network::open(world.config.clone(), &[]).await.unwrap_err();
@@ -375,7 +375,7 @@ async fn a_subnet_that_is_in_use_is_refused_with_its_user() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_subnet_breaks_what_was_attached_and_works_after_that() {
+async fn subnet_change_breaks_old_attachments_but_allows_new_ones() {
     let mut world = World::new();
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[tcp(8080)])).await.unwrap();
@@ -384,8 +384,8 @@ async fn a_changed_subnet_breaks_what_was_attached_and_works_after_that() {
     let (network, report) = world.open(&[a]).await;
     assert!(matches!(report.broken[0].reason, BrokenReason::OutsideSubnet { .. }));
     network.settle().await.unwrap();
-    let again = network.attach(request("a", &[tcp(8080)])).await.unwrap();
-    serve(&again.netns, "a", 80);
+    let retried = network.attach(request("a", &[tcp(8080)])).await.unwrap();
+    serve(&retried.netns, "a", 80);
     assert!(tcp_from(&world.outside(), (HOST, 8080)).is_ok());
     assert!(!world.ip("addr show floe").contains("172.26.64.1"));
     close(&world, &network).await;
@@ -428,7 +428,7 @@ async fn closing_restores_forwarding_and_ends_the_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_of_many_tasks_are_served_one_after_the_other() {
+async fn concurrent_attaches_get_distinct_addresses() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let tasks: Vec<_> = (0..100u16)
@@ -442,7 +442,7 @@ async fn requests_of_many_tasks_are_served_one_after_the_other() {
         addresses.insert(address(&task.await.unwrap()));
     }
     assert_eq!(addresses.len(), 100);
-    check_clean(&network).await;
+    assert_clean(&network).await;
     close(&world, &network).await;
 }
 
@@ -466,7 +466,7 @@ async fn a_thousand_port_maps_are_rebuilt_in_one_transaction() {
 fn the_host_is_the_namespace_in_which_the_network_was_opened() {
     let world = World::new();
     let config = NetworkConfig { host_netns: None, ..world.config.clone() };
-    let answer = inside(&world.host(), move || {
+    let opened = inside(&world.host(), move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async move {
             let (network, _) = Network::open(config.clone(), &[]).await.unwrap();
@@ -475,14 +475,14 @@ fn the_host_is_the_namespace_in_which_the_network_was_opened() {
             (network, Inventory::observe(&config).await.unwrap())
         })
     });
-    let (network, inventory) = answer;
+    let (network, inventory) = opened;
     assert!(inventory.bridge && inventory.links.len() == 1);
     // Continue from a thread in the machine's own namespace, which has no bridge.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     assert!(tcp_from(&world.outside(), (HOST, 8080)).is_ok());
     runtime.block_on(async {
         network.attach(request("b", &[tcp(8081)])).await.unwrap();
-        check_clean(&network).await;
+        assert_clean(&network).await;
         close(&world, &network).await;
     });
 }

@@ -9,7 +9,7 @@ use floe_network::Protocol;
 const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_way_works_by_tcp_and_udp() {
+async fn every_path_works_over_tcp_and_udp() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[tcp(8080), udp(8080)])).await.unwrap();
@@ -19,7 +19,7 @@ async fn every_way_works_by_tcp_and_udp() {
     serve(&world.outside(), "outside", 9999);
     let (host, outside) = (world.host(), world.outside());
     let gateway = a.link.as_ref().unwrap().gateway;
-    for (way, from, to, answer) in [
+    for (path, from, to, expected) in [
         ("outside to a published port", &outside, (HOST, 8080), format!("a sees {OUTSIDE}")),
         ("host to its loopback", &host, (LOOPBACK, 8080), format!("a sees {gateway}")),
         ("host to its own address", &host, (HOST, 8080), format!("a sees {HOST}")),
@@ -30,15 +30,15 @@ async fn every_way_works_by_tcp_and_udp() {
         ("allocation to another", &b.netns, (address(&a), 80), format!("a sees {}", address(&b))),
         ("allocation to its own loopback", &a.netns, (LOOPBACK, 80), format!("a sees {LOOPBACK}")),
     ] {
-        assert_eq!(tcp_from(from, to), Ok(answer.clone()), "{way}, tcp");
-        assert_eq!(udp_from(from, to), Ok(answer), "{way}, udp");
+        assert_eq!(tcp_from(from, to), Ok(expected.clone()), "{path}, tcp");
+        assert_eq!(udp_from(from, to), Ok(expected), "{path}, udp");
     }
-    check_clean(&network).await;
+    assert_clean(&network).await;
     close(&world, &network).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_on_one_address_answers_on_no_other() {
+async fn port_on_one_address_is_unreachable_on_others() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let on = |ip, number, protocol| port(Some(ip), number, 80, protocol);
@@ -127,15 +127,15 @@ async fn a_udp_client_follows_the_port_to_another_allocation() {
     let a = network.attach(request("a", &[udp(5300)])).await.unwrap();
     serve(&a.netns, "a", 80);
     let client = inside(&world.outside(), || UdpSocket::bind("0.0.0.0:0").unwrap());
-    let patience = Duration::from_secs(5);
-    assert_eq!(udp_ask(&client, (HOST, 5300), patience), Ok(format!("a sees {OUTSIDE}")));
+    let timeout = Duration::from_secs(5);
+    assert_eq!(udp_request(&client, (HOST, 5300), timeout), Ok(format!("a sees {OUTSIDE}")));
     network.detach("a").await.unwrap();
     network.settle().await.unwrap();
-    assert!(udp_ask(&client, (HOST, 5300), Duration::from_millis(300)).is_err());
+    assert!(udp_request(&client, (HOST, 5300), Duration::from_millis(300)).is_err());
     let b = network.attach(request("b", &[udp(5300)])).await.unwrap();
     serve(&b.netns, "b", 80);
     network.settle().await.unwrap();
-    assert_eq!(udp_ask(&client, (HOST, 5300), patience), Ok(format!("b sees {OUTSIDE}")));
+    assert_eq!(udp_request(&client, (HOST, 5300), timeout), Ok(format!("b sees {OUTSIDE}")));
     close(&world, &network).await;
 }
 
@@ -146,8 +146,8 @@ async fn the_mtu_is_set_on_both_ends_and_the_bridge() {
     let (network, _) = world.open(&[]).await;
     let a = network.attach(request("a", &[])).await.unwrap();
     let outer = &a.link.as_ref().unwrap().host_interface;
-    for shown in [world.ip("link show floe"), world.ip(&format!("link show {outer}")), run_in(&a.netns, "ip link show eth0")] {
-        assert!(shown.contains(" mtu 1400 "), "{shown}");
+    for output in [world.ip("link show floe"), world.ip(&format!("link show {outer}")), run_in(&a.netns, "ip link show eth0")] {
+        assert!(output.contains(" mtu 1400 "), "{output}");
     }
     close(&world, &network).await;
 }
@@ -157,14 +157,16 @@ async fn the_mtu_follows_the_smallest_uplink_also_for_running_allocations() {
     let world = World::new();
     let (network, _) = world.open(&[]).await;
     let mut attached = vec![network.attach(request("first", &[])).await.unwrap()];
-    for (of_link, expected) in [(1450, 1450), (1400, 1400), (9000, 1500)] {
-        world.ip(&format!("link set up0 mtu {of_link}"));
+    for (uplink_mtu, expected) in [(1450, 1450), (1400, 1400), (9000, 1500)] {
+        world.ip(&format!("link set up0 mtu {uplink_mtu}"));
         network.maintain(["lo", "up0", "gone"].map(str::to_owned).to_vec()).await.unwrap();
-        attached.push(network.attach(request(&format!("at{of_link}"), &[])).await.unwrap());
-        for one in &attached {
-            let outer = &one.link.as_ref().unwrap().host_interface;
-            for shown in [world.ip("link show floe"), world.ip(&format!("link show {outer}")), run_in(&one.netns, "ip link show eth0")] {
-                assert!(shown.contains(&format!(" mtu {expected} ")), "{shown}");
+        attached.push(network.attach(request(&format!("at{uplink_mtu}"), &[])).await.unwrap());
+        for attachment in &attached {
+            let outer = &attachment.link.as_ref().unwrap().host_interface;
+            for output in
+                [world.ip("link show floe"), world.ip(&format!("link show {outer}")), run_in(&attachment.netns, "ip link show eth0")]
+            {
+                assert!(output.contains(&format!(" mtu {expected} ")), "{output}");
             }
         }
     }

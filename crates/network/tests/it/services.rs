@@ -16,13 +16,13 @@ fn backend(attachment: Option<&str>) -> Backend {
     Backend { service_port: 8080, to: SocketAddrV4::new(REMOTE, 80), weight: 1, attachment: attachment.map(str::to_owned) }
 }
 
-fn name(answer: String) -> String {
-    answer.split_whitespace().next().unwrap().to_owned()
+fn server_name(response: String) -> String {
+    response.split_whitespace().next().unwrap().to_owned()
 }
 
 /// The backends that 60 connections reach.
 fn reached(from: &Path) -> Vec<String> {
-    (0..60).map(|_| name(tcp_from(from, (SERVICE, 8080)).unwrap())).collect::<BTreeSet<_>>().into_iter().collect()
+    (0..60).map(|_| server_name(tcp_from(from, (SERVICE, 8080)).unwrap())).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn dial(from: &Path, ip: Ipv4Addr, port: u16) -> Result<(), ErrorKind> {
@@ -72,12 +72,12 @@ async fn a_withdrawn_backend_keeps_its_tcp_connections_and_loses_its_udp_flows()
     serve(&a.netns, "a", 80);
     serve(&world.outside(), "remote", 80);
     network.start_services(Some(vec![(SERVICE, vec![backend(None)])])).await.unwrap();
-    let (to, patience) = ((SERVICE, 8080), Duration::from_secs(5));
-    let (mut stream, socket) = (connect(&a.netns, to, patience).unwrap(), inside(&world.host(), || UdpSocket::bind("0.0.0.0:0").unwrap()));
-    assert_eq!(name(udp_ask(&socket, to, patience).unwrap()), "remote");
+    let (to, timeout) = ((SERVICE, 8080), Duration::from_secs(5));
+    let (mut stream, socket) = (connect(&a.netns, to, timeout).unwrap(), inside(&world.host(), || UdpSocket::bind("0.0.0.0:0").unwrap()));
+    assert_eq!(server_name(udp_request(&socket, to, timeout).unwrap()), "remote");
     network.route_services(vec![(SERVICE, vec![backend(Some("a"))])]).await.unwrap();
     network.settle().await.unwrap();
-    assert_eq!([name(ask(&mut stream).unwrap()), name(udp_ask(&socket, to, patience).unwrap())], ["remote", "a"]);
+    assert_eq!([server_name(tcp_request(&mut stream).unwrap()), server_name(udp_request(&socket, to, timeout).unwrap())], ["remote", "a"]);
     close(&world, &network).await;
 }
 
@@ -102,7 +102,7 @@ async fn a_connection_that_waits_for_a_dead_machine_moves_and_an_open_one_stays(
         tracked().matches("070000F0:1F90 01").count() == 2
     };
     assert!((0..200).any(|_| has_moved()), "{}", tracked());
-    assert_eq!((waiting.finish(), name(ask(&mut open).unwrap())), (Ok(()), "remote".to_owned()));
+    assert_eq!((waiting.finish(), server_name(tcp_request(&mut open).unwrap())), (Ok(()), "remote".to_owned()));
     close(&world, &network).await;
 }
 

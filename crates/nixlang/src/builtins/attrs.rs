@@ -26,7 +26,7 @@ fn attr_names(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value>
     let attrs = call.attrs(evaluator, 0)?;
     let mut names = Vec::with_capacity(attrs.len());
     for (name, _) in evaluator.sorted(&attrs, call.site)? {
-        names.push(evaluator.done(Value::Str(name), call.site)?);
+        names.push(evaluator.alloc_value(Value::Str(name), call.site)?);
     }
     evaluator.list(names, call.site)
 }
@@ -62,16 +62,16 @@ fn remove_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Valu
             }
         }
     }
-    keep(evaluator, call, &attrs, |name| !removed.contains(&name))
+    filter_attrs(evaluator, call, &attrs, |name| !removed.contains(&name))
 }
 
 fn intersect_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let names = call.attrs(evaluator, 0)?;
     let attrs = call.attrs(evaluator, 1)?;
-    keep(evaluator, call, &attrs, |name| names.get(name).is_some())
+    filter_attrs(evaluator, call, &attrs, |name| names.get(name).is_some())
 }
 
-fn keep(evaluator: &mut Evaluator<'_>, call: &Call<'_>, attrs: &Attrs, is_kept: impl Fn(Symbol) -> bool) -> Fallible<Value> {
+fn filter_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>, attrs: &Attrs, is_kept: impl Fn(Symbol) -> bool) -> Fallible<Value> {
     evaluator.charge_len(attrs.len(), call.site)?;
     let kept = attrs.iter().filter(|&(name, _)| is_kept(name)).collect();
     Ok(Value::Attrs(Rc::new(Attrs::from_sorted(kept))))
@@ -82,7 +82,7 @@ fn list_to_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Val
     let value_symbol = evaluator.intern("value", call.site)?;
     let mut entries = Vec::new();
     for &item in call.list(evaluator, 0)?.iter() {
-        evaluator.burn(1, call.site)?;
+        evaluator.consume_fuel(1, call.site)?;
         let item = evaluator.force(item, call.site)?;
         let name = match evaluator.attribute(&item, name_symbol, call.site)? {
             Value::Str(name) => evaluator.intern(&name, call.site)?,
@@ -108,7 +108,7 @@ fn map_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
     evaluator.charge_len(attrs.len(), call.site)?;
     let mut entries = Vec::with_capacity(attrs.len());
     for (name, value) in attrs.iter() {
-        evaluator.burn(1, call.site)?;
+        evaluator.consume_fuel(1, call.site)?;
         entries.push((name, apply_named(evaluator, call, name, value)?));
     }
     Ok(Value::Attrs(Rc::new(Attrs::from_sorted(entries))))
@@ -117,9 +117,9 @@ fn map_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
 /// A thunk for `f name value`, where `f` is the call's first argument.
 fn apply_named(evaluator: &mut Evaluator<'_>, call: &Call<'_>, name: Symbol, value: ThunkId) -> Fallible<ThunkId> {
     let text = evaluator.program.name(name);
-    let text = evaluator.done(Value::Str(text), call.site)?;
-    let partial = evaluator.apply_later(call.arg(0), text, call.site)?;
-    evaluator.apply_later(partial, value, call.site)
+    let text = evaluator.alloc_value(Value::Str(text), call.site)?;
+    let partial = evaluator.delay_apply(call.arg(0), text, call.site)?;
+    evaluator.delay_apply(partial, value, call.site)
 }
 
 fn cat_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
@@ -127,7 +127,7 @@ fn cat_attrs(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
     let name = evaluator.intern(&name, call.site)?;
     let mut found = Vec::new();
     for &item in call.list(evaluator, 1)?.iter() {
-        evaluator.burn(1, call.site)?;
+        evaluator.consume_fuel(1, call.site)?;
         match evaluator.force(item, call.site)? {
             Value::Attrs(attrs) => found.extend(attrs.get(name)),
             other => return Err(call.error(evaluator, format!("expected sets in the list, got {}", other.describe()))),
@@ -152,7 +152,7 @@ fn zip_attrs_with(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Va
     let mut entries = Vec::with_capacity(collected.len());
     for (name, values) in collected {
         let values = evaluator.list(values, call.site)?;
-        let values = evaluator.done(values, call.site)?;
+        let values = evaluator.alloc_value(values, call.site)?;
         entries.push((name, apply_named(evaluator, call, name, values)?));
     }
     evaluator.attrs(entries, call.site)

@@ -12,7 +12,7 @@ use crate::value::{ThunkId, Value};
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin("builtins.abort", 1, abort),
-    builtin("builtins.addErrorContext", 2, second),
+    builtin("builtins.addErrorContext", 2, second_arg),
     builtin("builtins.deepSeq", 2, deep_seq),
     builtin("builtins.import", 1, import),
     builtin("builtins.pathExists", 1, path_exists),
@@ -20,7 +20,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin("builtins.seq", 2, seq),
     builtin("builtins.throw", 1, throw),
     builtin("builtins.trace", 2, trace),
-    builtin("builtins.traceVerbose", 2, second),
+    builtin("builtins.traceVerbose", 2, second_arg),
     builtin("builtins.tryEval", 1, try_eval),
     builtin("builtins.warn", 2, trace),
 ];
@@ -45,12 +45,12 @@ fn try_eval(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let success = Value::Bool(value.is_some());
     let mut entries = Vec::with_capacity(2);
     for (name, value) in [("success", success), ("value", value.unwrap_or(Value::Bool(false)))] {
-        entries.push((evaluator.intern(name, call.site)?, evaluator.done(value, call.site)?));
+        entries.push((evaluator.intern(name, call.site)?, evaluator.alloc_value(value, call.site)?));
     }
     evaluator.attrs(entries, call.site)
 }
 
-fn second(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
+fn second_arg(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     call.value(evaluator, 1)
 }
 
@@ -62,16 +62,16 @@ fn seq(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
 /// Uses a worklist instead of recursion, so that deep or cyclic values cannot overflow the stack.
 fn deep_seq(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let mut seen = HashSet::from([call.arg(0)]);
-    let mut open: Vec<ThunkId> = vec![call.arg(0)];
-    while let Some(thunk) = open.pop() {
-        evaluator.burn(1, call.site)?;
+    let mut worklist: Vec<ThunkId> = vec![call.arg(0)];
+    while let Some(thunk) = worklist.pop() {
+        evaluator.consume_fuel(1, call.site)?;
         let inner: Vec<ThunkId> = match evaluator.force(thunk, call.site)? {
             Value::List(items) => items.to_vec(),
             Value::Attrs(attrs) => attrs.iter().map(|(_, value)| value).collect(),
             _ => continue,
         };
         evaluator.charge_len(inner.len(), call.site)?;
-        open.extend(inner.into_iter().filter(|&thunk| seen.insert(thunk)));
+        worklist.extend(inner.into_iter().filter(|&thunk| seen.insert(thunk)));
     }
     call.value(evaluator, 1)
 }
@@ -100,7 +100,7 @@ fn path(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Rc<NixPath>>
                 Ok(_) => Err(call.error(evaluator, format!("the string '{text}' is not a path: {example}"))),
             }
         }
-        other => Err(call.wrong_type(evaluator, 0, "a path", &other)),
+        other => Err(call.type_error(evaluator, 0, "a path", &other)),
     }
 }
 
@@ -117,9 +117,9 @@ fn read_file(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
 fn path_exists(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let path = path(evaluator, call)?;
     // A file system lookup is much more expensive than an evaluation step.
-    evaluator.burn(FILE_QUESTION_FUEL, call.site)?;
+    evaluator.consume_fuel(PATH_EXISTS_FUEL, call.site)?;
     Ok(Value::Bool(evaluator.files.exists(&path)))
 }
 
 /// The fuel cost of `pathExists`. A million lookups would take seconds.
-const FILE_QUESTION_FUEL: u64 = 100;
+const PATH_EXISTS_FUEL: u64 = 100;

@@ -14,9 +14,9 @@ use crate::value::Value;
 pub(crate) const LIBRARY_SOURCE: &str = include_str!("lib.nix");
 
 const PRIMITIVES: &[Builtin] = &[
-    builtin("lib.hasInfix", 2, |evaluator, call| test(evaluator, call, |part, text| text.contains(part))),
-    builtin("lib.hasPrefix", 2, |evaluator, call| test(evaluator, call, |part, text| text.starts_with(part))),
-    builtin("lib.hasSuffix", 2, |evaluator, call| test(evaluator, call, |part, text| text.ends_with(part))),
+    builtin("lib.hasInfix", 2, |evaluator, call| test_strings(evaluator, call, |part, text| text.contains(part))),
+    builtin("lib.hasPrefix", 2, |evaluator, call| test_strings(evaluator, call, |part, text| text.starts_with(part))),
+    builtin("lib.hasSuffix", 2, |evaluator, call| test_strings(evaluator, call, |part, text| text.ends_with(part))),
     builtin("lib.removePrefix", 2, |evaluator, call| strip(evaluator, call, |part, text| text.strip_prefix(part).unwrap_or(text))),
     builtin("lib.removeSuffix", 2, |evaluator, call| strip(evaluator, call, |part, text| text.strip_suffix(part).unwrap_or(text))),
     builtin("lib.splitString", 2, split_string),
@@ -26,7 +26,7 @@ const PRIMITIVES: &[Builtin] = &[
 ];
 
 /// The module system, which job files do not need.
-const REFUSED: [&str; 11] = [
+const UNSUPPORTED: [&str; 11] = [
     "lib.evalModules",
     "lib.mkAfter",
     "lib.mkBefore",
@@ -42,45 +42,45 @@ const REFUSED: [&str; 11] = [
 
 /// Builds the argument of [`LIBRARY_SOURCE`].
 pub(crate) fn library_primitives(evaluator: &mut Evaluator<'_>, site: ExprId) -> Fallible<Value> {
-    let mut entries = Vec::with_capacity(PRIMITIVES.len() + REFUSED.len());
+    let mut entries = Vec::with_capacity(PRIMITIVES.len() + UNSUPPORTED.len());
     for function in PRIMITIVES {
-        let thunk = evaluator.done(Value::Builtin(function), site)?;
+        let thunk = evaluator.alloc_value(Value::Builtin(function), site)?;
         entries.push((evaluator.intern(function.short_name(), site)?, thunk));
     }
-    for name in REFUSED {
+    for name in UNSUPPORTED {
         let short = name.split_once('.').map_or(name, |(_, short)| short);
-        let thunk = evaluator.alloc(Thunk::Pending(Pending::Refused(name)), site)?;
+        let thunk = evaluator.alloc(Thunk::Pending(Pending::Unsupported(name)), site)?;
         entries.push((evaluator.intern(short, site)?, thunk));
     }
     evaluator.attrs(entries, site)
 }
 
-fn two(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<(Rc<str>, Rc<str>)> {
+fn two_strings(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<(Rc<str>, Rc<str>)> {
     let part = call.str(evaluator, 0)?;
     let text = call.str(evaluator, 1)?;
-    evaluator.burn_bulk(part.len() + text.len(), call.site)?;
+    evaluator.consume_bulk_fuel(part.len() + text.len(), call.site)?;
     Ok((part, text))
 }
 
-fn test(evaluator: &mut Evaluator<'_>, call: &Call<'_>, holds: fn(&str, &str) -> bool) -> Fallible<Value> {
-    let (part, text) = two(evaluator, call)?;
-    Ok(Value::Bool(holds(&part, &text)))
+fn test_strings(evaluator: &mut Evaluator<'_>, call: &Call<'_>, predicate: fn(&str, &str) -> bool) -> Fallible<Value> {
+    let (part, text) = two_strings(evaluator, call)?;
+    Ok(Value::Bool(predicate(&part, &text)))
 }
 
 fn strip(evaluator: &mut Evaluator<'_>, call: &Call<'_>, strip: for<'t> fn(&str, &'t str) -> &'t str) -> Fallible<Value> {
-    let (part, text) = two(evaluator, call)?;
+    let (part, text) = two_strings(evaluator, call)?;
     evaluator.string(strip(&part, &text), call.site)
 }
 
 fn split_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
-    let (separator, text) = two(evaluator, call)?;
+    let (separator, text) = two_strings(evaluator, call)?;
     if separator.is_empty() {
         return Err(call.error(evaluator, "the separator is empty"));
     }
     let mut parts = Vec::new();
     for part in text.split(&*separator) {
         let part = evaluator.string(part, call.site)?;
-        parts.push(evaluator.done(part, call.site)?);
+        parts.push(evaluator.alloc_value(part, call.site)?);
     }
     evaluator.list(parts, call.site)
 }
@@ -95,8 +95,8 @@ fn to_int(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     match trimmed.parse() {
         Ok(int) if is_decimal && !is_ambiguous => Ok(Value::Int(int)),
         _ => {
-            let shown: String = text.chars().take(80).collect();
-            Err(call.error(evaluator, format!("'{shown}' is not an integer without leading zeros")))
+            let excerpt: String = text.chars().take(80).collect();
+            Err(call.error(evaluator, format!("'{excerpt}' is not an integer without leading zeros")))
         }
     }
 }

@@ -30,8 +30,8 @@ fn map(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     evaluator.charge_len(items.len(), call.site)?;
     let mut mapped = Vec::with_capacity(items.len());
     for &item in items.iter() {
-        evaluator.burn(1, call.site)?;
-        mapped.push(evaluator.apply_later(call.arg(0), item, call.site)?);
+        evaluator.consume_fuel(1, call.site)?;
+        mapped.push(evaluator.delay_apply(call.arg(0), item, call.site)?);
     }
     Ok(Value::List(mapped.into()))
 }
@@ -39,7 +39,7 @@ fn map(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
 fn filter(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let mut kept = Vec::new();
     for &item in call.list(evaluator, 1)?.iter() {
-        if call.test(evaluator, 0, &[item])? {
+        if call.predicate(evaluator, 0, &[item])? {
             kept.push(item);
         }
     }
@@ -53,7 +53,7 @@ fn fold(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     for &item in items.iter() {
         let partial = evaluator.call(function.clone(), accumulated, call.site)?;
         let value = evaluator.call(partial, item, call.site)?;
-        accumulated = evaluator.done(value, call.site)?;
+        accumulated = evaluator.alloc_value(value, call.site)?;
     }
     evaluator.force(accumulated, call.site)
 }
@@ -87,11 +87,11 @@ fn elem_at(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
 }
 
 fn elem(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
-    let wanted = call.value(evaluator, 0)?;
+    let needle = call.value(evaluator, 0)?;
     for &item in call.list(evaluator, 1)?.iter() {
-        evaluator.burn(1, call.site)?;
+        evaluator.consume_fuel(1, call.site)?;
         let item = evaluator.force(item, call.site)?;
-        if evaluator.equal(&wanted, &item, call.site)? {
+        if evaluator.equal(&needle, &item, call.site)? {
             return Ok(Value::Bool(true));
         }
     }
@@ -101,7 +101,7 @@ fn elem(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
 /// `any` stops at the first true, `all` at the first false.
 fn quantify(evaluator: &mut Evaluator<'_>, call: &Call<'_>, stop_at: bool) -> Fallible<Value> {
     for &item in call.list(evaluator, 1)?.iter() {
-        if call.test(evaluator, 0, &[item])? == stop_at {
+        if call.predicate(evaluator, 0, &[item])? == stop_at {
             return Ok(Value::Bool(stop_at));
         }
     }
@@ -109,7 +109,7 @@ fn quantify(evaluator: &mut Evaluator<'_>, call: &Call<'_>, stop_at: bool) -> Fa
 }
 
 fn concat_lists(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
-    let mut joined = Joined::default();
+    let mut joined = ListBuilder::default();
     for &inner in call.list(evaluator, 0)?.iter() {
         let inner = evaluator.force(inner, call.site)?;
         joined.append(evaluator, call, &inner)?;
@@ -118,7 +118,7 @@ fn concat_lists(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Valu
 }
 
 fn concat_map(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
-    let mut joined = Joined::default();
+    let mut joined = ListBuilder::default();
     for &item in call.list(evaluator, 1)?.iter() {
         let inner = evaluator.call_with(call.arg(0), &[item], call.site)?;
         joined.append(evaluator, call, &inner)?;
@@ -127,11 +127,11 @@ fn concat_map(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value>
 }
 
 #[derive(Default)]
-struct Joined {
+struct ListBuilder {
     items: Vec<ThunkId>,
 }
 
-impl Joined {
+impl ListBuilder {
     /// Appends a list. The length limit is checked as the result grows, not only at the end.
     fn append(&mut self, evaluator: &mut Evaluator<'_>, call: &Call<'_>, inner: &Value) -> Fallible<()> {
         let Value::List(inner) = inner else {
@@ -154,9 +154,9 @@ fn gen_list(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     evaluator.charge_len(count, call.site)?;
     let mut items = Vec::with_capacity(count);
     for index in 0..length {
-        evaluator.burn(1, call.site)?;
-        let index = evaluator.done(Value::Int(index), call.site)?;
-        items.push(evaluator.apply_later(call.arg(0), index, call.site)?);
+        evaluator.consume_fuel(1, call.site)?;
+        let index = evaluator.alloc_value(Value::Int(index), call.site)?;
+        items.push(evaluator.delay_apply(call.arg(0), index, call.site)?);
     }
     Ok(Value::List(items.into()))
 }
@@ -164,7 +164,7 @@ fn gen_list(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
 fn partition(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let (mut right, mut wrong) = (Vec::new(), Vec::new());
     for &item in call.list(evaluator, 1)?.iter() {
-        if call.test(evaluator, 0, &[item])? {
+        if call.predicate(evaluator, 0, &[item])? {
             right.push(item);
         } else {
             wrong.push(item);
@@ -173,7 +173,7 @@ fn partition(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
     let mut entries = Vec::with_capacity(2);
     for (name, items) in [("right", right), ("wrong", wrong)] {
         let list = evaluator.list(items, call.site)?;
-        entries.push((evaluator.intern(name, call.site)?, evaluator.done(list, call.site)?));
+        entries.push((evaluator.intern(name, call.site)?, evaluator.alloc_value(list, call.site)?));
     }
     evaluator.attrs(entries, call.site)
 }
@@ -188,13 +188,13 @@ fn group_by(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
                 return Err(call.error(evaluator, message));
             }
         };
-        evaluator.charge(crate::heap::SLOT_BYTES, call.site)?;
+        evaluator.charge_memory(crate::heap::SLOT_BYTES, call.site)?;
         groups.entry(name).or_default().push(item);
     }
     let mut entries = Vec::with_capacity(groups.len());
     for (name, items) in groups {
         let list = evaluator.list(items, call.site)?;
-        entries.push((name, evaluator.done(list, call.site)?));
+        entries.push((name, evaluator.alloc_value(list, call.site)?));
     }
     evaluator.attrs(entries, call.site)
 }
@@ -222,7 +222,7 @@ fn merge(evaluator: &mut Evaluator<'_>, call: &Call<'_>, left: Vec<ThunkId>, rig
     let mut right = right.into_iter().peekable();
     while let (Some(&a), Some(&b)) = (left.peek(), right.peek()) {
         // Take the right item only if it is strictly less, which keeps the sort stable.
-        merged.extend(if call.test(evaluator, 0, &[b, a])? { right.next() } else { left.next() });
+        merged.extend(if call.predicate(evaluator, 0, &[b, a])? { right.next() } else { left.next() });
     }
     merged.extend(left);
     merged.extend(right);

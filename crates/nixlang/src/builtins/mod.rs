@@ -1,4 +1,4 @@
-//! Built-in functions: the calling convention and the lookup tables. [`refused`] lists the Nix builtins that this evaluator does not
+//! Built-in functions: the calling convention and the lookup tables. [`unsupported`] lists the Nix builtins that this evaluator does not
 //! support.
 
 mod attrs;
@@ -7,24 +7,24 @@ mod library;
 mod lists;
 mod numbers;
 mod posix;
-mod refused;
 mod strings;
 mod types;
+mod unsupported;
 mod versions;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub(crate) use library::{LIBRARY_SOURCE, library_primitives};
-pub(crate) use refused::{refusal, refused_global};
+pub(crate) use unsupported::{unsupported_global, unsupported_message};
 
 use crate::error::{Failure, Fallible};
-use crate::eval::{Evaluator, NOWHERE};
+use crate::eval::{Evaluator, NO_SITE};
 use crate::heap::{Pending, Thunk};
 use crate::syntax::ExprId;
 use crate::value::{Attrs, ThunkId, Value};
 
-type Run = fn(&mut Evaluator<'_>, &Call<'_>) -> Fallible<Value>;
+type BuiltinFn = fn(&mut Evaluator<'_>, &Call<'_>) -> Fallible<Value>;
 
 /// A function implemented in Rust. It runs once it has `arity` arguments.
 #[derive(Debug)]
@@ -32,10 +32,10 @@ pub(crate) struct Builtin {
     /// The qualified name, such as `builtins.map`.
     pub(crate) name: &'static str,
     pub(crate) arity: usize,
-    pub(crate) run: Run,
+    pub(crate) run: BuiltinFn,
 }
 
-const fn builtin(name: &'static str, arity: usize, run: Run) -> Builtin {
+const fn builtin(name: &'static str, arity: usize, run: BuiltinFn) -> Builtin {
     Builtin { name, arity, run }
 }
 
@@ -66,7 +66,7 @@ impl Call<'_> {
     fn int(&self, evaluator: &mut Evaluator<'_>, index: usize) -> Fallible<i64> {
         match self.value(evaluator, index)? {
             Value::Int(int) => Ok(int),
-            other => Err(self.wrong_type(evaluator, index, "an integer", &other)),
+            other => Err(self.type_error(evaluator, index, "an integer", &other)),
         }
     }
 
@@ -74,26 +74,26 @@ impl Call<'_> {
         match self.value(evaluator, index)? {
             Value::Str(text) => Ok(text),
             set @ Value::Attrs(_) => evaluator.coerce_strict(set, self.site),
-            other => Err(self.wrong_type(evaluator, index, "a string", &other)),
+            other => Err(self.type_error(evaluator, index, "a string", &other)),
         }
     }
 
     fn list(&self, evaluator: &mut Evaluator<'_>, index: usize) -> Fallible<Rc<[ThunkId]>> {
         match self.value(evaluator, index)? {
             Value::List(items) => Ok(items),
-            other => Err(self.wrong_type(evaluator, index, "a list", &other)),
+            other => Err(self.type_error(evaluator, index, "a list", &other)),
         }
     }
 
     fn attrs(&self, evaluator: &mut Evaluator<'_>, index: usize) -> Fallible<Rc<Attrs>> {
         match self.value(evaluator, index)? {
             Value::Attrs(attrs) => Ok(attrs),
-            other => Err(self.wrong_type(evaluator, index, "a set", &other)),
+            other => Err(self.type_error(evaluator, index, "a set", &other)),
         }
     }
 
     /// Calls the predicate in argument `index` with `args`. The result must be a Boolean.
-    fn test(&self, evaluator: &mut Evaluator<'_>, index: usize, args: &[ThunkId]) -> Fallible<bool> {
+    fn predicate(&self, evaluator: &mut Evaluator<'_>, index: usize, args: &[ThunkId]) -> Fallible<bool> {
         match evaluator.call_with(self.arg(index), args, self.site)? {
             Value::Bool(value) => Ok(value),
             other => {
@@ -103,9 +103,9 @@ impl Call<'_> {
         }
     }
 
-    fn wrong_type(&self, evaluator: &Evaluator<'_>, index: usize, wanted: &str, got: &Value) -> Box<Failure> {
+    fn type_error(&self, evaluator: &Evaluator<'_>, index: usize, expected: &str, got: &Value) -> Box<Failure> {
         let got = got.describe();
-        self.error(evaluator, format!("argument {} must be {wanted}, got {got}", index + 1))
+        self.error(evaluator, format!("argument {} must be {expected}, got {got}", index + 1))
     }
 
     fn error(&self, evaluator: &Evaluator<'_>, message: impl std::fmt::Display) -> Box<Failure> {
@@ -116,7 +116,7 @@ impl Call<'_> {
 /// The names that are bound without `builtins.`, besides `true`, `false` and `null`.
 const GLOBAL_NAMES: [&str; 9] = ["map", "toString", "throw", "abort", "import", "removeAttrs", "baseNameOf", "dirOf", "isNull"];
 
-fn tables() -> impl Iterator<Item = &'static Builtin> {
+fn all_builtins() -> impl Iterator<Item = &'static Builtin> {
     [attrs::FUNCTIONS, control::FUNCTIONS, lists::FUNCTIONS, numbers::FUNCTIONS, strings::FUNCTIONS, types::FUNCTIONS, versions::FUNCTIONS]
         .into_iter()
         .flatten()
@@ -128,24 +128,24 @@ pub(crate) fn globals(evaluator: &mut Evaluator<'_>) -> Fallible<BTreeMap<&'stat
     let mut globals = BTreeMap::from(constants.clone());
     let mut entries = Vec::new();
     for (name, value) in constants {
-        entries.push((evaluator.intern(name, NOWHERE)?, evaluator.done(value, NOWHERE)?));
+        entries.push((evaluator.intern(name, NO_SITE)?, evaluator.alloc_value(value, NO_SITE)?));
     }
-    let version = evaluator.done(Value::Int(LANGUAGE_VERSION), NOWHERE)?;
-    entries.push((evaluator.intern("langVersion", NOWHERE)?, version));
-    for function in tables() {
+    let version = evaluator.alloc_value(Value::Int(LANGUAGE_VERSION), NO_SITE)?;
+    entries.push((evaluator.intern("langVersion", NO_SITE)?, version));
+    for function in all_builtins() {
         let name = function.short_name();
         if GLOBAL_NAMES.contains(&name) {
             globals.insert(name, Value::Builtin(function));
         }
-        let thunk = evaluator.done(Value::Builtin(function), NOWHERE)?;
-        entries.push((evaluator.intern(name, NOWHERE)?, thunk));
+        let thunk = evaluator.alloc_value(Value::Builtin(function), NO_SITE)?;
+        entries.push((evaluator.intern(name, NO_SITE)?, thunk));
     }
-    for &name in refused::NAMES {
+    for &name in unsupported::NAMES {
         let short = name.split_once('.').map_or(name, |(_, short)| short);
-        let thunk = evaluator.alloc(Thunk::Pending(Pending::Refused(name)), NOWHERE)?;
-        entries.push((evaluator.intern(short, NOWHERE)?, thunk));
+        let thunk = evaluator.alloc(Thunk::Pending(Pending::Unsupported(name)), NO_SITE)?;
+        entries.push((evaluator.intern(short, NO_SITE)?, thunk));
     }
-    globals.insert("builtins", evaluator.attrs(entries, NOWHERE)?);
+    globals.insert("builtins", evaluator.attrs(entries, NO_SITE)?);
     Ok(globals)
 }
 
@@ -157,13 +157,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_is_there_once() {
-        let mut names: Vec<&str> = tables().map(|function| function.name).collect();
-        names.extend(refused::NAMES);
+    fn builtin_names_are_unique() {
+        let mut names: Vec<&str> = all_builtins().map(|function| function.name).collect();
+        names.extend(unsupported::NAMES);
         names.sort_unstable();
-        let all = names.len();
+        let count = names.len();
         names.dedup();
-        assert_eq!(names.len(), all);
+        assert_eq!(names.len(), count);
         for global in GLOBAL_NAMES {
             assert!(names.contains(&format!("builtins.{global}").as_str()), "{global}");
         }

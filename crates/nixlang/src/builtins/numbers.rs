@@ -39,7 +39,7 @@ fn round(evaluator: &mut Evaluator<'_>, call: &Call<'_>, operation: fn(f64) -> f
     let float = match call.value(evaluator, 0)? {
         Value::Int(int) => return Ok(Value::Int(int)),
         Value::Float(float) => operation(float),
-        other => return Err(call.wrong_type(evaluator, 0, "a number", &other)),
+        other => return Err(call.type_error(evaluator, 0, "a number", &other)),
     };
     match float_to_int(float) {
         Some(int) => Ok(Value::Int(int)),
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_edges_of_the_range() {
+    fn float_to_int_checks_range_boundaries() {
         assert_eq!(float_to_int(-9_223_372_036_854_775_808.0), Some(i64::MIN));
         assert_eq!(float_to_int(9_223_372_036_854_775_808.0), None);
         assert_eq!(float_to_int(f64::NAN), None);

@@ -36,7 +36,7 @@ fn translate(pattern: &str) -> Result<String, String> {
         match c {
             '*' | '+' | '?' | '{' if !repeatable => return Err(format!("'{c}' has nothing to repeat")),
             '*' | '+' | '?' => out.push(c),
-            '{' => bound(&mut rest, &mut out)?,
+            '{' => repetition(&mut rest, &mut out)?,
             '(' if rest.peek() == Some(&'?') => return Err("'(?' is not POSIX".into()),
             '[' => bracket(&mut rest, &mut out)?,
             '\\' => out.push_str(&escaped(rest.next())?),
@@ -61,7 +61,7 @@ fn escaped(c: Option<char>) -> Result<String, String> {
 }
 
 /// `{2}`, `{2,}` or `{2,3}`.
-fn bound(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), String> {
+fn repetition(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), String> {
     let inner: String = std::iter::from_fn(|| rest.next_if(|&c| c != '}')).collect();
     let has_end = rest.next().is_some();
     let well_formed = inner.starts_with(|c: char| c.is_ascii_digit())
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_posix_is_refused() {
+    fn non_posix_patterns_are_rejected() {
         for pattern in
             [r"\d", r"a\", "(?i)a", "a**", "a*?", "*a", "a{,2}", "a{x}", "a{2", "[a", "[[:foo:]]", "[[.a.]]", "(a", "a)", "[z-a]"]
         {

@@ -26,16 +26,16 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin("builtins.substring", 3, substring),
     builtin("builtins.toJSON", 1, to_json),
     builtin("builtins.toString", 1, to_string),
-    builtin("builtins.unsafeDiscardStringContext", 1, plain_string),
+    builtin("builtins.unsafeDiscardStringContext", 1, discard_context),
 ];
 
 fn to_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let value = call.value(evaluator, 0)?;
-    Ok(Value::Str(evaluator.coerce_free(value, call.site)?))
+    Ok(Value::Str(evaluator.coerce_lenient(value, call.site)?))
 }
 
 /// Returns the string unchanged. String contexts track store paths, so they do not exist here.
-fn plain_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
+fn discard_context(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     Ok(Value::Str(call.str(evaluator, 0)?))
 }
 
@@ -52,9 +52,9 @@ fn to_json(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
 
 fn from_json(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let text = call.str(evaluator, 0)?;
-    evaluator.burn_bulk(text.len() * 4, call.site)?;
+    evaluator.consume_bulk_fuel(text.len() * 4, call.site)?;
     match serde_json::from_str(&text) {
-        Ok(json) => crate::json::value(evaluator, json, call.site),
+        Ok(json) => crate::json::to_value(evaluator, json, call.site),
         Err(error) => Err(call.error(evaluator, format!("not JSON: {error}"))),
     }
 }
@@ -84,17 +84,17 @@ fn substring(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
 fn concat_strings_sep(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let separator = call.str(evaluator, 0)?;
     let items = call.list(evaluator, 1)?;
-    let mut pieces: Vec<Rc<str>> = Vec::with_capacity(items.len());
+    let mut parts: Vec<Rc<str>> = Vec::with_capacity(items.len());
     let mut bytes = 0_usize;
     for &item in items.iter() {
-        evaluator.burn(1, call.site)?;
+        evaluator.consume_fuel(1, call.site)?;
         let item = evaluator.force(item, call.site)?;
-        let piece = evaluator.coerce_strict(item, call.site)?;
-        bytes = bytes.saturating_add(piece.len()).saturating_add(separator.len());
-        pieces.push(piece);
+        let part = evaluator.coerce_strict(item, call.site)?;
+        bytes = bytes.saturating_add(part.len()).saturating_add(separator.len());
+        parts.push(part);
     }
     evaluator.charge_string(bytes.saturating_sub(separator.len()), call.site)?;
-    Ok(Value::Str(pieces.join(&*separator).into()))
+    Ok(Value::Str(parts.join(&*separator).into()))
 }
 
 fn replace_strings(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
@@ -105,7 +105,7 @@ fn replace_strings(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<V
     }
     let text = call.str(evaluator, 2)?;
     let pairs: Vec<(Rc<str>, Rc<str>)> = from.into_iter().zip(to).collect();
-    evaluator.burn((text.len() as u64 + 1).saturating_mul(1 + pairs.len() as u64 / 4), call.site)?;
+    evaluator.consume_fuel((text.len() as u64 + 1).saturating_mul(1 + pairs.len() as u64 / 4), call.site)?;
     let mut out = String::new();
     let mut rest: &str = &text;
     loop {
@@ -151,8 +151,8 @@ fn regex(evaluator: &mut Evaluator<'_>, call: &Call<'_>, anchored: bool) -> Fall
     if let Some(regex) = evaluator.regexes.get(&key) {
         return Ok(Rc::clone(regex));
     }
-    evaluator.burn(COMPILE_FUEL, call.site)?;
-    evaluator.charge(2 * posix::PROGRAM_BYTES as u64, call.site)?;
+    evaluator.consume_fuel(COMPILE_FUEL, call.site)?;
+    evaluator.charge_memory(2 * posix::PROGRAM_BYTES as u64, call.site)?;
     match posix::compile(&pattern, anchored) {
         Ok(regex) => {
             let regex = Rc::new(regex);
@@ -160,15 +160,15 @@ fn regex(evaluator: &mut Evaluator<'_>, call: &Call<'_>, anchored: bool) -> Fall
             Ok(regex)
         }
         Err(error) => {
-            let shown: String = pattern.chars().take(80).collect();
-            Err(call.error(evaluator, format!("the regular expression '{shown}' is not valid: {error}")))
+            let excerpt: String = pattern.chars().take(80).collect();
+            Err(call.error(evaluator, format!("the regular expression '{excerpt}' is not valid: {error}")))
         }
     }
 }
 
 /// Charges for one search, in proportion to the text length times the pattern size.
-fn pay_search(evaluator: &mut Evaluator<'_>, call: &Call<'_>, regex: &Regex, bytes: usize) -> Fallible<()> {
-    evaluator.burn_bulk(bytes.saturating_mul(1 + regex.as_str().len() / 16), call.site)
+fn charge_search(evaluator: &mut Evaluator<'_>, call: &Call<'_>, regex: &Regex, bytes: usize) -> Fallible<()> {
+    evaluator.consume_bulk_fuel(bytes.saturating_mul(1 + regex.as_str().len() / 16), call.site)
 }
 
 /// The capture groups of a match, with null for a group that did not participate.
@@ -179,7 +179,7 @@ fn groups(evaluator: &mut Evaluator<'_>, call: &Call<'_>, captures: &Captures<'_
             Some(group) => evaluator.string(group.as_str(), call.site)?,
             None => Value::Null,
         };
-        items.push(evaluator.done(group, call.site)?);
+        items.push(evaluator.alloc_value(group, call.site)?);
     }
     evaluator.list(items, call.site)
 }
@@ -187,7 +187,7 @@ fn groups(evaluator: &mut Evaluator<'_>, call: &Call<'_>, captures: &Captures<'_
 fn match_whole(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let regex = regex(evaluator, call, true)?;
     let text = call.str(evaluator, 1)?;
-    pay_search(evaluator, call, &regex, text.len())?;
+    charge_search(evaluator, call, &regex, text.len())?;
     match regex.captures(&text) {
         Some(captures) => groups(evaluator, call, &captures),
         None => Ok(Value::Null),
@@ -199,33 +199,33 @@ fn split(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let regex = regex(evaluator, call, false)?;
     let text = call.str(evaluator, 1)?;
     let mut items = Vec::new();
-    let (mut cut, mut search) = (0, 0);
-    while search <= text.len() {
-        pay_search(evaluator, call, &regex, text.len() - search)?;
-        let Some(captures) = regex.captures_at(&text, search) else {
+    let (mut last_end, mut search_from) = (0, 0);
+    while search_from <= text.len() {
+        charge_search(evaluator, call, &regex, text.len() - search_from)?;
+        let Some(captures) = regex.captures_at(&text, search_from) else {
             break;
         };
         let Some(found) = captures.get(0) else {
             break;
         };
-        let between = evaluator.string(text.get(cut..found.start()).unwrap_or(""), call.site)?;
-        items.push(evaluator.done(between, call.site)?);
+        let between = evaluator.string(text.get(last_end..found.start()).unwrap_or(""), call.site)?;
+        items.push(evaluator.alloc_value(between, call.site)?);
         let groups = groups(evaluator, call, &captures)?;
-        items.push(evaluator.done(groups, call.site)?);
-        cut = found.end();
+        items.push(evaluator.alloc_value(groups, call.site)?);
+        last_end = found.end();
         // After an empty match, resume the search one character later.
-        let step = text.get(cut..).and_then(|rest| rest.chars().next()).map_or(1, char::len_utf8);
-        search = if found.is_empty() { cut + step } else { cut };
+        let step = text.get(last_end..).and_then(|rest| rest.chars().next()).map_or(1, char::len_utf8);
+        search_from = if found.is_empty() { last_end + step } else { last_end };
     }
-    let last = evaluator.string(text.get(cut..).unwrap_or(""), call.site)?;
-    items.push(evaluator.done(last, call.site)?);
+    let last = evaluator.string(text.get(last_end..).unwrap_or(""), call.site)?;
+    items.push(evaluator.alloc_value(last, call.site)?);
     evaluator.list(items, call.site)
 }
 
 fn hash_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let algorithm = call.str(evaluator, 0)?;
     let text = call.str(evaluator, 1)?;
-    evaluator.burn_bulk(text.len(), call.site)?;
+    evaluator.consume_bulk_fuel(text.len(), call.site)?;
     let digest: Vec<u8> = match &*algorithm {
         "sha256" => Sha256::digest(text.as_bytes()).to_vec(),
         "sha512" => Sha512::digest(text.as_bytes()).to_vec(),
@@ -255,10 +255,10 @@ fn dir_of(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
         return Ok(Value::Path(Rc::new(parent)));
     }
     let text = call.str(evaluator, 0)?;
-    let folder = match text.rsplit_once('/') {
+    let dir = match text.rsplit_once('/') {
         None => ".",
         Some(("", _)) => "/",
-        Some((folder, _)) => folder,
+        Some((dir, _)) => dir,
     };
-    evaluator.string(folder, call.site)
+    evaluator.string(dir, call.site)
 }

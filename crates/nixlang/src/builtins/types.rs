@@ -8,15 +8,15 @@ use crate::value::Value;
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin("builtins.typeOf", 1, type_of),
-    builtin("builtins.isAttrs", 1, |evaluator, call| is(evaluator, call, "set")),
-    builtin("builtins.isBool", 1, |evaluator, call| is(evaluator, call, "bool")),
-    builtin("builtins.isFloat", 1, |evaluator, call| is(evaluator, call, "float")),
-    builtin("builtins.isFunction", 1, |evaluator, call| is(evaluator, call, "lambda")),
-    builtin("builtins.isInt", 1, |evaluator, call| is(evaluator, call, "int")),
-    builtin("builtins.isList", 1, |evaluator, call| is(evaluator, call, "list")),
-    builtin("builtins.isNull", 1, |evaluator, call| is(evaluator, call, "null")),
-    builtin("builtins.isPath", 1, |evaluator, call| is(evaluator, call, "path")),
-    builtin("builtins.isString", 1, |evaluator, call| is(evaluator, call, "string")),
+    builtin("builtins.isAttrs", 1, |evaluator, call| has_type(evaluator, call, "set")),
+    builtin("builtins.isBool", 1, |evaluator, call| has_type(evaluator, call, "bool")),
+    builtin("builtins.isFloat", 1, |evaluator, call| has_type(evaluator, call, "float")),
+    builtin("builtins.isFunction", 1, |evaluator, call| has_type(evaluator, call, "lambda")),
+    builtin("builtins.isInt", 1, |evaluator, call| has_type(evaluator, call, "int")),
+    builtin("builtins.isList", 1, |evaluator, call| has_type(evaluator, call, "list")),
+    builtin("builtins.isNull", 1, |evaluator, call| has_type(evaluator, call, "null")),
+    builtin("builtins.isPath", 1, |evaluator, call| has_type(evaluator, call, "path")),
+    builtin("builtins.isString", 1, |evaluator, call| has_type(evaluator, call, "string")),
     builtin("builtins.functionArgs", 1, function_args),
 ];
 
@@ -25,7 +25,7 @@ fn type_of(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     evaluator.string(name, call.site)
 }
 
-fn is(evaluator: &mut Evaluator<'_>, call: &Call<'_>, name: &str) -> Fallible<Value> {
+fn has_type(evaluator: &mut Evaluator<'_>, call: &Call<'_>, name: &str) -> Fallible<Value> {
     Ok(Value::Bool(call.value(evaluator, 0)?.type_name() == name))
 }
 
@@ -36,12 +36,12 @@ fn function_args(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Val
         Value::Lambda(lambda, _) => {
             if let Param::Pattern(pattern) = &lambda.param {
                 for &(name, default) in &pattern.formals {
-                    entries.push((name, evaluator.done(Value::Bool(default.is_some()), call.site)?));
+                    entries.push((name, evaluator.alloc_value(Value::Bool(default.is_some()), call.site)?));
                 }
             }
         }
         Value::Builtin(_) | Value::Partial(_) => {}
-        other => return Err(call.wrong_type(evaluator, 0, "a function", &other)),
+        other => return Err(call.type_error(evaluator, 0, "a function", &other)),
     }
     evaluator.attrs(entries, call.site)
 }

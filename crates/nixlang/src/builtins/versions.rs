@@ -27,7 +27,7 @@ fn components(version: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Orders version components: `pre`, then a missing component, then words, then numbers.
-fn order(a: &str, b: &str) -> Ordering {
+fn compare_components(a: &str, b: &str) -> Ordering {
     let rank = |part: &str| match part {
         "pre" => 0,
         "" => 2,
@@ -47,7 +47,7 @@ fn compare(a: &str, b: &str) -> Ordering {
     loop {
         match (a.next(), b.next()) {
             (None, None) => return Ordering::Equal,
-            (a, b) => match order(a.unwrap_or(""), b.unwrap_or("")) {
+            (a, b) => match compare_components(a.unwrap_or(""), b.unwrap_or("")) {
                 Ordering::Equal => {}
                 unequal => return unequal,
             },
@@ -58,7 +58,7 @@ fn compare(a: &str, b: &str) -> Ordering {
 fn compare_versions(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let a = call.str(evaluator, 0)?;
     let b = call.str(evaluator, 1)?;
-    evaluator.burn_bulk(a.len() + b.len(), call.site)?;
+    evaluator.consume_bulk_fuel(a.len() + b.len(), call.site)?;
     Ok(Value::Int(compare(&a, &b) as i64))
 }
 
@@ -67,7 +67,7 @@ fn split_version(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Val
     let mut parts = Vec::new();
     for part in components(&version) {
         let part = evaluator.string(part, call.site)?;
-        parts.push(evaluator.done(part, call.site)?);
+        parts.push(evaluator.alloc_value(part, call.site)?);
     }
     evaluator.list(parts, call.site)
 }
@@ -75,7 +75,7 @@ fn split_version(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Val
 /// The version starts after the first dash that is followed by a non-letter.
 fn parse_drv_name(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let full = call.str(evaluator, 0)?;
-    evaluator.burn_bulk(full.len(), call.site)?;
+    evaluator.consume_bulk_fuel(full.len(), call.site)?;
     let starts_version =
         |&(at, _): &(usize, &str)| full.get(at + 1..).and_then(|rest| rest.chars().next()).is_some_and(|c| !c.is_ascii_alphabetic());
     let split = full.match_indices('-').find(starts_version).map(|(at, _)| at);
@@ -86,7 +86,7 @@ fn parse_drv_name(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Va
     let mut entries = Vec::with_capacity(2);
     for (key, text) in [("name", name), ("version", version)] {
         let text = evaluator.string(text, call.site)?;
-        entries.push((evaluator.intern(key, call.site)?, evaluator.done(text, call.site)?));
+        entries.push((evaluator.intern(key, call.site)?, evaluator.alloc_value(text, call.site)?));
     }
     evaluator.attrs(entries, call.site)
 }
@@ -97,8 +97,8 @@ mod tests {
 
     #[test]
     fn versions_are_ordered_as_nix_orders_them() {
-        let rising = ["1.0pre1", "1.0", "1.0.0", "1.2", "1.10", "2.0"];
-        for pair in rising.windows(2) {
+        let ascending = ["1.0pre1", "1.0", "1.0.0", "1.2", "1.10", "2.0"];
+        for pair in ascending.windows(2) {
             let [a, b] = pair else { continue };
             assert_eq!(compare(a, b), Ordering::Less, "{a} < {b}");
             assert_eq!(compare(b, a), Ordering::Greater, "{b} > {a}");
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn components_are_cut() {
+    fn versions_split_into_components() {
         assert_eq!(components("1.2a-3").collect::<Vec<_>>(), ["1", "2", "a", "3"]);
         assert_eq!(components("..-").count(), 0);
     }

@@ -36,16 +36,16 @@ impl Evaluator<'_> {
     fn call_lambda(&mut self, lambda: &Rc<Lambda>, env: EnvId, arg: ThunkId, site: ExprId) -> Fallible<Value> {
         let inner = self.bind_param(lambda, env, arg, site)?;
         self.eval(lambda.body, inner)
-            .map_err(|failure| failure.within(self.span(site), || format!("while calling {}", self.describe_function(lambda))))
+            .map_err(|failure| failure.with_frame(self.span(site), || format!("while calling {}", self.describe_function(lambda))))
     }
 
-    fn call_builtin(&mut self, builtin: &'static Builtin, earlier: &[ThunkId], arg: ThunkId, site: ExprId) -> Fallible<Value> {
-        let mut args = Vec::with_capacity(earlier.len() + 1);
-        args.extend_from_slice(earlier);
+    fn call_builtin(&mut self, builtin: &'static Builtin, applied: &[ThunkId], arg: ThunkId, site: ExprId) -> Fallible<Value> {
+        let mut args = Vec::with_capacity(applied.len() + 1);
+        args.extend_from_slice(applied);
         args.push(arg);
-        self.burn(1, site)?;
+        self.consume_fuel(1, site)?;
         if args.len() < builtin.arity {
-            self.charge(64, site)?;
+            self.charge_memory(64, site)?;
             return Ok(Value::Partial(Rc::new(Partial { builtin, args })));
         }
         let call = Call { name: builtin.name, args: &args, site };
@@ -57,7 +57,7 @@ impl Evaluator<'_> {
         let Some(functor) = functor else {
             return Err(self.error(site, "expected a function to call, got a set without '__functor'"));
         };
-        let this = self.done(Value::Attrs(attrs), site)?;
+        let this = self.alloc_value(Value::Attrs(attrs), site)?;
         self.nested(site, |evaluator| evaluator.call_with(functor, &[this, arg], site))
     }
 
@@ -76,7 +76,7 @@ impl Evaluator<'_> {
                 return Err(self.error(site, format!("{function} expects a set, got {}", other.describe())));
             }
         };
-        self.burn_bulk(pattern.formals.len() * 4, site)?;
+        self.consume_bulk_fuel(pattern.formals.len() * 4, site)?;
         let slots = pattern.formals.len() + usize::from(pattern.binds_whole);
         let mut given = 0;
         let mut found = Vec::with_capacity(slots);
@@ -104,7 +104,7 @@ impl Evaluator<'_> {
     ) -> Fallible<EnvId> {
         // Defaults can refer to all arguments, so they are evaluated in the new environment.
         let inner = self.open_env(env, &[], site)?;
-        self.charge((found.len() as u64 + 1) * crate::heap::SLOT_BYTES, site)?;
+        self.charge_memory((found.len() as u64 + 1) * crate::heap::SLOT_BYTES, site)?;
         for (&(_, default), &value) in pattern.formals.iter().zip(found) {
             let thunk = match (value, default) {
                 (Some(thunk), _) => thunk,
@@ -130,7 +130,7 @@ impl Evaluator<'_> {
     fn missing_argument(&self, lambda: &Lambda, name: Symbol, site: ExprId) -> Box<crate::error::Failure> {
         let (function, name) = (self.describe_function(lambda), self.program.name(name));
         self.error(site, format!("{function} is called without the required argument '{name}'"))
-            .within(lambda.span, || "the function is defined here".into())
+            .with_frame(lambda.span, || "the function is defined here".into())
     }
 
     fn unexpected_argument(&self, lambda: &Lambda, pattern: &Pattern, attrs: &Attrs, site: ExprId) -> Box<crate::error::Failure> {
@@ -138,10 +138,10 @@ impl Evaluator<'_> {
         let names = attrs.iter().map(|(name, _)| name).filter(|name| !is_formal(name));
         let extra = names.map(|name| self.program.name(name)).min().unwrap_or_else(|| "?".into());
         let formals: Vec<Rc<str>> = pattern.formals.iter().map(|formal| self.program.name(formal.0)).collect();
-        let close = nearest(&extra, formals.iter().map(|name| &**name));
-        let hint = close.map(|close| format!("; did you mean '{close}'?")).unwrap_or_default();
+        let suggestion = nearest(&extra, formals.iter().map(|name| &**name));
+        let hint = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?")).unwrap_or_default();
         let function = self.describe_function(lambda);
         self.error(site, format!("{function} is called with the unexpected argument '{extra}'{hint}"))
-            .within(lambda.span, || "the function is defined here".into())
+            .with_frame(lambda.span, || "the function is defined here".into())
     }
 }

@@ -20,26 +20,26 @@ impl Evaluator<'_> {
     }
 
     fn join_parts(&mut self, parts: &[Part], env: EnvId, site: ExprId) -> Fallible<String> {
-        let mut pieces = Vec::with_capacity(parts.len());
+        let mut chunks = Vec::with_capacity(parts.len());
         let mut bytes = 0;
         for part in parts {
-            let piece = match part {
+            let chunk = match part {
                 Part::Text(text) => Rc::clone(text),
                 Part::Expr(expr) => {
                     let value = self.eval(*expr, env)?;
                     self.coerce_strict(value, *expr)?
                 }
             };
-            bytes += piece.len();
-            pieces.push(piece);
+            bytes += chunk.len();
+            chunks.push(chunk);
         }
         self.charge_string(bytes, site)?;
-        Ok(pieces.concat())
+        Ok(chunks.concat())
     }
 
-    pub(super) fn join_path(&mut self, folder: &NixPath, parts: &[Part], env: EnvId, site: ExprId) -> Fallible<Value> {
+    pub(super) fn join_path(&mut self, dir: &NixPath, parts: &[Part], env: EnvId, site: ExprId) -> Fallible<Value> {
         let text = self.join_parts(parts, env, site)?;
-        let path = folder.join(&text).map_err(|error| self.bad_path(site, &error))?;
+        let path = dir.join(&text).map_err(|error| self.bad_path(site, &error))?;
         Ok(Value::Path(Rc::new(path)))
     }
 
@@ -83,14 +83,14 @@ impl Evaluator<'_> {
         let named = |name: &str| self.program.lookup(name).and_then(|name| attrs.get(name));
         let (to_string, out_path) = (named("__toString"), named("outPath"));
         if let Some(function) = to_string {
-            let this = self.done(value.clone(), site)?;
+            let this = self.alloc_value(value.clone(), site)?;
             return Ok(Some(self.call_with(function, &[this], site)?));
         }
         out_path.map(|thunk| self.force(thunk, site)).transpose()
     }
 
     /// Implements `toString`, which also accepts numbers, Booleans (`1` or the empty string), null and lists.
-    pub(crate) fn coerce_free(&mut self, value: Value, site: ExprId) -> Fallible<Rc<str>> {
+    pub(crate) fn coerce_lenient(&mut self, value: Value, site: ExprId) -> Fallible<Rc<str>> {
         match value {
             Value::Null | Value::Bool(false) => Ok("".into()),
             Value::Bool(true) => Ok("1".into()),
@@ -98,7 +98,7 @@ impl Evaluator<'_> {
             Value::Float(float) => Ok(format_float(float).into()),
             Value::List(items) => self.nested(site, |evaluator| evaluator.coerce_list(&items, site)),
             Value::Attrs(_) => match self.string_of_set(&value, site)? {
-                Some(inner) => self.nested(site, |evaluator| evaluator.coerce_free(inner, site)),
+                Some(inner) => self.nested(site, |evaluator| evaluator.coerce_lenient(inner, site)),
                 None => Err(self.not_a_string(&value, site)),
             },
             other => self.coerce_strict(other, site),
@@ -111,9 +111,9 @@ impl Evaluator<'_> {
             let value = self.force(item, site)?;
             // Nix puts no space after an empty list.
             let is_empty_list = matches!(&value, Value::List(inner) if inner.is_empty());
-            let piece = self.coerce_free(value, site)?;
-            self.charge_string(piece.len() + 1, site)?;
-            text.push_str(&piece);
+            let chunk = self.coerce_lenient(value, site)?;
+            self.charge_string(chunk.len() + 1, site)?;
+            text.push_str(&chunk);
             if index + 1 < items.len() && !is_empty_list {
                 text.push(' ');
             }

@@ -18,7 +18,7 @@ impl Evaluator<'_> {
             (Value::Int(a), Value::Int(b)) => Ok(a == b),
             (Value::Int(_) | Value::Float(_), Value::Int(_) | Value::Float(_)) => Ok(as_float(a) == as_float(b)),
             (Value::Str(a), Value::Str(b)) => {
-                self.burn_bulk(a.len().min(b.len()), site)?;
+                self.consume_bulk_fuel(a.len().min(b.len()), site)?;
                 Ok(a == b)
             }
             (Value::Path(a), Value::Path(b)) => Ok(a == b),
@@ -38,7 +38,7 @@ impl Evaluator<'_> {
     }
 
     fn equal_sets(&mut self, a: &Attrs, b: &Attrs, site: ExprId) -> Fallible<bool> {
-        self.burn_bulk(a.len(), site)?;
+        self.consume_bulk_fuel(a.len(), site)?;
         if a.iter().zip(b.iter()).any(|(a, b)| a.0 != b.0) {
             return Ok(false);
         }
@@ -51,7 +51,7 @@ impl Evaluator<'_> {
     }
 
     fn equal_thunks(&mut self, a: ThunkId, b: ThunkId, site: ExprId) -> Fallible<bool> {
-        self.burn(1, site)?;
+        self.consume_fuel(1, site)?;
         self.nested(site, |evaluator| {
             let (a, b) = (evaluator.force(a, site)?, evaluator.force(b, site)?);
             evaluator.equal(&a, &b, site)
@@ -64,7 +64,7 @@ impl Evaluator<'_> {
             (Value::Int(a), Value::Int(b)) => Ok(Some(a.cmp(b))),
             (Value::Int(_) | Value::Float(_), Value::Int(_) | Value::Float(_)) => Ok(as_float(a).partial_cmp(&as_float(b))),
             (Value::Str(a), Value::Str(b)) => {
-                self.burn_bulk(a.len().min(b.len()), site)?;
+                self.consume_bulk_fuel(a.len().min(b.len()), site)?;
                 Ok(Some(a.cmp(b)))
             }
             (Value::Path(a), Value::Path(b)) => Ok(Some(a.cmp(b))),

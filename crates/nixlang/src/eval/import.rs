@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::{Evaluator, NOWHERE};
+use super::{Evaluator, NO_SITE};
 use crate::error::{ErrorKind, Failure, Fallible};
 use crate::files::{FilesError, NixPath};
-use crate::heap::EMPTY;
+use crate::heap::EMPTY_ENV;
 use crate::limits::MAX_SOURCE_BYTES;
-use crate::syntax::{self, ExprId, Unit};
+use crate::syntax::{self, ExprId, SourceUnit};
 use crate::value::{ThunkId, Value};
 
 /// The file that `import` loads when given a directory.
-const FOLDER_FILE: &str = "default.nix";
+const DEFAULT_FILE: &str = "default.nix";
 /// The name of the embedded library in error messages.
 const LIBRARY_NAME: &str = "<floe lib>";
 
@@ -38,11 +38,11 @@ impl Evaluator<'_> {
         Ok((value, root))
     }
 
-    fn parse(&mut self, name: String, source: &str, folder: NixPath) -> Fallible<ExprId> {
-        self.charge(source.len() as u64 * PARSED_BYTES_PER_BYTE, NOWHERE)?;
+    fn parse(&mut self, name: String, source: &str, dir: NixPath) -> Fallible<ExprId> {
+        self.charge_memory(source.len() as u64 * PARSED_BYTES_PER_BYTE, NO_SITE)?;
         let file = self.program.add_source(name, source.into());
         let mut program = std::mem::take(&mut self.program);
-        let unit = Unit { file, text: source, folder };
+        let unit = SourceUnit { file, text: source, dir };
         let parsed = syntax::parse(&mut program, &unit, &|name| self.global(name), self.limits);
         self.program = program;
         parsed
@@ -50,7 +50,7 @@ impl Evaluator<'_> {
 
     fn evaluate_file(&mut self, path: &NixPath, root: ExprId) -> Fallible<Value> {
         self.imports.active.push(path.clone());
-        let value = self.eval(root, EMPTY);
+        let value = self.eval(root, EMPTY_ENV);
         self.imports.active.pop();
         if let Ok(value) = &value {
             self.imports.values.insert(path.clone(), value.clone());
@@ -63,26 +63,26 @@ impl Evaluator<'_> {
         if let Some(value) = self.imports.values.get(path) {
             return Ok(value.clone());
         }
-        self.refuse_cycle(path, site)?;
+        self.check_cycle(path, site)?;
         let (path, text) = match self.read(path, site) {
-            Err(Unread::Folder) => {
-                let inside = path.join(FOLDER_FILE).map_err(|error| self.bad_path(site, &error))?;
-                if let Some(value) = self.imports.values.get(&inside) {
+            Err(ReadError::IsDir) => {
+                let default_path = path.join(DEFAULT_FILE).map_err(|error| self.bad_path(site, &error))?;
+                if let Some(value) = self.imports.values.get(&default_path) {
                     return Ok(value.clone());
                 }
-                self.refuse_cycle(&inside, site)?;
-                let text = self.read(&inside, site).map_err(|unread| self.unread(unread, &inside, site))?;
-                (inside, text)
+                self.check_cycle(&default_path, site)?;
+                let text = self.read(&default_path, site).map_err(|read_error| self.read_error(read_error, &default_path, site))?;
+                (default_path, text)
             }
-            Err(unread) => return Err(self.unread(unread, path, site)),
+            Err(read_error) => return Err(self.read_error(read_error, path, site)),
             Ok(text) => (path.clone(), text),
         };
         let imported = self.parse(path.to_string(), &text, path.parent());
         let value = imported.and_then(|root| self.evaluate_file(&path, root));
-        value.map_err(|failure| failure.within(self.span(site), || format!("while importing '{path}'")))
+        value.map_err(|failure| failure.with_frame(self.span(site), || format!("while importing '{path}'")))
     }
 
-    fn refuse_cycle(&self, path: &NixPath, site: ExprId) -> Fallible<()> {
+    fn check_cycle(&self, path: &NixPath, site: ExprId) -> Fallible<()> {
         let Some(start) = self.imports.active.iter().position(|active| active == path) else {
             return Ok(());
         };
@@ -92,34 +92,34 @@ impl Evaluator<'_> {
 
     /// Reads a file for `builtins.readFile`.
     pub(crate) fn read_text(&mut self, path: &NixPath, site: ExprId) -> Fallible<Rc<str>> {
-        let text = self.read(path, site).map_err(|unread| self.unread(unread, path, site))?;
+        let text = self.read(path, site).map_err(|read_error| self.read_error(read_error, path, site))?;
         self.charge_string(text.len(), site)?;
         Ok(text.into())
     }
 
-    fn read(&mut self, path: &NixPath, site: ExprId) -> Result<String, Unread> {
+    fn read(&mut self, path: &NixPath, site: ExprId) -> Result<String, ReadError> {
         if self.imports.read.len() >= self.limits.files {
-            let most = self.limits.files;
-            return Err(Unread::Failure(self.limit(site, format!("more than {most} files are read (limit files)"))));
+            let max = self.limits.files;
+            return Err(ReadError::Failure(self.limit_error(site, format!("more than {max} files are read (limit files)"))));
         }
-        self.burn_bulk(self.limits.source_bytes.min(MAX_SOURCE_BYTES) / 64, site).map_err(Unread::Failure)?;
+        self.consume_bulk_fuel(self.limits.source_bytes.min(MAX_SOURCE_BYTES) / 64, site).map_err(ReadError::Failure)?;
         let text = self.files.read(path, self.limits.source_bytes).map_err(|error| match error {
-            FilesError::IsFolder => Unread::Folder,
-            other => Unread::Files(other),
+            FilesError::IsDir => ReadError::IsDir,
+            other => ReadError::Files(other),
         })?;
         if text.len() > self.limits.source_bytes {
-            return Err(Unread::Files(FilesError::TooLarge(self.limits.source_bytes)));
+            return Err(ReadError::Files(FilesError::TooLarge(self.limits.source_bytes)));
         }
-        self.charge(text.len() as u64, site).map_err(Unread::Failure)?;
+        self.charge_memory(text.len() as u64, site).map_err(ReadError::Failure)?;
         self.imports.read.push(path.clone());
         Ok(text)
     }
 
-    fn unread(&self, unread: Unread, path: &NixPath, site: ExprId) -> Box<Failure> {
-        let error = match unread {
-            Unread::Failure(failure) => return failure,
-            Unread::Folder => FilesError::IsFolder,
-            Unread::Files(error) => error,
+    fn read_error(&self, read_error: ReadError, path: &NixPath, site: ExprId) -> Box<Failure> {
+        let error = match read_error {
+            ReadError::Failure(failure) => return failure,
+            ReadError::IsDir => FilesError::IsDir,
+            ReadError::Files(error) => error,
         };
         let kind = if matches!(error, FilesError::TooLarge(_)) { ErrorKind::Limit } else { ErrorKind::File };
         Failure::new(kind, self.span(site), format!("cannot read '{path}': {error}"))
@@ -130,20 +130,20 @@ impl Evaluator<'_> {
         if let Some(library) = self.imports.library {
             return Ok(library);
         }
-        let root = self.parse(LIBRARY_NAME.into(), crate::builtins::LIBRARY_SOURCE, NixPath::folder())?;
-        let function = self.eval(root, EMPTY)?;
+        let root = self.parse(LIBRARY_NAME.into(), crate::builtins::LIBRARY_SOURCE, NixPath::root())?;
+        let function = self.eval(root, EMPTY_ENV)?;
         let primitives = crate::builtins::library_primitives(self, site)?;
-        let primitives = self.done(primitives, site)?;
+        let primitives = self.alloc_value(primitives, site)?;
         let library = self.call(function, primitives, site)?;
-        let library = self.done(library, site)?;
+        let library = self.alloc_value(library, site)?;
         self.imports.library = Some(library);
         Ok(library)
     }
 }
 
 /// An error from reading a file.
-enum Unread {
-    Folder,
+enum ReadError {
+    IsDir,
     Files(FilesError),
     Failure(Box<Failure>),
 }

@@ -1,7 +1,7 @@
 //! The lazy evaluator, bounded by [`Limits`].
 //!
-//! Every function that can recurse goes through [`Evaluator::nested`], which tracks the depth. Every loop calls [`Evaluator::burn`], and
-//! every allocation calls [`Evaluator::charge`]. The heap is freed all at once at the end.
+//! Every function that can recurse goes through [`Evaluator::nested`], which tracks the depth. Every loop calls
+//! [`Evaluator::consume_fuel`], and every allocation calls [`Evaluator::charge_memory`]. The heap is freed all at once at the end.
 
 mod call;
 mod coerce;
@@ -29,7 +29,7 @@ use crate::value::{Attrs, EnvId, ThunkId, Value};
 const BULK_PER_FUEL: u64 = 16;
 
 /// The origin of values that come from no source expression. It resolves to the start of the root file.
-pub(crate) const NOWHERE: ExprId = ExprId(u32::MAX);
+pub(crate) const NO_SITE: ExprId = ExprId(u32::MAX);
 
 /// The state of one evaluation.
 pub(crate) struct Evaluator<'a> {
@@ -84,12 +84,12 @@ impl<'a> Evaluator<'a> {
         Failure::new(ErrorKind::Evaluation, self.span(site), message)
     }
 
-    pub(crate) fn limit(&self, site: ExprId, message: impl Into<String>) -> Box<Failure> {
+    pub(crate) fn limit_error(&self, site: ExprId, message: impl Into<String>) -> Box<Failure> {
         Failure::new(ErrorKind::Limit, self.span(site), message)
     }
 
     /// Consumes `steps` units of fuel.
-    pub(crate) fn burn(&mut self, steps: u64, site: ExprId) -> Fallible<()> {
+    pub(crate) fn consume_fuel(&mut self, steps: u64, site: ExprId) -> Fallible<()> {
         match self.fuel_left.checked_sub(steps) {
             Some(left) => {
                 self.fuel_left = left;
@@ -98,18 +98,18 @@ impl<'a> Evaluator<'a> {
             None => {
                 self.fuel_left = 0;
                 let fuel = self.limits.fuel;
-                Err(self.limit(site, format!("the evaluation takes more than {fuel} steps (limit fuel)")))
+                Err(self.limit_error(site, format!("the evaluation takes more than {fuel} steps (limit fuel)")))
             }
         }
     }
 
     /// Consumes the fuel for processing `amount` bytes or elements.
-    pub(crate) fn burn_bulk(&mut self, amount: usize, site: ExprId) -> Fallible<()> {
-        self.burn(1 + amount as u64 / BULK_PER_FUEL, site)
+    pub(crate) fn consume_bulk_fuel(&mut self, amount: usize, site: ExprId) -> Fallible<()> {
+        self.consume_fuel(1 + amount as u64 / BULK_PER_FUEL, site)
     }
 
     /// Charges `bytes` against the memory limit. Call this before allocating.
-    pub(crate) fn charge(&mut self, bytes: u64, site: ExprId) -> Fallible<()> {
+    pub(crate) fn charge_memory(&mut self, bytes: u64, site: ExprId) -> Fallible<()> {
         match self.memory_left.checked_sub(bytes) {
             Some(left) => {
                 self.memory_left = left;
@@ -117,8 +117,8 @@ impl<'a> Evaluator<'a> {
             }
             None => {
                 self.memory_left = 0;
-                let most = self.limits.memory_bytes;
-                Err(self.limit(site, format!("the evaluation needs more than {most} bytes (limit memory_bytes)")))
+                let max = self.limits.memory_bytes;
+                Err(self.limit_error(site, format!("the evaluation needs more than {max} bytes (limit memory_bytes)")))
             }
         }
     }
@@ -136,7 +136,7 @@ impl<'a> Evaluator<'a> {
         if self.depth >= self.limits.depth {
             let depth = self.limits.depth;
             let message = format!("the evaluation is nested more than {depth} deep (limit depth): is this recursion endless?");
-            return Err(self.limit(site, message));
+            return Err(self.limit_error(site, message));
         }
         self.depth += 1;
         Ok(())
@@ -149,27 +149,27 @@ impl<'a> Evaluator<'a> {
     // ---- constructing values -----------------------------------------------
 
     pub(crate) fn alloc(&mut self, thunk: Thunk, origin: ExprId) -> Fallible<ThunkId> {
-        self.charge(THUNK_BYTES, origin)?;
+        self.charge_memory(THUNK_BYTES, origin)?;
         Ok(self.heap.add(thunk, origin))
     }
 
-    pub(crate) fn done(&mut self, value: Value, origin: ExprId) -> Fallible<ThunkId> {
+    pub(crate) fn alloc_value(&mut self, value: Value, origin: ExprId) -> Fallible<ThunkId> {
         self.alloc(Thunk::Done(value), origin)
     }
 
     /// Allocates a thunk for `function arg`.
-    pub(crate) fn apply_later(&mut self, function: ThunkId, arg: ThunkId, site: ExprId) -> Fallible<ThunkId> {
+    pub(crate) fn delay_apply(&mut self, function: ThunkId, arg: ThunkId, site: ExprId) -> Fallible<ThunkId> {
         self.alloc(Thunk::Pending(Pending::Apply(function, arg)), site)
     }
 
     /// Checks and charges for a string of `bytes` bytes before it is built.
     pub(crate) fn charge_string(&mut self, bytes: usize, site: ExprId) -> Fallible<()> {
         if bytes > self.limits.string_bytes {
-            let most = self.limits.string_bytes;
-            return Err(self.limit(site, format!("a string of {bytes} bytes is longer than {most} (limit string_bytes)")));
+            let max = self.limits.string_bytes;
+            return Err(self.limit_error(site, format!("a string of {bytes} bytes is longer than {max} (limit string_bytes)")));
         }
-        self.burn_bulk(bytes, site)?;
-        self.charge(bytes as u64 + 2 * SLOT_BYTES, site)
+        self.consume_bulk_fuel(bytes, site)?;
+        self.charge_memory(bytes as u64 + 2 * SLOT_BYTES, site)
     }
 
     pub(crate) fn string(&mut self, text: &str, site: ExprId) -> Fallible<Value> {
@@ -180,11 +180,11 @@ impl<'a> Evaluator<'a> {
     /// Checks and charges for a list or set of `len` entries before it is built.
     pub(crate) fn charge_len(&mut self, len: usize, site: ExprId) -> Fallible<()> {
         if len > self.limits.list_len {
-            let most = self.limits.list_len;
-            return Err(self.limit(site, format!("a list or set of {len} is longer than {most} (limit list_len)")));
+            let max = self.limits.list_len;
+            return Err(self.limit_error(site, format!("a list or set of {len} is longer than {max} (limit list_len)")));
         }
-        self.burn_bulk(len, site)?;
-        self.charge((len as u64 + 2) * SLOT_BYTES, site)
+        self.consume_bulk_fuel(len, site)?;
+        self.charge_memory((len as u64 + 2) * SLOT_BYTES, site)
     }
 
     pub(crate) fn list(&mut self, items: Vec<ThunkId>, site: ExprId) -> Fallible<Value> {
@@ -203,7 +203,7 @@ impl<'a> Evaluator<'a> {
             Some(symbol) => Ok(symbol),
             None => {
                 self.charge_string(name.len(), site)?;
-                self.charge(THUNK_BYTES, site)?;
+                self.charge_memory(THUNK_BYTES, site)?;
                 Ok(self.program.intern(name))
             }
         }
@@ -211,7 +211,7 @@ impl<'a> Evaluator<'a> {
 
     /// The entries of a set, sorted by name.
     pub(crate) fn sorted(&mut self, attrs: &Attrs, site: ExprId) -> Fallible<Vec<(Rc<str>, ThunkId)>> {
-        self.burn_bulk(attrs.len() * 4, site)?;
+        self.consume_bulk_fuel(attrs.len() * 4, site)?;
         let mut entries: Vec<(Rc<str>, ThunkId)> = attrs.iter().map(|(name, thunk)| (self.program.name(name), thunk)).collect();
         entries.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(entries)
@@ -252,12 +252,12 @@ impl<'a> Evaluator<'a> {
                 let from = self.force(from, origin)?;
                 self.attribute(&from, name, origin)
             }
-            Pending::Refused(what) => Err(self.unsupported(site, what)),
+            Pending::Unsupported(feature) => Err(self.unsupported(site, feature)),
         }
     }
 
-    pub(crate) fn unsupported(&self, site: ExprId, what: &str) -> Box<Failure> {
-        Failure::new(ErrorKind::Unsupported, self.span(site), builtins::refusal(what))
+    pub(crate) fn unsupported(&self, site: ExprId, feature: &str) -> Box<Failure> {
+        Failure::new(ErrorKind::Unsupported, self.span(site), builtins::unsupported_message(feature))
     }
 
     /// Evaluates an expression.
@@ -268,15 +268,15 @@ impl<'a> Evaluator<'a> {
     /// Evaluates expressions in tail position with a loop instead of recursion.
     fn eval_tail(&mut self, mut id: ExprId, mut env: EnvId) -> Fallible<Value> {
         loop {
-            self.burn(1, id)?;
+            self.consume_fuel(1, id)?;
             match self.program.expr(id) {
                 Expr::Const(value) => return Ok(value),
                 Expr::Var { depth, slot } => {
                     let thunk = self.variable(env, depth, slot, id)?;
                     return self.force(thunk, id);
                 }
-                Expr::If(condition, yes, no) => {
-                    id = if self.eval_bool(condition, env)? { yes } else { no };
+                Expr::If(condition, then_expr, else_expr) => {
+                    id = if self.eval_bool(condition, env)? { then_expr } else { else_expr };
                 }
                 Expr::Assert(condition, body) => {
                     self.assert(condition, env)?;
@@ -298,8 +298,8 @@ impl<'a> Evaluator<'a> {
     fn eval_node(&mut self, expr: Expr, id: ExprId, env: EnvId) -> Fallible<Value> {
         match expr {
             Expr::Interpolation(parts) => self.interpolate(&parts, env, id),
-            Expr::PathJoin(folder, parts) => self.join_path(&folder, &parts, env, id),
-            Expr::Refused(message) => Err(Failure::new(ErrorKind::Unsupported, self.span(id), &*message)),
+            Expr::PathJoin(dir, parts) => self.join_path(&dir, &parts, env, id),
+            Expr::Unsupported(message) => Err(Failure::new(ErrorKind::Unsupported, self.span(id), &*message)),
             Expr::BadPath(message) => Err(Failure::new(ErrorKind::File, self.span(id), &*message)),
             Expr::WithVar { name, level, withs } => self.with_variable(name, level, &withs, env, id),
             Expr::List(items) => self.eval_list(&items, env, id),
@@ -321,13 +321,13 @@ impl<'a> Evaluator<'a> {
     }
 
     fn variable(&mut self, env: EnvId, depth: u32, slot: u32, site: ExprId) -> Fallible<ThunkId> {
-        self.burn(u64::from(depth) / BULK_PER_FUEL, site)?;
+        self.consume_fuel(u64::from(depth) / BULK_PER_FUEL, site)?;
         Ok(self.heap.lookup(env, depth, slot))
     }
 
     /// Returns a thunk for `expr`. For a variable, its existing thunk is reused.
     pub(crate) fn delay(&mut self, expr: ExprId, env: EnvId) -> Fallible<ThunkId> {
-        self.burn(1, expr)?;
+        self.consume_fuel(1, expr)?;
         match self.program.peek(expr) {
             &Expr::Var { depth, slot } => self.variable(env, depth, slot, expr),
             _ => self.delay_new(expr, env),

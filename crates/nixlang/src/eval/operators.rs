@@ -18,7 +18,7 @@ pub(crate) enum Arithmetic {
 }
 
 impl Arithmetic {
-    fn sign(self) -> char {
+    fn symbol(self) -> char {
         match self {
             Self::Add => '+',
             Self::Sub => '-',
@@ -76,12 +76,12 @@ impl Evaluator<'_> {
             _ => {
                 let a = self.eval(left, env)?;
                 let b = self.eval(right, env)?;
-                self.strict(operator, a, b, site)
+                self.strict_binary(operator, a, b, site)
             }
         }
     }
 
-    fn strict(&mut self, operator: BinaryOp, a: Value, b: Value, site: ExprId) -> Fallible<Value> {
+    fn strict_binary(&mut self, operator: BinaryOp, a: Value, b: Value, site: ExprId) -> Fallible<Value> {
         match operator {
             BinaryOp::Add => self.add(a, b, site),
             BinaryOp::Sub => self.arithmetic(Arithmetic::Sub, &a, &b, site),
@@ -92,10 +92,10 @@ impl Evaluator<'_> {
             BinaryOp::Equal => Ok(Value::Bool(self.equal(&a, &b, site)?)),
             BinaryOp::NotEqual => Ok(Value::Bool(!self.equal(&a, &b, site)?)),
             BinaryOp::Less => Ok(Value::Bool(self.compare(&a, &b, site)? == Some(Ordering::Less))),
-            BinaryOp::More => Ok(Value::Bool(self.compare(&a, &b, site)? == Some(Ordering::Greater))),
+            BinaryOp::Greater => Ok(Value::Bool(self.compare(&a, &b, site)? == Some(Ordering::Greater))),
             // As in Nix: `a <= b` is `!(b < a)`, which matters for NaN only.
             BinaryOp::LessOrEqual => Ok(Value::Bool(self.compare(&a, &b, site)? != Some(Ordering::Greater))),
-            BinaryOp::MoreOrEqual => Ok(Value::Bool(self.compare(&a, &b, site)? != Some(Ordering::Less))),
+            BinaryOp::GreaterOrEqual => Ok(Value::Bool(self.compare(&a, &b, site)? != Some(Ordering::Less))),
             BinaryOp::And | BinaryOp::Or | BinaryOp::Implies => Err(self.error(site, "a Boolean operator was not followed")),
         }
     }
@@ -120,8 +120,8 @@ impl Evaluator<'_> {
     /// Integers stay integers; with a float on either side the result is a float.
     pub(crate) fn arithmetic(&mut self, operation: Arithmetic, a: &Value, b: &Value, site: ExprId) -> Fallible<Value> {
         let (Some(x), Some(y)) = (as_float(a), as_float(b)) else {
-            let (sign, a, b) = (operation.sign(), a.describe(), b.describe());
-            return Err(self.error(site, format!("'{sign}' needs two numbers, got {a} and {b}")));
+            let (symbol, a, b) = (operation.symbol(), a.describe(), b.describe());
+            return Err(self.error(site, format!("'{symbol}' needs two numbers, got {a} and {b}")));
         };
         if operation == Arithmetic::Div && y == 0.0 {
             return Err(self.error(site, "division by zero"));
@@ -129,7 +129,7 @@ impl Evaluator<'_> {
         match (a, b) {
             (Value::Int(a), Value::Int(b)) => match operation.ints(*a, *b) {
                 Some(result) => Ok(Value::Int(result)),
-                None => Err(self.error(site, format!("integer overflow in {a} {} {b}", operation.sign()))),
+                None => Err(self.error(site, format!("integer overflow in {a} {} {b}", operation.symbol()))),
             },
             _ => Ok(Value::Float(operation.floats(x, y))),
         }

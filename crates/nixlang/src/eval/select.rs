@@ -66,8 +66,8 @@ impl Evaluator<'_> {
         match attrs.get(name) {
             Some(thunk) => self.force(thunk, site),
             None => {
-                let close = self.close_name(attrs, name);
-                let hint = close.map(|close| format!("; did you mean '{close}'?")).unwrap_or_default();
+                let suggestion = self.suggest_attr(attrs, name);
+                let hint = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?")).unwrap_or_default();
                 Err(self.error(site, format!("attribute '{text}' missing{hint}")))
             }
         }

@@ -11,7 +11,7 @@ use crate::value::{Attrs, EnvId, ThunkId, Value};
 impl Evaluator<'_> {
     /// Creates a child environment of `parent` whose slots are `thunks`.
     pub(super) fn open_env(&mut self, parent: EnvId, thunks: &[ThunkId], site: ExprId) -> Fallible<EnvId> {
-        self.charge(ENV_BYTES + thunks.len() as u64 * SLOT_BYTES, site)?;
+        self.charge_memory(ENV_BYTES + thunks.len() as u64 * SLOT_BYTES, site)?;
         let env = self.heap.open_env(parent);
         for &thunk in thunks {
             self.heap.push_slot(thunk);
@@ -32,7 +32,7 @@ impl Evaluator<'_> {
     /// Returns the environment in which the values are evaluated, and the static attributes.
     fn bind_fields(&mut self, bindings: &Bindings, outer: EnvId, site: ExprId) -> Fallible<(EnvId, Vec<(Symbol, ThunkId)>)> {
         // Recursive values refer to the new environment, so allocate its ID first and fill its slots below.
-        self.charge(ENV_BYTES + bindings.fields.len() as u64 * SLOT_BYTES, site)?;
+        self.charge_memory(ENV_BYTES + bindings.fields.len() as u64 * SLOT_BYTES, site)?;
         let env = if bindings.recursive { self.heap.open_env(outer) } else { outer };
         let mut sources = Vec::with_capacity(bindings.inherit_from.len());
         for &source in &bindings.inherit_from {
@@ -40,11 +40,11 @@ impl Evaluator<'_> {
         }
         let mut entries = Vec::with_capacity(bindings.fields.len());
         for &(name, value) in &bindings.fields {
-            self.burn(1, site)?;
+            self.consume_fuel(1, site)?;
             let thunk = match value {
-                BindValue::Inside(expr) if bindings.recursive => self.delay_new(expr, env)?,
-                BindValue::Inside(expr) | BindValue::Outside(expr) => self.delay(expr, outer)?,
-                BindValue::From(source, at) => {
+                BindValue::Plain(expr) if bindings.recursive => self.delay_new(expr, env)?,
+                BindValue::Plain(expr) | BindValue::Inherit(expr) => self.delay(expr, outer)?,
+                BindValue::InheritFrom(source, at) => {
                     let from = sources.get(source).copied();
                     let from = from.expect("invariant: lowering counts the sources of inherit");
                     self.alloc(Thunk::Pending(Pending::Select(from, name)), at)?
@@ -69,7 +69,7 @@ impl Evaluator<'_> {
                 let message = format!("the attribute '{}' is already defined", self.program.name(name));
                 return Err(self.error(key, message));
             }
-            self.burn_bulk(entries.len(), site)?;
+            self.consume_bulk_fuel(entries.len(), site)?;
             entries.push((name, self.delay(value, inner)?));
         }
         if bindings.dynamic.is_empty() {
@@ -93,14 +93,14 @@ impl Evaluator<'_> {
 
     /// Looks up a name in the enclosing `with` scopes, innermost first.
     pub(super) fn with_variable(&mut self, name: Symbol, level: u32, withs: &[u32], env: EnvId, site: ExprId) -> Fallible<Value> {
-        let mut close = None;
+        let mut suggestion = None;
         for &with in withs {
-            self.burn(1, site)?;
+            self.consume_fuel(1, site)?;
             let thunk = self.variable(env, level - with, 0, site)?;
             match self.force(thunk, site)? {
                 Value::Attrs(attrs) => match attrs.get(name) {
                     Some(found) => return self.force(found, site),
-                    None => close = close.or_else(|| self.close_name(&attrs, name)),
+                    None => suggestion = suggestion.or_else(|| self.suggest_attr(&attrs, name)),
                 },
                 other => {
                     let message = format!("'with' needs a set, got {}", other.describe());
@@ -108,15 +108,15 @@ impl Evaluator<'_> {
                 }
             }
         }
-        let hint = close.map(|close| format!("; did you mean '{close}'?")).unwrap_or_default();
+        let hint = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?")).unwrap_or_default();
         let name = self.program.name(name);
         Err(self.error(site, format!("undefined variable '{name}': no enclosing 'with' binds it{hint}")))
     }
 
     /// Suggests the attribute whose name is closest to `name`.
-    pub(crate) fn close_name(&self, attrs: &Attrs, name: Symbol) -> Option<String> {
-        let wanted = self.program.name(name);
+    pub(crate) fn suggest_attr(&self, attrs: &Attrs, name: Symbol) -> Option<String> {
+        let missing = self.program.name(name);
         let names: Vec<Rc<str>> = attrs.iter().map(|(name, _)| self.program.name(name)).collect();
-        nearest(&wanted, names.iter().map(|name| &**name)).map(str::to_owned)
+        nearest(&missing, names.iter().map(|name| &**name)).map(str::to_owned)
     }
 }

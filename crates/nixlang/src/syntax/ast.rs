@@ -32,7 +32,7 @@ pub(crate) enum Expr {
     /// A path with `${}` parts, relative to the given directory.
     PathJoin(Rc<NixPath>, Rc<[Part]>),
     /// An unsupported feature, which fails only if it is evaluated.
-    Refused(Rc<str>),
+    Unsupported(Rc<str>),
     /// A disallowed path, which fails only if it is evaluated.
     BadPath(Rc<str>),
     /// The variable in `slot` of the environment `depth` levels up.
@@ -88,8 +88,8 @@ pub(crate) enum BinaryOp {
     NotEqual,
     Less,
     LessOrEqual,
-    More,
-    MoreOrEqual,
+    Greater,
+    GreaterOrEqual,
     And,
     Or,
     Implies,
@@ -110,11 +110,11 @@ pub(crate) struct Bindings {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum BindValue {
     /// Evaluated in the scope of the bindings, if they are recursive.
-    Inside(ExprId),
+    Plain(ExprId),
     /// `inherit name`: evaluated in the enclosing scope.
-    Outside(ExprId),
+    Inherit(ExprId),
     /// `inherit (source) name`: the index of the source, and a placeholder expression with the name's span.
-    From(usize, ExprId),
+    InheritFrom(usize, ExprId),
 }
 
 #[derive(Debug)]

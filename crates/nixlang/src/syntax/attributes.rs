@@ -4,7 +4,7 @@ use rnix::SyntaxKind as Kind;
 
 use super::operators;
 use super::parser::Parser;
-use super::strings::Piece;
+use super::strings::Segment;
 use super::tree::{Attr, AttrName, Entry, Node, NodeId};
 use crate::error::{ErrorKind, Failure, Fallible};
 use crate::limits::MAX_ATTRPATH_LEN;
@@ -27,7 +27,7 @@ impl Parser<'_> {
     }
 
     fn inherit(&mut self) -> Fallible<(Entry, u32)> {
-        self.at += 1;
+        self.pos += 1;
         let from = match self.next_if(Kind::TOKEN_L_PAREN) {
             true => {
                 let source = self.expr()?;
@@ -46,9 +46,9 @@ impl Parser<'_> {
     }
 
     fn binding(&mut self, end: Kind) -> Fallible<(Entry, u32)> {
-        let start = self.here();
+        let start = self.next_span();
         let path = self.attr_path()?;
-        let span = self.since(start);
+        let span = self.span_since(start);
         if path.len() > MAX_ATTRPATH_LEN {
             let message = format!("the attribute path has more than {MAX_ATTRPATH_LEN} parts");
             return Err(Failure::new(ErrorKind::Limit, span, message));
@@ -76,15 +76,15 @@ impl Parser<'_> {
     }
 
     fn attr(&mut self) -> Fallible<Attr> {
-        let start = self.here();
+        let start = self.next_span();
         let name = match self.peek() {
             Some(Kind::TOKEN_IDENT | Kind::TOKEN_OR) => {
-                let name = self.take();
+                let name = self.bump();
                 AttrName::Static(self.program.intern(name))
             }
             Some(Kind::TOKEN_STRING_START) => {
-                let pieces = self.nested(Self::string)?;
-                let node = self.add_pieces(Node::Str, pieces, start)?;
+                let segments = self.nested(Self::string)?;
+                let node = self.add_segments(Node::Str, segments, start)?;
                 self.attr_name(node)
             }
             Some(Kind::TOKEN_INTERPOL_START) => {
@@ -93,19 +93,19 @@ impl Parser<'_> {
             }
             _ => return Err(self.unexpected("a name")),
         };
-        Ok(Attr { span: self.since(start), name })
+        Ok(Attr { span: self.span_since(start), name })
     }
 
     /// A string without interpolations is a static name.
     fn attr_name(&mut self, node: NodeId) -> AttrName {
-        let Node::Str(pieces) = self.tree.node(node) else {
+        let Node::Str(segments) = self.tree.node(node) else {
             return AttrName::Dynamic(node);
         };
         let mut name = String::new();
-        for piece in pieces {
-            match piece {
-                Piece::Text(text) => name.push_str(text),
-                Piece::Interpolation(_) => return AttrName::Dynamic(node),
+        for segment in segments {
+            match segment {
+                Segment::Text(text) => name.push_str(text),
+                Segment::Interpolation(_) => return AttrName::Dynamic(node),
             }
         }
         AttrName::Static(self.program.intern(&name))
@@ -116,14 +116,14 @@ impl Parser<'_> {
         if self.peek() != Some(Kind::TOKEN_ASSIGN) {
             return self.unexpected("';'");
         }
-        let mut first = self.at.saturating_sub(1);
+        let mut first = self.pos.saturating_sub(1);
         while first >= 2 && self.tokens.get(first - 1).is_some_and(|token| token.kind == Kind::TOKEN_DOT) {
             first -= 2;
         }
         match self.tokens.get(first) {
             Some(token) if token.kind == Kind::TOKEN_IDENT => {
                 let span = self.span(token.start, token.end);
-                self.syntax(span, format!("a ';' is missing before '{}'", self.text_of(span)))
+                self.syntax_error(span, format!("a ';' is missing before '{}'", self.text_of(span)))
             }
             _ => self.unexpected("';'"),
         }

@@ -70,10 +70,10 @@ impl SetBuilder {
         });
         for attr in names {
             let AttrName::Static(name) = attr.name else {
-                return Err(lowering.syntax(attr.span, "dynamic attributes are not allowed in 'inherit'"));
+                return Err(lowering.syntax_error(attr.span, "dynamic attributes are not allowed in 'inherit'"));
             };
             if let Some(first) = self.field(name) {
-                return Err(twice(lowering, name, attr.span, first.span));
+                return Err(duplicate_attr(lowering, name, attr.span, first.span));
             }
             let value = source.map_or(FieldValue::Inherit, FieldValue::InheritFrom);
             self.insert(Field { name, span: attr.span, value });
@@ -92,7 +92,7 @@ impl SetBuilder {
 
     fn add_binding(&mut self, lowering: &Lowering<'_>, path: &[Attr], span: Span, value: NodeId) -> Fallible<()> {
         let Some((last, outer)) = path.split_last() else {
-            return Err(lowering.syntax(span, "a name is missing"));
+            return Err(lowering.syntax_error(span, "a name is missing"));
         };
         let mut target = self;
         for attr in outer {
@@ -119,7 +119,7 @@ impl SetBuilder {
                 }
             }
         };
-        match value.map(|value| value.open(lowering)).transpose()?.flatten() {
+        match value.map(|value| value.as_builder(lowering)).transpose()?.flatten() {
             Some(set) => Ok(set),
             None => Err(already_defined(lowering, attr, span, first)),
         }
@@ -139,9 +139,9 @@ impl SetBuilder {
         };
         // Two set literals with the same name are merged. Any other duplicate is an error.
         let first = field.span;
-        match (lowering.tree.node(value), field.value.open(lowering)?) {
-            (Node::Set(more), Some(target)) => target.add_entries(lowering, &more.entries),
-            _ => Err(twice(lowering, name, span, first)),
+        match (lowering.tree.node(value), field.value.as_builder(lowering)?) {
+            (Node::Set(other), Some(target)) => target.add_entries(lowering, &other.entries),
+            _ => Err(duplicate_attr(lowering, name, span, first)),
         }
     }
 
@@ -173,16 +173,16 @@ impl SetBuilder {
     }
 
     fn lower_inside(self, lowering: &mut Lowering<'_>, outside: Vec<Option<ExprId>>) -> Fallible<Bindings> {
-        let inherit_from = lowering.all(&self.inherit_from)?;
+        let inherit_from = lowering.exprs(&self.inherit_from)?;
         let mut fields = Vec::with_capacity(self.fields.len());
         for (field, outside) in self.fields.into_iter().zip(outside) {
             let value = match (field.value, outside) {
-                (_, Some(expr)) => BindValue::Outside(expr),
+                (_, Some(expr)) => BindValue::Inherit(expr),
                 (FieldValue::InheritFrom(source), None) => {
                     let site = lowering.program.add(Expr::Const(Value::Null), field.span);
-                    BindValue::From(source, site)
+                    BindValue::InheritFrom(source, site)
                 }
-                (value, None) => BindValue::Inside(value.lower(lowering, Some(field.name), field.span)?),
+                (value, None) => BindValue::Plain(value.lower(lowering, Some(field.name), field.span)?),
             };
             fields.push((field.name, value));
         }
@@ -197,7 +197,7 @@ impl SetBuilder {
 
 impl FieldValue {
     /// If the value is a set literal, returns it as a builder that accepts further bindings.
-    fn open(&mut self, lowering: &Lowering<'_>) -> Fallible<Option<&mut SetBuilder>> {
+    fn as_builder(&mut self, lowering: &Lowering<'_>) -> Fallible<Option<&mut SetBuilder>> {
         if let Self::Expr(node) = *self
             && let Node::Set(bindings) = lowering.tree.node(node)
         {
@@ -217,7 +217,7 @@ impl FieldValue {
                 let bindings = set.lower(lowering)?;
                 Ok(lowering.program.add(Expr::Attrs(bindings.into()), span))
             }
-            Self::Inherit | Self::InheritFrom(_) => Err(lowering.syntax(span, "a value is missing")),
+            Self::Inherit | Self::InheritFrom(_) => Err(lowering.syntax_error(span, "a value is missing")),
         }
     }
 }
@@ -230,12 +230,12 @@ fn inherited(lowering: &mut Lowering<'_>, field: &Field) -> Fallible<ExprId> {
 
 fn already_defined(lowering: &Lowering<'_>, attr: &Attr, span: Span, first: Span) -> Box<Failure> {
     match attr.name {
-        AttrName::Static(name) => twice(lowering, name, span, first),
-        AttrName::Dynamic(_) => lowering.syntax(span, "a name is missing"),
+        AttrName::Static(name) => duplicate_attr(lowering, name, span, first),
+        AttrName::Dynamic(_) => lowering.syntax_error(span, "a name is missing"),
     }
 }
 
-fn twice(lowering: &Lowering<'_>, name: Symbol, span: Span, first: Span) -> Box<Failure> {
+fn duplicate_attr(lowering: &Lowering<'_>, name: Symbol, span: Span, first: Span) -> Box<Failure> {
     let message = format!("the attribute '{}' is already defined", lowering.program.name(name));
-    lowering.syntax(span, message).within(first, || "first defined here".into())
+    lowering.syntax_error(span, message).with_frame(first, || "first defined here".into())
 }

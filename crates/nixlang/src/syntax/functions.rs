@@ -29,7 +29,7 @@ impl Parser<'_> {
         if let Parameter::Pattern(pattern) = &parameter {
             children.extend(pattern.formals.iter().filter_map(|formal| formal.default));
         }
-        self.add(Node::Lambda(parameter, body), self.since(start), &children)
+        self.add(Node::Lambda(parameter, body), self.span_since(start), &children)
     }
 
     fn parameter(&mut self) -> Fallible<Parameter> {
@@ -42,25 +42,25 @@ impl Parser<'_> {
             before = Some(Formal { name, span, default: None });
         }
         let mut pattern = self.pattern()?;
-        let at = self.here();
+        let at = self.next_span();
         if self.next_if(Kind::TOKEN_AT) {
             let (name, span) = self.formal_name()?;
             pattern.whole = Some(Formal { name, span, default: None });
         }
         if before.is_some() && pattern.whole.is_some() {
-            return Err(self.syntax(at, "the pattern has an '@' name on both sides"));
+            return Err(self.syntax_error(at, "the pattern has an '@' name on both sides"));
         }
         pattern.whole = pattern.whole.or(before);
-        self.refuse_duplicates(&pattern)?;
+        self.check_duplicates(&pattern)?;
         Ok(Parameter::Pattern(pattern))
     }
 
     fn formal_name(&mut self) -> Fallible<(Symbol, Span)> {
-        let span = self.here();
+        let span = self.next_span();
         if self.peek() != Some(Kind::TOKEN_IDENT) {
             return Err(self.unexpected("a name"));
         }
-        let name = self.take();
+        let name = self.bump();
         Ok((self.program.intern(name), span))
     }
 
@@ -71,7 +71,7 @@ impl Parser<'_> {
             match self.peek() {
                 Some(Kind::TOKEN_R_BRACE) => break,
                 Some(Kind::TOKEN_ELLIPSIS) => {
-                    self.take();
+                    self.bump();
                     pattern.has_ellipsis = true;
                     break;
                 }
@@ -93,7 +93,7 @@ impl Parser<'_> {
         Ok(pattern)
     }
 
-    fn refuse_duplicates(&self, pattern: &Pattern) -> Fallible<()> {
+    fn check_duplicates(&self, pattern: &Pattern) -> Fallible<()> {
         let mut formals: Vec<&Formal> = pattern.formals.iter().chain(pattern.whole.as_ref()).collect();
         formals.sort_by_key(|formal| (formal.name, formal.span.start));
         for pair in formals.windows(2) {
@@ -101,7 +101,7 @@ impl Parser<'_> {
                 && first.name == second.name
             {
                 let message = format!("the argument '{}' is given twice", self.program.name(second.name));
-                return Err(self.syntax(second.span, message).within(first.span, || "first given here".into()));
+                return Err(self.syntax_error(second.span, message).with_frame(first.span, || "first given here".into()));
             }
         }
         Ok(())

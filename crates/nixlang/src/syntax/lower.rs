@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use super::ast::{Expr, ExprId, Key, Lambda, Param, Part, Pattern, Program, Span, Symbol};
 use super::bindings::SetBuilder;
-use super::strings::Piece;
+use super::strings::Segment;
 use super::tree::{self, Attr, AttrName, Node, NodeId, Parameter, Tree};
-use super::{Unit, nearest};
+use super::{SourceUnit, nearest};
 use crate::error::{ErrorKind, Failure, Fallible};
 use crate::value::Value;
 
@@ -15,7 +15,7 @@ use crate::value::Value;
 pub(super) struct Lowering<'a> {
     pub(super) program: &'a mut Program,
     pub(super) tree: &'a Tree,
-    unit: &'a Unit<'a>,
+    unit: &'a SourceUnit<'a>,
     globals: &'a dyn Fn(&str) -> Option<Value>,
     /// The `(level, slot)` bindings of each name, innermost last.
     bound: HashMap<Symbol, Vec<(u32, u32)>>,
@@ -26,11 +26,16 @@ pub(super) struct Lowering<'a> {
 }
 
 impl<'a> Lowering<'a> {
-    pub(super) fn new(program: &'a mut Program, unit: &'a Unit<'a>, tree: &'a Tree, globals: &'a dyn Fn(&str) -> Option<Value>) -> Self {
+    pub(super) fn new(
+        program: &'a mut Program,
+        unit: &'a SourceUnit<'a>,
+        tree: &'a Tree,
+        globals: &'a dyn Fn(&str) -> Option<Value>,
+    ) -> Self {
         Self { program, tree, unit, globals, bound: HashMap::new(), level: 0, withs: Rc::from([]) }
     }
 
-    pub(super) fn syntax(&self, span: Span, message: impl Into<String>) -> Box<Failure> {
+    pub(super) fn syntax_error(&self, span: Span, message: impl Into<String>) -> Box<Failure> {
         Failure::new(ErrorKind::Syntax, span, message)
     }
 
@@ -46,10 +51,10 @@ impl<'a> Lowering<'a> {
             Node::Float(float) => Expr::Const(Value::Float(*float)),
             Node::Name(name) => self.variable(*name, span)?,
             Node::SearchPath(path) => search_path(path),
-            Node::CurrentPosition => refused("__curPos"),
-            Node::Str(pieces) => self.string(pieces)?,
-            Node::Path(pieces) => self.path(pieces)?,
-            Node::List(items) => Expr::List(self.all(items)?.into()),
+            Node::CurrentPosition => unsupported("__curPos"),
+            Node::Str(segments) => self.string(segments)?,
+            Node::Path(segments) => self.path(segments)?,
+            Node::List(items) => Expr::List(self.exprs(items)?.into()),
             Node::Set(bindings) => {
                 let builder = SetBuilder::new(self, bindings, span)?;
                 Expr::Attrs(Rc::new(builder.lower(self)?))
@@ -66,7 +71,7 @@ impl<'a> Lowering<'a> {
     fn compound(&mut self, node: &Node) -> Fallible<Expr> {
         Ok(match node {
             Node::Apply(function, arg) => Expr::Apply(self.expr(*function)?, self.expr(*arg)?),
-            Node::If(condition, yes, no) => Expr::If(self.expr(*condition)?, self.expr(*yes)?, self.expr(*no)?),
+            Node::If(condition, then_expr, else_expr) => Expr::If(self.expr(*condition)?, self.expr(*then_expr)?, self.expr(*else_expr)?),
             Node::Assert(condition, body) => Expr::Assert(self.expr(*condition)?, self.expr(*body)?),
             Node::Not(operand) => Expr::Not(self.expr(*operand)?),
             Node::Negate(operand) => Expr::Negate(self.expr(*operand)?),
@@ -77,11 +82,11 @@ impl<'a> Lowering<'a> {
                 Expr::Select(from, keys, default.map(|default| self.expr(default)).transpose()?)
             }
             Node::HasAttr(from, path) => Expr::HasAttr(self.expr(*from)?, self.keys(path)?),
-            _ => Expr::Refused("this expression is not supported".into()),
+            _ => Expr::Unsupported("this expression is not supported".into()),
         })
     }
 
-    pub(super) fn all(&mut self, nodes: &[NodeId]) -> Fallible<Vec<ExprId>> {
+    pub(super) fn exprs(&mut self, nodes: &[NodeId]) -> Fallible<Vec<ExprId>> {
         nodes.iter().map(|&node| self.expr(node)).collect()
     }
 
@@ -93,8 +98,8 @@ impl<'a> Lowering<'a> {
         path.iter().map(key).collect()
     }
 
-    fn string(&mut self, pieces: &[Piece<NodeId>]) -> Fallible<Expr> {
-        let mut parts = self.parts(pieces)?;
+    fn string(&mut self, segments: &[Segment<NodeId>]) -> Fallible<Expr> {
+        let mut parts = self.parts(segments)?;
         Ok(match (parts.pop(), parts.is_empty()) {
             (None, _) => Expr::Const(Value::Str("".into())),
             (Some(Part::Text(text)), true) => Expr::Const(Value::Str(text)),
@@ -106,13 +111,13 @@ impl<'a> Lowering<'a> {
     }
 
     /// Merges adjacent text segments and drops empty ones.
-    fn parts(&mut self, pieces: &[Piece<NodeId>]) -> Fallible<Vec<Part>> {
+    fn parts(&mut self, segments: &[Segment<NodeId>]) -> Fallible<Vec<Part>> {
         let mut parts = Vec::new();
         let mut text = String::new();
-        for piece in pieces {
-            match piece {
-                Piece::Text(piece) => text.push_str(piece),
-                Piece::Interpolation(inner) => {
+        for segment in segments {
+            match segment {
+                Segment::Text(segment) => text.push_str(segment),
+                Segment::Interpolation(inner) => {
                     if !text.is_empty() {
                         parts.push(Part::Text(std::mem::take(&mut text).into()));
                     }
@@ -126,15 +131,15 @@ impl<'a> Lowering<'a> {
         Ok(parts)
     }
 
-    fn path(&mut self, pieces: &[Piece<NodeId>]) -> Fallible<Expr> {
-        let parts = self.parts(pieces)?;
-        let folder = &self.unit.folder;
+    fn path(&mut self, segments: &[Segment<NodeId>]) -> Fallible<Expr> {
+        let parts = self.parts(segments)?;
+        let dir = &self.unit.dir;
         Ok(match parts.as_slice() {
-            [Part::Text(text)] => match folder.join(text) {
+            [Part::Text(text)] => match dir.join(text) {
                 Ok(path) => Expr::Const(Value::Path(Rc::new(path))),
                 Err(error) => Expr::BadPath(error.to_string().into()),
             },
-            _ => Expr::PathJoin(Rc::new(folder.clone()), parts.into()),
+            _ => Expr::PathJoin(Rc::new(dir.clone()), parts.into()),
         })
     }
 
@@ -150,16 +155,16 @@ impl<'a> Lowering<'a> {
         if !self.withs.is_empty() {
             return Ok(Expr::WithVar { name: symbol, level: self.level, withs: Rc::clone(&self.withs) });
         }
-        if let Some(refusal) = crate::builtins::refused_global(&name) {
-            return Ok(refused(refusal));
+        if let Some(feature) = crate::builtins::unsupported_global(&name) {
+            return Ok(unsupported(feature));
         }
-        let names = self.visible();
-        let close = nearest(&name, names.iter().map(|name| &**name));
-        let hint = close.map(|close| format!("; did you mean '{close}'?")).unwrap_or_default();
-        Err(self.syntax(span, format!("undefined variable '{name}'{hint}")))
+        let names = self.names_in_scope();
+        let suggestion = nearest(&name, names.iter().map(|name| &**name));
+        let hint = suggestion.map(|suggestion| format!("; did you mean '{suggestion}'?")).unwrap_or_default();
+        Err(self.syntax_error(span, format!("undefined variable '{name}'{hint}")))
     }
 
-    fn visible(&self) -> Vec<Rc<str>> {
+    fn names_in_scope(&self) -> Vec<Rc<str>> {
         let bound = self.bound.iter().filter(|(_, bindings)| !bindings.is_empty());
         let mut names: Vec<Rc<str>> = bound.map(|(&name, _)| self.program.name(name)).collect();
         names.sort();
@@ -183,7 +188,7 @@ impl<'a> Lowering<'a> {
     fn let_in(&mut self, bindings: &tree::Bindings, body: NodeId, span: Span) -> Fallible<Expr> {
         let builder = SetBuilder::new(self, bindings, span)?;
         if let Some(span) = builder.dynamic_span() {
-            return Err(self.syntax(span, "dynamic attributes are not allowed in 'let'"));
+            return Err(self.syntax_error(span, "dynamic attributes are not allowed in 'let'"));
         }
         let (bindings, body) = builder.lower_with(self, |lowering| lowering.expr(body))?;
         Ok(Expr::Let(Rc::new(bindings), body))
@@ -226,15 +231,15 @@ impl<'a> Lowering<'a> {
     }
 }
 
-fn refused(what: &str) -> Expr {
-    Expr::Refused(crate::builtins::refusal(what).into())
+fn unsupported(feature: &str) -> Expr {
+    Expr::Unsupported(crate::builtins::unsupported_message(feature).into())
 }
 
 fn search_path(path: &str) -> Expr {
     if path == "<nixpkgs/lib>" {
         let message = "there is no <nixpkgs/lib> here: write the file as a function '{ lib, ... }: ...', \
                        which is given the part of nixpkgs' lib that floe has";
-        return Expr::Refused(message.into());
+        return Expr::Unsupported(message.into());
     }
-    refused(&format!("the search path {path}"))
+    unsupported(&format!("the search path {path}"))
 }

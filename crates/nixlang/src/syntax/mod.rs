@@ -6,15 +6,15 @@ mod attributes;
 mod bindings;
 mod functions;
 mod lower;
-mod names;
 mod operators;
 mod parser;
 mod scan;
 mod strings;
+mod suggest;
 mod tree;
 
 pub(crate) use ast::{BinaryOp, BindValue, Bindings, Expr, ExprId, Key, Lambda, Param, Part, Pattern, Program, Span, Symbol};
-pub(crate) use names::nearest;
+pub(crate) use suggest::nearest;
 
 use lower::Lowering;
 
@@ -24,14 +24,19 @@ use crate::limits::Limits;
 use crate::value::Value;
 
 /// A file to parse, with its source index and the base directory for its relative paths.
-pub(crate) struct Unit<'a> {
+pub(crate) struct SourceUnit<'a> {
     pub(crate) file: u32,
     pub(crate) text: &'a str,
-    pub(crate) folder: NixPath,
+    pub(crate) dir: NixPath,
 }
 
 /// Parses `unit` into `program`. `globals` resolves names in the global scope.
-pub(crate) fn parse(program: &mut Program, unit: &Unit<'_>, globals: &dyn Fn(&str) -> Option<Value>, limits: &Limits) -> Fallible<ExprId> {
+pub(crate) fn parse(
+    program: &mut Program,
+    unit: &SourceUnit<'_>,
+    globals: &dyn Fn(&str) -> Option<Value>,
+    limits: &Limits,
+) -> Fallible<ExprId> {
     let start = Span { file: unit.file, start: 0, end: 0 };
     if unit.text.len() > limits.source_bytes {
         let message = format!("the source has {} bytes, limit source_bytes is {}", unit.text.len(), limits.source_bytes);

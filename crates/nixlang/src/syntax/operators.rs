@@ -10,48 +10,48 @@ pub(super) struct Infix {
     pub(super) op: Option<BinaryOp>,
     /// The precedence level. Higher binds tighter.
     pub(super) level: u8,
-    associates: Associates,
+    associativity: Associativity,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Associates {
+enum Associativity {
     Left,
     Right,
     /// Non-associative: `a < b < c` is an error.
-    Not,
+    NonAssoc,
 }
 
 impl Infix {
     /// The minimum precedence of operators in the right operand.
     pub(super) fn right_level(&self) -> u8 {
-        self.level + u8::from(self.associates != Associates::Right)
+        self.level + u8::from(self.associativity != Associativity::Right)
     }
 
-    pub(super) fn is_single(&self) -> bool {
-        self.associates == Associates::Not
+    pub(super) fn is_non_associative(&self) -> bool {
+        self.associativity == Associativity::NonAssoc
     }
 }
 
 /// The lowest precedence, that of the pipe operators.
-pub(super) const LOOSEST: u8 = 0;
+pub(super) const LOWEST: u8 = 0;
 /// The precedence of `!`, which binds looser than arithmetic.
 pub(super) const NOT: u8 = 7;
 /// The precedence of unary minus. Only application and selection bind tighter.
 pub(super) const NEGATE: u8 = 12;
 
 pub(super) fn infix(kind: Kind) -> Option<Infix> {
-    use Associates::{Left, Not, Right};
-    let (op, level, associates) = match kind {
-        Kind::TOKEN_PIPE_LEFT | Kind::TOKEN_PIPE_RIGHT => (None, LOOSEST, Left),
+    use Associativity::{Left, NonAssoc, Right};
+    let (op, level, associativity) = match kind {
+        Kind::TOKEN_PIPE_LEFT | Kind::TOKEN_PIPE_RIGHT => (None, LOWEST, Left),
         Kind::TOKEN_IMPLICATION => (Some(BinaryOp::Implies), 1, Right),
         Kind::TOKEN_OR_OR => (Some(BinaryOp::Or), 2, Left),
         Kind::TOKEN_AND_AND => (Some(BinaryOp::And), 3, Left),
-        Kind::TOKEN_EQUAL => (Some(BinaryOp::Equal), 4, Not),
-        Kind::TOKEN_NOT_EQUAL => (Some(BinaryOp::NotEqual), 4, Not),
-        Kind::TOKEN_LESS => (Some(BinaryOp::Less), 5, Not),
-        Kind::TOKEN_LESS_OR_EQ => (Some(BinaryOp::LessOrEqual), 5, Not),
-        Kind::TOKEN_MORE => (Some(BinaryOp::More), 5, Not),
-        Kind::TOKEN_MORE_OR_EQ => (Some(BinaryOp::MoreOrEqual), 5, Not),
+        Kind::TOKEN_EQUAL => (Some(BinaryOp::Equal), 4, NonAssoc),
+        Kind::TOKEN_NOT_EQUAL => (Some(BinaryOp::NotEqual), 4, NonAssoc),
+        Kind::TOKEN_LESS => (Some(BinaryOp::Less), 5, NonAssoc),
+        Kind::TOKEN_LESS_OR_EQ => (Some(BinaryOp::LessOrEqual), 5, NonAssoc),
+        Kind::TOKEN_MORE => (Some(BinaryOp::Greater), 5, NonAssoc),
+        Kind::TOKEN_MORE_OR_EQ => (Some(BinaryOp::GreaterOrEqual), 5, NonAssoc),
         Kind::TOKEN_UPDATE => (Some(BinaryOp::Update), 6, Right),
         // 7 is `!`.
         Kind::TOKEN_ADD => (Some(BinaryOp::Add), 8, Left),
@@ -59,10 +59,10 @@ pub(super) fn infix(kind: Kind) -> Option<Infix> {
         Kind::TOKEN_MUL => (Some(BinaryOp::Mul), 9, Left),
         Kind::TOKEN_DIV => (Some(BinaryOp::Div), 9, Left),
         Kind::TOKEN_CONCAT => (Some(BinaryOp::Concat), 10, Right),
-        Kind::TOKEN_QUESTION => (None, 11, Not),
+        Kind::TOKEN_QUESTION => (None, 11, NonAssoc),
         _ => return None,
     };
-    Some(Infix { op, level, associates })
+    Some(Infix { op, level, associativity })
 }
 
 /// Whether the token can start an operand, and so also a function argument or list element.

@@ -20,7 +20,7 @@ pub(super) struct Token {
     pub(super) end: u32,
 }
 
-struct Scan {
+struct Scanner {
     file: u32,
     open: Vec<(Kind, Span)>,
     tokens: Vec<Token>,
@@ -28,36 +28,36 @@ struct Scan {
 
 /// Tokenizes `text`. Fails on unbalanced brackets, or if the nesting, token count or look-ahead exceeds its limit.
 pub(super) fn tokens(text: &str, file: u32) -> Fallible<Vec<Token>> {
-    let mut scan = Scan { file, open: Vec::new(), tokens: Vec::new() };
+    let mut scanner = Scanner { file, open: Vec::new(), tokens: Vec::new() };
     let mut look_ahead = LookAhead::new(text);
     let mut offset = 0;
     for (kind, token) in rnix::tokenize(text) {
-        let span = scan.span(offset, token.len());
+        let span = scanner.span(offset, token.len());
         if !look_ahead.charge(offset) {
-            return Err(limit(span, "names and numbers run together for too long: break the expression up".into()));
+            return Err(limit_error(span, "names and numbers run together for too long: break the expression up".into()));
         }
         if kind == Kind::TOKEN_ERROR {
-            return Err(bad_token(text, token, span, scan.open.last()));
+            return Err(bad_token(text, token, span, scanner.open.last()));
         }
         if !kind.is_trivia() {
-            scan.token(kind, span)?;
+            scanner.token(kind, span)?;
         }
         offset += token.len();
     }
-    match scan.open.last() {
-        Some(&(kind, span)) => Err(syntax(span, format!("{} is never closed", describe_open(kind)))),
-        None => Ok(scan.tokens),
+    match scanner.open.last() {
+        Some(&(kind, span)) => Err(syntax_error(span, format!("{} is never closed", describe_open(kind)))),
+        None => Ok(scanner.tokens),
     }
 }
 
 /// The maximum number of characters of an invalid token quoted in an error.
-const MAX_SHOWN_CHARS: usize = 40;
+const MAX_QUOTED_CHARS: usize = 40;
 
-fn syntax(span: Span, message: String) -> Box<Failure> {
+fn syntax_error(span: Span, message: String) -> Box<Failure> {
     Failure::new(ErrorKind::Syntax, span, message)
 }
 
-fn limit(span: Span, message: String) -> Box<Failure> {
+fn limit_error(span: Span, message: String) -> Box<Failure> {
     Failure::new(ErrorKind::Limit, span, message)
 }
 
@@ -65,19 +65,19 @@ fn bad_token(text: &str, token: &str, span: Span, open: Option<&(Kind, Span)>) -
     if let Some(&(Kind::TOKEN_STRING_START, start)) = open
         && (span.start as usize) + token.len() >= text.len()
     {
-        return syntax(start, "the string is never closed".into());
+        return syntax_error(start, "the string is never closed".into());
     }
     if token.starts_with("/*") {
-        return syntax(span, "the comment is never closed".into());
+        return syntax_error(span, "the comment is never closed".into());
     }
-    let token: String = token.chars().take(MAX_SHOWN_CHARS).collect();
+    let token: String = token.chars().take(MAX_QUOTED_CHARS).collect();
     if token.contains('/') {
-        return syntax(span, format!("'{token}' is not a path: a path may not end in '/' nor contain '//'"));
+        return syntax_error(span, format!("'{token}' is not a path: a path may not end in '/' nor contain '//'"));
     }
-    syntax(span, format!("unexpected '{token}'"))
+    syntax_error(span, format!("unexpected '{token}'"))
 }
 
-impl Scan {
+impl Scanner {
     fn span(&self, offset: usize, len: usize) -> Span {
         let clamp = |at: usize| u32::try_from(at).unwrap_or(u32::MAX);
         Span { file: self.file, start: clamp(offset), end: clamp(offset + len) }
@@ -86,7 +86,7 @@ impl Scan {
     fn token(&mut self, kind: Kind, span: Span) -> Fallible<()> {
         self.tokens.push(Token { kind, start: span.start, end: span.end });
         if self.tokens.len() > MAX_SOURCE_TOKENS {
-            return Err(limit(span, format!("the source has more than {MAX_SOURCE_TOKENS} tokens")));
+            return Err(limit_error(span, format!("the source has more than {MAX_SOURCE_TOKENS} tokens")));
         }
         match kind {
             Kind::TOKEN_L_BRACE | Kind::TOKEN_L_BRACK | Kind::TOKEN_L_PAREN | Kind::TOKEN_INTERPOL_START | Kind::TOKEN_STRING_START => {
@@ -101,7 +101,7 @@ impl Scan {
     fn enter(&mut self, kind: Kind, span: Span) -> Fallible<()> {
         if self.open.len() >= MAX_SOURCE_NESTING {
             let message = format!("brackets and strings are nested more than {MAX_SOURCE_NESTING} deep");
-            return Err(limit(span, message));
+            return Err(limit_error(span, message));
         }
         self.open.push((kind, span));
         Ok(())
@@ -112,9 +112,9 @@ impl Scan {
             Some((open, _)) if closes(open, kind) => Ok(()),
             Some((open, at)) => {
                 let found = describe_close(kind);
-                Err(syntax(at, format!("{} is never closed: found {found} first", describe_open(open))))
+                Err(syntax_error(at, format!("{} is never closed: found {found} first", describe_open(open))))
             }
-            None => Err(syntax(span, format!("{} closes nothing", describe_close(kind)))),
+            None => Err(syntax_error(span, format!("{} closes nothing", describe_close(kind)))),
         }
     }
 }

@@ -2,18 +2,18 @@
 
 /// A segment of a string literal. `T` represents an interpolation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Piece<T> {
+pub(super) enum Segment<T> {
     Text(String),
     Interpolation(T),
 }
 
 /// Unescapes the segments of a `"..."` string.
-pub(super) fn plain<T>(pieces: Vec<Piece<T>>) -> Vec<Piece<T>> {
-    let unescape = |piece| match piece {
-        Piece::Text(raw) => Piece::Text(unescape_plain(&raw)),
+pub(super) fn plain<T>(segments: Vec<Segment<T>>) -> Vec<Segment<T>> {
+    let unescape = |segment| match segment {
+        Segment::Text(raw) => Segment::Text(unescape_plain(&raw)),
         interpolation => interpolation,
     };
-    pieces.into_iter().map(unescape).collect()
+    segments.into_iter().map(unescape).collect()
 }
 
 fn unescape_plain(raw: &str) -> String {
@@ -43,7 +43,7 @@ fn escape(c: char) -> char {
 }
 
 /// A fragment of a `''` string.
-enum Bit<T> {
+enum Fragment<T> {
     /// Literal text, whose spaces may be indentation.
     Raw(String),
     /// The result of an escape, which is never indentation even if it is a space.
@@ -53,16 +53,16 @@ enum Bit<T> {
 
 /// Processes the segments of a `''...''` string: unescapes them and removes a blank first line, the common indentation, and the spaces
 /// before closing quotes that are on their own line.
-pub(super) fn indented<T>(pieces: Vec<Piece<T>>) -> Vec<Piece<T>> {
-    let mut bits = Vec::new();
-    for (index, piece) in pieces.into_iter().enumerate() {
-        match piece {
-            Piece::Text(raw) => split(if index == 0 { without_blank_first_line(&raw) } else { &raw }, &mut bits),
-            Piece::Interpolation(inner) => bits.push(Bit::Interpolation(inner)),
+pub(super) fn indented<T>(segments: Vec<Segment<T>>) -> Vec<Segment<T>> {
+    let mut fragments = Vec::new();
+    for (index, segment) in segments.into_iter().enumerate() {
+        match segment {
+            Segment::Text(raw) => split(if index == 0 { without_blank_first_line(&raw) } else { &raw }, &mut fragments),
+            Segment::Interpolation(inner) => fragments.push(Fragment::Interpolation(inner)),
         }
     }
-    let indentation = least_indentation(&bits);
-    strip(bits, indentation)
+    let indentation = min_indentation(&fragments);
+    strip(fragments, indentation)
 }
 
 fn without_blank_first_line(raw: &str) -> &str {
@@ -70,7 +70,7 @@ fn without_blank_first_line(raw: &str) -> &str {
 }
 
 /// Splits out the escapes: `'''` is `''`, `''$` is `$`, and `''\c` is the escape `\c`.
-fn split<T>(raw: &str, bits: &mut Vec<Bit<T>>) {
+fn split<T>(raw: &str, fragments: &mut Vec<Fragment<T>>) {
     let mut rest = raw;
     while let Some(at) = rest.find("''") {
         let (before, quotes) = rest.split_at(at);
@@ -84,23 +84,23 @@ fn split<T>(raw: &str, bits: &mut Vec<Bit<T>>) {
             _ => break,
         };
         if !before.is_empty() {
-            bits.push(Bit::Raw(before.to_owned()));
+            fragments.push(Fragment::Raw(before.to_owned()));
         }
-        bits.push(Bit::Escaped(text));
+        fragments.push(Fragment::Escaped(text));
         rest = chars.as_str();
     }
     if !rest.is_empty() {
-        bits.push(Bit::Raw(rest.to_owned()));
+        fragments.push(Fragment::Raw(rest.to_owned()));
     }
 }
 
 /// The minimum indentation of all non-blank lines.
-fn least_indentation<T>(bits: &[Bit<T>]) -> usize {
-    let mut least = usize::MAX;
+fn min_indentation<T>(fragments: &[Fragment<T>]) -> usize {
+    let mut min = usize::MAX;
     let mut spaces = Some(0);
-    for bit in bits {
-        let Bit::Raw(raw) = bit else {
-            least = spaces.take().map_or(least, |spaces| least.min(spaces));
+    for fragment in fragments {
+        let Fragment::Raw(raw) = fragment else {
+            min = spaces.take().map_or(min, |spaces| min.min(spaces));
             continue;
         };
         for c in raw.chars() {
@@ -108,42 +108,42 @@ fn least_indentation<T>(bits: &[Bit<T>]) -> usize {
                 ('\n', _) => Some(0),
                 (' ', Some(spaces)) => Some(spaces + 1),
                 (_, Some(spaces)) => {
-                    least = least.min(spaces);
+                    min = min.min(spaces);
                     None
                 }
                 (_, None) => None,
             };
         }
     }
-    least
+    min
 }
 
-fn strip<T>(bits: Vec<Bit<T>>, indentation: usize) -> Vec<Piece<T>> {
-    let mut pieces = Vec::new();
-    let last = bits.len().saturating_sub(1);
+fn strip<T>(fragments: Vec<Fragment<T>>, indentation: usize) -> Vec<Segment<T>> {
+    let mut segments = Vec::new();
+    let last = fragments.len().saturating_sub(1);
     // The number of spaces that may still be dropped; zero in the middle of a line.
     let mut droppable = indentation;
-    for (index, bit) in bits.into_iter().enumerate() {
-        match bit {
-            Bit::Raw(raw) => {
+    for (index, fragment) in fragments.into_iter().enumerate() {
+        match fragment {
+            Fragment::Raw(raw) => {
                 let mut text = strip_lines(&raw, indentation, &mut droppable);
                 if index == last {
                     drop_blank_last_line(&mut text);
                 }
-                pieces.push(Piece::Text(text));
+                segments.push(Segment::Text(text));
             }
-            Bit::Escaped(text) => {
+            Fragment::Escaped(text) => {
                 // As in Nix, an escaped newline starts a line whose indentation is stripped.
                 droppable = if text == "\n" { indentation } else { 0 };
-                pieces.push(Piece::Text(text));
+                segments.push(Segment::Text(text));
             }
-            Bit::Interpolation(inner) => {
+            Fragment::Interpolation(inner) => {
                 droppable = 0;
-                pieces.push(Piece::Interpolation(inner));
+                segments.push(Segment::Interpolation(inner));
             }
         }
     }
-    pieces
+    segments
 }
 
 fn strip_lines(raw: &str, indentation: usize, droppable: &mut usize) -> String {
@@ -177,50 +177,50 @@ fn drop_blank_last_line(text: &mut String) {
 mod tests {
     use super::*;
 
-    fn texts(pieces: Vec<Piece<()>>) -> String {
-        let show = |piece: &Piece<()>| match piece {
-            Piece::Text(text) => text.clone(),
-            Piece::Interpolation(()) => "@".into(),
+    fn render(segments: Vec<Segment<()>>) -> String {
+        let show = |segment: &Segment<()>| match segment {
+            Segment::Text(text) => text.clone(),
+            Segment::Interpolation(()) => "@".into(),
         };
-        pieces.iter().map(show).collect()
+        segments.iter().map(show).collect()
     }
 
-    fn one(raw: &str) -> String {
-        texts(indented(vec![Piece::Text(raw.into())]))
-    }
-
-    #[test]
-    fn indentation_is_what_all_lines_share() {
-        assert_eq!(one("\n    a\n      b\n    c\n  "), "a\n  b\nc\n");
-        assert_eq!(one("  \n  a\n\n   b"), "a\n\n b");
-        assert_eq!(one("a\n  b"), "a\n  b");
-        assert_eq!(one("\n  a\n      \n  b\n"), "a\n    \nb\n");
-        assert_eq!(one("\n\ta\n"), "\ta\n");
-        assert_eq!(one("   "), "");
+    fn dedent(raw: &str) -> String {
+        render(indented(vec![Segment::Text(raw.into())]))
     }
 
     #[test]
-    fn escapes_are_text() {
-        assert_eq!(one("\n  a ''$ ''' ''\\t ''\\x\n"), "a $ '' \t x\n");
-        assert_eq!(one("\n  ''\\n  a ''\\n  b\n"), "\na \nb\n");
-        assert_eq!(one("  ''\\ a"), " a");
+    fn common_indentation_is_stripped() {
+        assert_eq!(dedent("\n    a\n      b\n    c\n  "), "a\n  b\nc\n");
+        assert_eq!(dedent("  \n  a\n\n   b"), "a\n\n b");
+        assert_eq!(dedent("a\n  b"), "a\n  b");
+        assert_eq!(dedent("\n  a\n      \n  b\n"), "a\n    \nb\n");
+        assert_eq!(dedent("\n\ta\n"), "\ta\n");
+        assert_eq!(dedent("   "), "");
+    }
+
+    #[test]
+    fn escapes_are_not_indentation() {
+        assert_eq!(dedent("\n  a ''$ ''' ''\\t ''\\x\n"), "a $ '' \t x\n");
+        assert_eq!(dedent("\n  ''\\n  a ''\\n  b\n"), "\na \nb\n");
+        assert_eq!(dedent("  ''\\ a"), " a");
     }
 
     #[test]
     fn interpolations_end_an_indentation() {
-        let pieces = vec![
-            Piece::Text("\n    ".into()),
-            Piece::Interpolation(()),
-            Piece::Text(" x\n      ".into()),
-            Piece::Interpolation(()),
-            Piece::Text("\n  ".into()),
+        let segments = vec![
+            Segment::Text("\n    ".into()),
+            Segment::Interpolation(()),
+            Segment::Text(" x\n      ".into()),
+            Segment::Interpolation(()),
+            Segment::Text("\n  ".into()),
         ];
-        assert_eq!(texts(indented(pieces)), "@ x\n  @\n");
+        assert_eq!(render(indented(segments)), "@ x\n  @\n");
     }
 
     #[test]
     fn plain_strings_are_unescaped() {
-        let pieces = vec![Piece::<()>::Text("a\\n\\\"\\$\\q\r\nb\rc\\\\".into())];
-        assert_eq!(texts(plain(pieces)), "a\n\"$q\nb\nc\\");
+        let segments = vec![Segment::<()>::Text("a\\n\\\"\\$\\q\r\nb\rc\\\\".into())];
+        assert_eq!(render(plain(segments)), "a\n\"$q\nb\nc\\");
     }
 }

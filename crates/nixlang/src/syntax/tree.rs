@@ -2,7 +2,7 @@
 //! interned, but variables are not resolved yet.
 
 use super::ast::{BinaryOp, Span, Symbol};
-use super::strings::Piece;
+use super::strings::Segment;
 
 /// The index of a node in the [`Tree`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,10 +12,10 @@ pub(super) struct NodeId(u32);
 pub(super) enum Node {
     Int(i64),
     Float(f64),
-    Str(Vec<Piece<NodeId>>),
+    Str(Vec<Segment<NodeId>>),
     Name(Symbol),
     /// A path as written: relative, absolute or home-relative.
-    Path(Vec<Piece<NodeId>>),
+    Path(Vec<Segment<NodeId>>),
     SearchPath(String),
     CurrentPosition,
     List(Vec<NodeId>),

@@ -28,7 +28,7 @@ fn imports_are_relative_to_the_file_that_imports() {
 }
 
 #[test]
-fn a_file_in_a_folder_sees_its_neighbours_and_may_go_up_to_the_root() {
+fn imports_reach_siblings_and_parents_up_to_the_root() {
     let files = MemoryFiles::new([("jobs/x.nix", "1"), ("y.nix", "2")]).unwrap();
     let source = "[ (import ./x.nix) (import ../y.nix) ]";
     assert_eq!(eval_file("jobs/web.nix", source, &files, &Limits::default()).unwrap(), json!([1, 2]));
@@ -37,7 +37,7 @@ fn a_file_in_a_folder_sees_its_neighbours_and_may_go_up_to_the_root() {
 }
 
 #[test]
-fn names_outside_of_the_folder_are_refused() {
+fn source_names_outside_the_directory_are_rejected() {
     for name in ["/etc/job.nix", "../job.nix", "~/job.nix"] {
         let error = eval_file(name, "1", &MemoryFiles::default(), &Limits::default()).unwrap_err();
         assert_eq!(error.kind, ErrorKind::File, "{error}");
@@ -54,12 +54,12 @@ fn paths_can_be_built() {
 }
 
 /// Records every path that is read.
-struct Counting {
+struct RecordingFiles {
     inner: MemoryFiles,
     reads: Mutex<Vec<String>>,
 }
 
-impl Files for Counting {
+impl Files for RecordingFiles {
     fn read(&self, path: &NixPath, max_bytes: usize) -> Result<String, FilesError> {
         self.reads.lock().unwrap().push(path.to_string());
         self.inner.read(path, max_bytes)
@@ -73,7 +73,7 @@ impl Files for Counting {
 #[test]
 fn a_file_is_evaluated_once_and_reported() {
     let inner = MemoryFiles::new([("a.nix", "1"), ("b.nix", "import ./a.nix")]).unwrap();
-    let files = Counting { inner, reads: Mutex::default() };
+    let files = RecordingFiles { inner, reads: Mutex::default() };
     let source = "import ./a.nix + import ./b.nix + import ./sub/../a.nix";
     let limits = Limits::default();
     let request = Request { source_name: "job.nix", source, files: &files, limits: &limits, args: None };
@@ -85,7 +85,7 @@ fn a_file_is_evaluated_once_and_reported() {
 }
 
 #[test]
-fn a_cycle_of_imports_is_one_only_if_it_is_needed() {
+fn import_cycle_fails_only_when_forced() {
     let files = [("a.nix", "{ x = (import ./b.nix).y; z = 1; }"), ("b.nix", "{ y = (import ./a.nix).z; }")];
     assert_eq!(with_files("(import ./a.nix).x", &files).unwrap(), 1);
     let error = with_files("import ./job.nix", &[("job.nix", "1")]).unwrap_err();
@@ -93,7 +93,7 @@ fn a_cycle_of_imports_is_one_only_if_it_is_needed() {
 }
 
 #[test]
-fn errors_of_the_files_are_shown() {
+fn read_errors_are_reported() {
     struct Broken;
     impl Files for Broken {
         fn read(&self, path: &NixPath, _: usize) -> Result<String, FilesError> {
@@ -107,13 +107,13 @@ fn errors_of_the_files_are_shown() {
             true
         }
     }
-    for (path, says) in [
+    for (path, expected) in [
         ("binary", "cannot read 'binary': it is not UTF-8 text"),
         ("secret", "cannot read 'secret': permission denied"),
         ("none", "cannot read 'none': no such file"),
     ] {
         let error = eval_file("job.nix", &format!("import ./{path}"), &Broken, &Limits::default()).unwrap_err();
-        assert_eq!((error.kind, error.message.as_str()), (ErrorKind::File, says));
+        assert_eq!((error.kind, error.message.as_str()), (ErrorKind::File, expected));
     }
 }
 
@@ -128,13 +128,13 @@ fn a_function_is_called_with_arguments() {
 }
 
 #[test]
-fn wrong_arguments_are_named() {
-    for (source, args, says) in [
+fn argument_errors_name_the_argument() {
+    for (source, args, expected) in [
         ("{ name }: name", json!({}), "the file is called without the required argument 'name'"),
         ("{ name }: name", json!({ "name": 1, "nmae": 2 }), "the file is called with the unexpected argument 'nmae'; did you mean 'name'?"),
         ("{ a = 1; }", json!({ "b": 2 }), "the argument 'b' is given, but the file is not a function"),
     ] {
-        assert_eq!(with_args(source, args).unwrap_err().message, says);
+        assert_eq!(with_args(source, args).unwrap_err().message, expected);
     }
     let error = with_files("x: x", &[]).unwrap_err();
     assert!(error.message.contains("the file is a function of 'x'"), "{error}");
@@ -147,7 +147,7 @@ fn huge_numbers_in_arguments_are_refused() {
 }
 
 #[test]
-fn the_library_is_given_to_whom_names_it() {
+fn lib_is_passed_only_if_declared() {
     assert_eq!(with_files("{ lib }: lib.toUpper \"a\"", &[]).unwrap(), "A");
     assert_eq!(with_files("{ lib, ... }@all: builtins.attrNames all", &[]).unwrap(), json!(["lib"]));
     assert_eq!(with_args("{ lib }: lib", json!({ "lib": "mine" })).unwrap(), "mine");
@@ -157,7 +157,7 @@ fn the_library_is_given_to_whom_names_it() {
 }
 
 #[test]
-fn messages_are_handed_over() {
+fn trace_messages_are_returned() {
     let source = r#"builtins.trace "one" (builtins.trace 2 (builtins.warn "three" (builtins.trace { } 4)))"#;
     let (files, limits) = (MemoryFiles::default(), Limits::default());
     let request = Request { source_name: "job.nix", source, files: &files, limits: &limits, args: None };
@@ -190,7 +190,7 @@ fn evaluations_share_nothing() {
 }
 
 #[test]
-fn a_job_file_as_people_write_it() {
+fn realistic_job_file_evaluates() {
     let files = [
         (
             "lib/task.nix",

@@ -19,7 +19,7 @@ fn files() -> MemoryFiles {
 }
 
 #[test]
-fn errors_read_as_written_down() {
+fn errors_match_golden_file() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/errors.txt");
     let golden = std::fs::read_to_string(path).unwrap();
     let mut actual = String::new();
@@ -44,7 +44,7 @@ fn errors_read_as_written_down() {
 }
 
 #[test]
-fn kinds_can_be_told_apart() {
+fn errors_have_distinct_kinds() {
     for (source, kind) in [
         ("1 +", ErrorKind::Syntax),
         ("1 + null", ErrorKind::Evaluation),
@@ -62,7 +62,7 @@ fn kinds_can_be_told_apart() {
 }
 
 #[test]
-fn places_are_fields_too() {
+fn errors_expose_their_position() {
     let source = "{\n  a = 1;\n\tb = missing;\n}";
     let error = eval_file("dir/job.nix", source, &files(), &Limits::default()).unwrap_err();
     assert_eq!((error.file.as_str(), error.line, error.column), ("dir/job.nix", 3, 6));
@@ -71,7 +71,7 @@ fn places_are_fields_too() {
 }
 
 #[test]
-fn nothing_is_written_to_the_terminal() {
+fn control_characters_are_replaced() {
     let error = eval_file("job.nix", "throw \"a\u{1b}[31mb\u{7}\" # \u{1b}", &files(), &Limits::default()).unwrap_err();
     let text = error.to_string();
     assert!(text.chars().all(|c| !c.is_control() || c == '\n'), "{text:?}");

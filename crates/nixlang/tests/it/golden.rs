@@ -20,7 +20,7 @@ fn cases(text: &str) -> Vec<(String, Value)> {
     cases
 }
 
-fn check(text: &str, least: usize) {
+fn check(text: &str, min_cases: usize) {
     let cases = cases(text);
     let files = MemoryFiles::default();
     let mut failed = Vec::new();
@@ -32,7 +32,7 @@ fn check(text: &str, least: usize) {
         }
     }
     assert!(failed.is_empty(), "{} of {}:\n{}", failed.len(), cases.len(), failed.join("\n"));
-    assert!(cases.len() >= least, "only {} cases were read", cases.len());
+    assert!(cases.len() >= min_cases, "only {} cases were read", cases.len());
 }
 
 #[test]

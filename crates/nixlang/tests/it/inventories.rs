@@ -11,26 +11,26 @@ const SHIPPED: [(&str, &str, usize); 3] = [
 ];
 
 /// Validates an inventory with `nix/lib/inventory.nix`.
-fn checked(inventory: &str) -> Value {
+fn validate(inventory: &str) -> Value {
     let files = MemoryFiles::new([("inventory.nix", CHECK), ("hosts.nix", inventory)]).unwrap();
     eval_file("check.nix", "import ./inventory.nix (import ./hosts.nix)", &files, &Limits::default()).unwrap_or_else(|e| panic!("{e}"))
 }
 
 #[test]
-fn those_that_come_along_are_plain_data_and_right() {
+fn shipped_inventories_are_plain_data_and_valid() {
     for (name, text, servers) in SHIPPED {
         let data = eval_file("hosts.nix", text, &MemoryFiles::default(), &Limits::default()).unwrap();
         assert_eq!(data["cluster"]["name"], name);
-        let found = checked(text);
-        assert_eq!((&found["errors"], &found["warnings"]), (&json!([]), &json!([])), "{name}");
-        assert_eq!(found["servers"].as_array().unwrap().len(), servers);
+        let result = validate(text);
+        assert_eq!((&result["errors"], &result["warnings"]), (&json!([]), &json!([])), "{name}");
+        assert_eq!(result["servers"].as_array().unwrap().len(), servers);
     }
 }
 
 #[test]
-fn mistakes_are_found_here_too() {
+fn invalid_inventories_report_errors() {
     let trio = SHIPPED[1].1;
-    let errors = |text: &str| checked(text)["errors"].to_string();
+    let errors = |text: &str| validate(text)["errors"].to_string();
     assert!(errors(&trio.replace("10.0.0.2", "10.0.0.1")).contains("is the address of one as well"));
     assert!(errors(&trio.replace("rack = \"r2\"", "rack = 2")).contains("hosts.three.meta: must be a set of strings"));
     assert!(errors(&trio.replace("role = \"both\"", "role = \"bath\"")).contains("is not a role"));

@@ -15,9 +15,9 @@ fn eval(source: &str, limits: &Limits) -> Result<Value, EvalError> {
 }
 
 /// Finds the smallest value up to `max` for which `fits` holds. Bisecting makes the test also fail if a limit is not enforced at all.
-fn least(mut fits: impl FnMut(u64) -> bool, most: u64) -> u64 {
-    let (mut low, mut high) = (0, most);
-    assert!(fits(high), "does not fit into {most}");
+fn find_min(mut fits: impl FnMut(u64) -> bool, max: u64) -> u64 {
+    let (mut low, mut high) = (0, max);
+    assert!(fits(high), "does not fit into {max}");
     while low < high {
         let middle = low + (high - low) / 2;
         if fits(middle) { high = middle } else { low = middle + 1 }
@@ -25,7 +25,7 @@ fn least(mut fits: impl FnMut(u64) -> bool, most: u64) -> u64 {
     low
 }
 
-fn refused(result: Result<Value, EvalError>, name: &str) {
+fn assert_limit_error(result: Result<Value, EvalError>, name: &str) {
     let error = result.expect_err(name);
     assert_eq!(error.kind, ErrorKind::Limit, "{error}");
     assert!(error.message.contains(name), "{error}");
@@ -35,37 +35,37 @@ fn refused(result: Result<Value, EvalError>, name: &str) {
 fn fuel() {
     let source = "builtins.foldl' (a: b: a + b) 0 (builtins.genList (n: n) 1000)";
     let with = |fuel| eval(source, &Limits { fuel, ..Limits::default() });
-    let needed = least(|fuel| with(fuel).is_ok(), 1_000_000);
+    let needed = find_min(|fuel| with(fuel).is_ok(), 1_000_000);
     assert!(needed > 3_000, "{needed}");
     assert_eq!(with(needed).unwrap(), 499_500);
-    refused(with(needed - 1), "limit fuel");
+    assert_limit_error(with(needed - 1), "limit fuel");
 }
 
 #[test]
 fn memory() {
     let source = "builtins.length (builtins.genList (n: n) 10000)";
     let with = |memory_bytes| eval(source, &Limits { memory_bytes, ..Limits::default() });
-    let needed = least(|bytes| with(bytes).is_ok(), 10_000_000);
+    let needed = find_min(|bytes| with(bytes).is_ok(), 10_000_000);
     assert!(needed > 10_000 * 64, "{needed}");
     assert_eq!(with(needed).unwrap(), 10_000);
-    refused(with(needed - 1), "limit memory_bytes");
+    assert_limit_error(with(needed - 1), "limit memory_bytes");
 }
 
 #[test]
 fn depth() {
     let source = "let f = n: if n == 0 then 0 else 1 + f (n - 1); in f 100";
     let with = |depth| eval(source, &Limits { depth, ..Limits::default() });
-    let needed = u32::try_from(least(|depth| with(u32::try_from(depth).unwrap()).is_ok(), 10_000)).unwrap();
+    let needed = u32::try_from(find_min(|depth| with(u32::try_from(depth).unwrap()).is_ok(), 10_000)).unwrap();
     assert!(needed > 100, "{needed}");
     assert_eq!(with(needed).unwrap(), 100);
-    refused(with(needed - 1), "limit depth");
+    assert_limit_error(with(needed - 1), "limit depth");
 }
 
 #[test]
 fn source_bytes() {
     let with = |source_bytes| eval("1 + 22", &Limits { source_bytes, ..Limits::default() });
     assert_eq!(with(6).unwrap(), 23);
-    refused(with(5), "limit source_bytes is 5");
+    assert_limit_error(with(5), "limit source_bytes is 5");
 }
 
 #[test]
@@ -73,14 +73,14 @@ fn imported_files() {
     let files = MemoryFiles::new([("a.nix", "1"), ("b.nix", "22222")]).unwrap();
     let with = |limits: Limits| eval_file("job.nix", "import ./a.nix + import ./b.nix + import ./a.nix", &files, &limits);
     assert_eq!(with(Limits { files: 2, ..Limits::default() }).unwrap(), 22_224);
-    refused(with(Limits { files: 1, ..Limits::default() }), "limit files");
+    assert_limit_error(with(Limits { files: 1, ..Limits::default() }), "limit files");
     let source = "builtins.readFile ./b.nix";
     let read = |source_bytes| eval_file("job.nix", source, &files, &Limits { source_bytes, ..Limits::default() });
     assert_eq!(read(25).unwrap(), "22222");
     let long = MemoryFiles::new([("b.nix", "2".repeat(26).as_str())]).unwrap();
     let read = |source_bytes| eval_file("job.nix", source, &long, &Limits { source_bytes, ..Limits::default() });
     assert!(read(26).is_ok());
-    refused(read(25), "cannot read 'b.nix': it has more than 25 bytes");
+    assert_limit_error(read(25), "cannot read 'b.nix': it has more than 25 bytes");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn string_bytes() {
         let bytes = text.as_str().unwrap().len();
         assert!((100..=101).contains(&bytes), "{source}: {bytes}");
         assert_eq!(with(bytes).unwrap(), text, "{source}");
-        refused(with(bytes - 1), "limit string_bytes");
+        assert_limit_error(with(bytes - 1), "limit string_bytes");
     }
 }
 
@@ -118,39 +118,39 @@ fn list_len() {
     ] {
         let with = |list_len| eval(source, &Limits { list_len, ..Limits::default() });
         assert_eq!(with(500).unwrap(), 500, "{source}");
-        refused(with(499), "limit list_len");
+        assert_limit_error(with(499), "limit list_len");
     }
 }
 
 #[test]
 fn output() {
     let with = |output_bytes| eval("[ 1 \"ab\" { c = null; } ]", &Limits { output_bytes, ..Limits::default() });
-    let needed = usize::try_from(least(|bytes| with(usize::try_from(bytes).unwrap()).is_ok(), 10_000)).unwrap();
+    let needed = usize::try_from(find_min(|bytes| with(usize::try_from(bytes).unwrap()).is_ok(), 10_000)).unwrap();
     assert!(needed >= 20, "{needed}");
-    refused(with(needed - 1), "limit output_bytes");
+    assert_limit_error(with(needed - 1), "limit output_bytes");
 
     let nested = |depth: usize| format!("{}1{}", "[ ".repeat(depth), " ]".repeat(depth));
     let with = |depth| eval(&nested(depth), &Limits { output_depth: 20, ..Limits::default() });
     assert!(with(20).is_ok());
-    refused(with(21), "limit output_depth");
+    assert_limit_error(with(21), "limit output_depth");
     let text = eval(&format!("builtins.toJSON {}", nested(100)), &Limits::default()).unwrap();
     assert!(serde_json::from_str::<Value>(text.as_str().unwrap()).is_ok());
 }
 
 #[test]
-fn limits_have_limits() {
-    let most = Limits {
+fn oversized_limits_are_rejected() {
+    let max = Limits {
         memory_bytes: MAX_MEMORY_BYTES,
         depth: MAX_DEPTH,
         output_depth: MAX_OUTPUT_DEPTH,
         source_bytes: MAX_SOURCE_BYTES,
         ..Limits::default()
     };
-    assert_eq!(eval("1", &most).unwrap(), 1);
-    refused(eval("1", &Limits { depth: MAX_DEPTH + 1, ..most.clone() }), "limits: depth");
-    refused(eval("1", &Limits { memory_bytes: MAX_MEMORY_BYTES + 1, ..most.clone() }), "limits: memory_bytes");
-    refused(eval("1", &Limits { output_depth: MAX_OUTPUT_DEPTH + 1, ..most.clone() }), "limits: output_depth");
-    refused(eval("1", &Limits { source_bytes: MAX_SOURCE_BYTES + 1, ..most }), "limits: source_bytes");
+    assert_eq!(eval("1", &max).unwrap(), 1);
+    assert_limit_error(eval("1", &Limits { depth: MAX_DEPTH + 1, ..max.clone() }), "limits: depth");
+    assert_limit_error(eval("1", &Limits { memory_bytes: MAX_MEMORY_BYTES + 1, ..max.clone() }), "limits: memory_bytes");
+    assert_limit_error(eval("1", &Limits { output_depth: MAX_OUTPUT_DEPTH + 1, ..max.clone() }), "limits: output_depth");
+    assert_limit_error(eval("1", &Limits { source_bytes: MAX_SOURCE_BYTES + 1, ..max }), "limits: source_bytes");
 }
 
 #[test]
@@ -167,18 +167,18 @@ fn expression_depth() {
     // The depth of a sum is its number of operators plus one for the innermost operand.
     let sum = |terms: u32| format!("{}1", "1 + ".repeat(usize::try_from(terms).unwrap() - 1));
     assert_eq!(eval(&sum(MAX_EXPRESSION_DEPTH), &Limits::default()).unwrap(), MAX_EXPRESSION_DEPTH);
-    refused(eval(&sum(MAX_EXPRESSION_DEPTH + 1), &Limits::default()), "nested more than 1000 deep");
+    assert_limit_error(eval(&sum(MAX_EXPRESSION_DEPTH + 1), &Limits::default()), "nested more than 1000 deep");
 }
 
 #[test]
 fn attribute_path_length() {
     let binding = |parts: usize| format!("builtins.length (builtins.attrNames {{ {} = 1; }})", vec!["a"; parts].join("."));
     assert_eq!(eval(&binding(MAX_ATTRPATH_LEN), &Limits::default()).unwrap(), 1);
-    refused(eval(&binding(MAX_ATTRPATH_LEN + 1), &Limits::default()), "more than 64 parts");
+    assert_limit_error(eval(&binding(MAX_ATTRPATH_LEN + 1), &Limits::default()), "more than 64 parts");
 }
 
 #[test]
-fn messages_are_kept_up_to_a_number() {
+fn trace_messages_are_capped() {
     let messages = |count: usize| {
         let source = format!("builtins.foldl' (a: n: builtins.trace \"m\" n) 0 (builtins.genList (n: n) {count})");
         let (files, limits) = (MemoryFiles::default(), Limits::default());
@@ -191,7 +191,7 @@ fn messages_are_kept_up_to_a_number() {
 
 /// Asserts that `source` fails quickly, with any error but an internal one. The time limit is generous, for unoptimised builds on a busy
 /// machine.
-fn ends(name: &str, source: &str) -> EvalError {
+fn eval_to_error(name: &str, source: &str) -> EvalError {
     let start = Instant::now();
     // A tenth of the default fuel is enough to show that a program does not terminate.
     let limits = Limits { fuel: DEFAULT_FUEL / 10, ..Limits::default() };
@@ -237,14 +237,14 @@ fn hostile_sources_are_refused_by_the_parser() {
         ("quotes", "''".repeat(200_001)),
         ("nul", "\0".repeat(1_000)),
     ] {
-        let error = ends(name, &source);
+        let error = eval_to_error(name, &source);
         assert!(matches!(error.kind, ErrorKind::Limit | ErrorKind::Syntax), "{name}: {:?}", error.kind);
         assert!(error.to_string().len() < 2_000, "{name}: the error has {} bytes", error.to_string().len());
     }
 }
 
 #[test]
-fn nested_sets_of_bindings_stay_shallow() {
+fn deep_legal_nesting_evaluates() {
     // Deep but legal nesting of brackets, operator chains and lambdas combined.
     let chain = "1 + ".repeat(400);
     let deep = format!("{}{chain}1{}", "(x: ".repeat(120), ") 1".repeat(120));
@@ -252,8 +252,8 @@ fn nested_sets_of_bindings_stay_shallow() {
 }
 
 #[test]
-fn endless_programs_end() {
-    for (name, source, says) in [
+fn infinite_recursion_fails() {
+    for (name, source, expected) in [
         ("blackhole", "let x = x; in x", "infinite recursion"),
         ("cycle", "let a = b; b = c; c = a; in a", "infinite recursion"),
         ("rec", "rec { a = b + 1; b = a; }", "infinite recursion"),
@@ -284,14 +284,14 @@ fn endless_programs_end() {
         ("lazy", "let f = n: { next = f (n + 1); }; g = x: g x.next; in g (f 1)", "limit depth"),
         ("thunks", "builtins.foldl' (acc: n: { v = acc.v + n; }) { v = 0; } (builtins.genList (n: n) 100000)", "limit depth"),
     ] {
-        let error = ends(name, source);
-        assert!(error.message.contains(says), "{name}: {error}");
+        let error = eval_to_error(name, source);
+        assert!(error.message.contains(expected), "{name}: {error}");
     }
 }
 
 #[test]
-fn greedy_programs_end() {
-    for (name, source, says) in [
+fn resource_exhaustion_hits_a_limit() {
+    for (name, source, expected) in [
         ("strings", "let f = s: n: if n == 0 then s else f (s + s) (n - 1); in builtins.stringLength (f \"xxxxxxxx\" 60)", "limit"),
         ("lists", "let f = l: n: if n == 0 then l else f (l ++ l) (n - 1); in builtins.length (f [ 1 ] 60)", "limit"),
         ("genList", "builtins.length (builtins.genList (n: n) 9000000000000000000)", "limit list_len"),
@@ -321,15 +321,15 @@ fn greedy_programs_end() {
         ("quadratic", "let l = builtins.genList (n: n) 100000; in builtins.foldl' (acc: n: acc ++ [ n ]) [ ] l", "limit"),
         ("json", "let f = n: if n == 0 then \"1\" else let s = f (n - 1); in \"[${s},${s}]\"; in builtins.fromJSON (f 40)", "limit"),
     ] {
-        let error = ends(name, source);
-        assert!(error.message.contains(says), "{name}: {error}");
+        let error = eval_to_error(name, source);
+        assert!(error.message.contains(expected), "{name}: {error}");
     }
 }
 
 #[test]
 fn limits_cannot_be_caught() {
     let source = "let f = x: f x; in (builtins.tryEval (f 1)).success";
-    refused(eval(source, &Limits::default()), "limit depth");
+    assert_limit_error(eval(source, &Limits::default()), "limit depth");
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn eval(source: &str) -> Result<Value, EvalError> {
 }
 
 /// Asserts that evaluation yields a value or a well-formed, printable error that is not an internal one.
-fn answers(source: &str) {
+fn assert_no_crash(source: &str) {
     if let Err(error) = eval(source) {
         assert_ne!(error.kind, ErrorKind::Internal, "{source:?}: {error}");
         assert!(error.line >= 1 && error.column >= 1, "{error}");
@@ -33,7 +33,7 @@ fn corpus() -> Vec<String> {
     cases.map(|case| case.lines().filter(|line| !line.starts_with("=> ")).collect::<Vec<_>>().join("\n")).collect()
 }
 
-const WORDS: [&str; 63] = [
+const TOKENS: [&str; 63] = [
     "a",
     "b",
     "x",
@@ -99,24 +99,24 @@ const WORDS: [&str; 63] = [
     "|>",
 ];
 
-fn word_soup() -> impl Strategy<Value = String> {
-    prop::collection::vec(prop::sample::select(WORDS.to_vec()), 0..40).prop_map(|words| words.join(" "))
+fn token_soup() -> impl Strategy<Value = String> {
+    prop::collection::vec(prop::sample::select(TOKENS.to_vec()), 0..40).prop_map(|tokens| tokens.join(" "))
 }
 
 /// A corpus source with random edits. Each edit has a position, a number of characters to remove and a replacement.
 fn mutated() -> impl Strategy<Value = String> {
-    let piece = prop_oneof![
-        prop::sample::select(WORDS.to_vec()).prop_map(str::to_owned),
+    let replacement = prop_oneof![
+        prop::sample::select(TOKENS.to_vec()).prop_map(str::to_owned),
         any::<char>().prop_map(String::from),
         Just(String::new()),
     ];
-    let edits = prop::collection::vec((any::<prop::sample::Index>(), 0..6_usize, piece), 1..6);
+    let edits = prop::collection::vec((any::<prop::sample::Index>(), 0..6_usize, replacement), 1..6);
     (prop::sample::select(corpus()), edits).prop_map(|(source, edits)| {
         let mut chars: Vec<char> = source.chars().collect();
-        for (at, removed, piece) in edits {
+        for (at, removed, replacement) in edits {
             let at = at.index(chars.len() + 1);
             let end = (at + removed).min(chars.len());
-            chars.splice(at..end, piece.chars());
+            chars.splice(at..end, replacement.chars());
         }
         chars.into_iter().collect()
     })
@@ -179,23 +179,23 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_bytes_are_answered(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        answers(&String::from_utf8_lossy(&bytes));
+    fn arbitrary_bytes_never_crash(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        assert_no_crash(&String::from_utf8_lossy(&bytes));
     }
 
     #[test]
-    fn any_text_is_answered(text in "\\PC{0,80}") {
-        answers(&text);
+    fn arbitrary_text_never_crashes(text in "\\PC{0,80}") {
+        assert_no_crash(&text);
     }
 
     #[test]
-    fn any_words_are_answered(text in word_soup()) {
-        answers(&text);
+    fn random_tokens_never_crash(text in token_soup()) {
+        assert_no_crash(&text);
     }
 
     #[test]
-    fn any_change_to_a_source_is_answered(source in mutated()) {
-        answers(&source);
+    fn mutated_sources_never_crash(source in mutated()) {
+        assert_no_crash(&source);
     }
 
     #[test]
@@ -205,8 +205,8 @@ proptest! {
             Some(want) => prop_assert_eq!(result.unwrap(), want),
             None => {
                 let message = &result.unwrap_err().message;
-                let says = if operator == "/" && b == 0 { "division by zero" } else { "integer overflow" };
-                prop_assert!(message.contains(says), "{}", message);
+                let expected = if operator == "/" && b == 0 { "division by zero" } else { "integer overflow" };
+                prop_assert!(message.contains(expected), "{}", message);
             }
         }
     }
@@ -219,12 +219,12 @@ proptest! {
     }
 
     #[test]
-    fn data_is_its_own_value(value in any_json()) {
+    fn literals_evaluate_to_themselves(value in any_json()) {
         prop_assert_eq!(eval(&nix_text(&value)).unwrap(), value);
     }
 
     #[test]
-    fn json_goes_round(value in any_json()) {
+    fn json_round_trips(value in any_json()) {
         let source = format!("let v = {}; in builtins.fromJSON (builtins.toJSON v) == v", nix_text(&value));
         prop_assert_eq!(eval(&source).unwrap(), true);
     }
@@ -239,7 +239,7 @@ proptest! {
     }
 
     #[test]
-    fn a_contradictory_order_is_answered(items in prop::collection::vec(any::<i8>(), 0..40), twist in 1..7_i64) {
+    fn sort_tolerates_inconsistent_comparators(items in prop::collection::vec(any::<i8>(), 0..40), twist in 1..7_i64) {
         let source = format!("builtins.length (builtins.sort (a: b: (a * {twist} - b) / 3 < b - a) {})", nix_text(&json!(items)));
         prop_assert_eq!(eval(&source).unwrap(), items.len());
     }
@@ -269,8 +269,8 @@ proptest! {
     }
 
     #[test]
-    fn any_pattern_is_answered(pattern in "[ab(){}|*+?.^$\\[\\]\\\\:0-9-]{0,12}", text in "[ab]{0,8}") {
-        answers(&format!("builtins.match {} \"{text}\"", nix_string(&pattern)));
-        answers(&format!("builtins.split {} \"{text}\"", nix_string(&pattern)));
+    fn arbitrary_patterns_never_crash(pattern in "[ab(){}|*+?.^$\\[\\]\\\\:0-9-]{0,12}", text in "[ab]{0,8}") {
+        assert_no_crash(&format!("builtins.match {} \"{text}\"", nix_string(&pattern)));
+        assert_no_crash(&format!("builtins.split {} \"{text}\"", nix_string(&pattern)));
     }
 }

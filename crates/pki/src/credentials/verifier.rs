@@ -20,15 +20,15 @@ use std::sync::Arc;
 
 /// Presents the current certificate.
 #[derive(Debug)]
-pub(super) struct Presenter(pub(super) Arc<Shared>);
+pub(super) struct CertResolver(pub(super) Arc<Shared>);
 
-impl ResolvesServerCert for Presenter {
+impl ResolvesServerCert for CertResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.current().certified.clone())
     }
 }
 
-impl ResolvesClientCert for Presenter {
+impl ResolvesClientCert for CertResolver {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.0.current().certified.clone())
     }
@@ -42,12 +42,12 @@ impl ResolvesClientCert for Presenter {
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) shared: Arc<Shared>,
-    pub(super) wanted: Wanted,
+    pub(super) expected: ExpectedPeer,
 }
 
 /// The peer that an outgoing connection must reach.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Wanted {
+pub(super) enum ExpectedPeer {
     /// Any server.
     Server,
     /// This agent, whatever its role.
@@ -57,10 +57,10 @@ pub(super) enum Wanted {
 impl Verifier {
     fn check(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<(), PeerError> {
         let peer = self.shared.verify(chain, now)?;
-        match self.wanted {
-            Wanted::Server => peer.must_be(Role::Server).map(drop),
-            Wanted::Agent(id) if peer.id == id => Ok(()),
-            Wanted::Agent(id) => Err(PeerError::OtherAgent { name: peer.name, has: peer.id, needs: id }),
+        match self.expected {
+            ExpectedPeer::Server => peer.require_role(Role::Server).map(drop),
+            ExpectedPeer::Agent(id) if peer.id == id => Ok(()),
+            ExpectedPeer::Agent(id) => Err(PeerError::WrongAgent { name: peer.name, actual: peer.id, expected: id }),
         }
     }
 }
@@ -68,13 +68,13 @@ impl Verifier {
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(&tls::chain(own, rest), tls::timestamp(now))?;
+        self.check(&tls::chain(leaf, intermediates), tls::timestamp(now))?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -84,16 +84,16 @@ impl ServerCertVerifier for Verifier {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls::refuse_tls12()
+        tls::reject_tls12()
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls::verify_signature(message, own, signature)
+        tls::verify_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -113,11 +113,11 @@ impl ClientCertVerifier for Verifier {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.shared.verify(&tls::chain(own, rest), tls::timestamp(now))?;
+        self.shared.verify(&tls::chain(leaf, intermediates), tls::timestamp(now))?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -127,16 +127,16 @@ impl ClientCertVerifier for Verifier {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls::refuse_tls12()
+        tls::reject_tls12()
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        tls::verify_signature(message, own, signature)
+        tls::verify_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -2,7 +2,7 @@
 
 use floe_pki::{
     AgentId, BootstrapSecret, Fingerprint, Keypair,
-    bootstrap::{MAX_SEALED_BYTES, OpenError, Sealed, SecretError},
+    bootstrap::{DecryptError, Envelope, MAX_CIPHERTEXT_BYTES, SecretError},
 };
 use proptest::prelude::*;
 
@@ -13,92 +13,97 @@ fn id() -> AgentId {
     Keypair::generate().id()
 }
 
-fn read(text: &str) -> Result<BootstrapSecret, SecretError> {
+fn parse(text: &str) -> Result<BootstrapSecret, SecretError> {
     text.parse()
 }
 
 #[test]
-fn the_form_of_a_secret_never_changes() {
-    assert_eq!(read(GOLDEN).unwrap().text().as_str(), GOLDEN);
+fn secret_format_is_stable() {
+    assert_eq!(parse(GOLDEN).unwrap().text().as_str(), GOLDEN);
 }
 
 #[test]
-fn a_secret_survives_its_text_and_white_space_around_it() {
-    let secret = BootstrapSecret::draw();
-    assert_eq!(read(&format!(" {}\n", *secret.text())), Ok(secret.clone()));
-    assert_ne!(BootstrapSecret::draw(), secret);
+fn secret_round_trips_with_surrounding_whitespace() {
+    let secret = BootstrapSecret::generate();
+    assert_eq!(parse(&format!(" {}\n", *secret.text())), Ok(secret.clone()));
+    assert_ne!(BootstrapSecret::generate(), secret);
     assert_eq!(format!("{secret:?}"), "BootstrapSecret { .. }");
 }
 
 #[test]
-fn what_is_no_secret_is_refused_without_being_repeated() {
-    let text = BootstrapSecret::draw().text();
-    let (cut, longer) = (text.split_at(text.len() - 1).0.to_owned(), format!("{}A", *text));
-    for wrong in [cut, longer, text.replace("-1-", "-1-_"), "floe-bootstrap-1-".to_owned()] {
-        assert_eq!(read(&wrong), Err(SecretError::Damaged), "{wrong}");
+fn invalid_secret_is_rejected_without_being_quoted() {
+    let text = BootstrapSecret::generate().text();
+    let (truncated, longer) = (text.split_at(text.len() - 1).0.to_owned(), format!("{}A", *text));
+    for invalid in [truncated, longer, text.replace("-1-", "-1-_"), "floe-bootstrap-1-".to_owned()] {
+        assert_eq!(parse(&invalid), Err(SecretError::Damaged), "{invalid}");
     }
-    for wrong in ["", "hunter2", "floe-join-1-AAAA", "floe-bootstrap-2-AAAA"] {
-        assert_eq!(read(wrong), Err(SecretError::NotASecret));
+    for invalid in ["", "hunter2", "floe-join-1-AAAA", "floe-bootstrap-2-AAAA"] {
+        assert_eq!(parse(invalid), Err(SecretError::NotASecret));
     }
-    assert!(!read("floe-bootstrap-1-hunter2").unwrap_err().to_string().contains("hunter2"));
+    assert!(!parse("floe-bootstrap-1-hunter2").unwrap_err().to_string().contains("hunter2"));
 }
 
 #[test]
-fn a_question_and_its_answer_are_read_by_who_has_the_secret() {
-    let (secret, asker, answerer) = (BootstrapSecret::draw(), id(), id());
-    let question = secret.ask(asker, b"who are you?");
-    assert_eq!(secret.hear(&question).unwrap(), b"who are you?");
-    let answer = secret.answer(answerer, &question, b"one of yours");
-    assert_eq!(secret.read_answer(&question, &answer).unwrap(), b"one of yours");
-    let other = BootstrapSecret::draw();
-    assert_eq!(other.hear(&question), Err(OpenError::OtherSecret));
-    assert_eq!(other.read_answer(&question, &answer), Err(OpenError::OtherSecret));
+fn messages_decrypt_only_with_the_secret() {
+    let (secret, sender, responder) = (BootstrapSecret::generate(), id(), id());
+    let request = secret.encrypt_request(sender, b"who are you?");
+    assert_eq!(secret.decrypt_request(&request).unwrap(), b"who are you?");
+    let response = secret.encrypt_response(responder, &request, b"one of yours");
+    assert_eq!(secret.decrypt_response(&request, &response).unwrap(), b"one of yours");
+    let other = BootstrapSecret::generate();
+    assert_eq!(other.decrypt_request(&request), Err(DecryptError::WrongSecret));
+    assert_eq!(other.decrypt_response(&request, &response), Err(DecryptError::WrongSecret));
 }
 
 #[test]
-fn an_answer_counts_for_its_question_alone() {
-    let (secret, asker, answerer) = (BootstrapSecret::draw(), id(), id());
-    let question = secret.ask(asker, b"?");
-    let answer = secret.answer(answerer, &question, b"!");
-    let refused = |question: &Sealed, answer: &Sealed| assert_eq!(secret.read_answer(question, answer), Err(OpenError::OtherSecret));
-    refused(&secret.ask(asker, b"?"), &answer);
-    refused(&Sealed { from: answerer, ..question.clone() }, &answer);
-    refused(&question, &Sealed { from: asker, ..answer.clone() });
-    refused(&question, &question);
-    assert_eq!(secret.hear(&answer), Err(OpenError::OtherSecret), "an answer is no question");
-    assert_eq!(secret.hear(&Sealed { from: answerer, ..question }), Err(OpenError::OtherSecret), "nobody asks in another's name");
+fn response_is_bound_to_its_request() {
+    let (secret, sender, responder) = (BootstrapSecret::generate(), id(), id());
+    let request = secret.encrypt_request(sender, b"?");
+    let response = secret.encrypt_response(responder, &request, b"!");
+    let assert_rejected =
+        |request: &Envelope, response: &Envelope| assert_eq!(secret.decrypt_response(request, response), Err(DecryptError::WrongSecret));
+    assert_rejected(&secret.encrypt_request(sender, b"?"), &response);
+    assert_rejected(&Envelope { from: responder, ..request.clone() }, &response);
+    assert_rejected(&request, &Envelope { from: sender, ..response.clone() });
+    assert_rejected(&request, &request);
+    assert_eq!(secret.decrypt_request(&response), Err(DecryptError::WrongSecret), "a response is not a valid request");
+    assert_eq!(
+        secret.decrypt_request(&Envelope { from: responder, ..request }),
+        Err(DecryptError::WrongSecret),
+        "the sender ID is authenticated"
+    );
 }
 
 #[test]
-fn messages_are_bounded_before_they_are_opened() {
-    let (secret, asker) = (BootstrapSecret::draw(), id());
-    let longest = secret.ask(asker, &[0; MAX_SEALED_BYTES - 16]);
-    assert!(secret.hear(&longest).is_ok());
-    assert_eq!(secret.hear(&secret.ask(asker, &[0; MAX_SEALED_BYTES - 15])), Err(OpenError::TooLarge));
+fn size_is_checked_before_decryption() {
+    let (secret, sender) = (BootstrapSecret::generate(), id());
+    let longest = secret.encrypt_request(sender, &[0; MAX_CIPHERTEXT_BYTES - 16]);
+    assert!(secret.decrypt_request(&longest).is_ok());
+    assert_eq!(secret.decrypt_request(&secret.encrypt_request(sender, &[0; MAX_CIPHERTEXT_BYTES - 15])), Err(DecryptError::TooLarge));
 }
 
 #[test]
-fn a_founder_has_one_token_a_cluster() {
-    let (secret, founder) = (BootstrapSecret::draw(), id());
+fn initial_server_has_one_token_per_cluster() {
+    let (secret, server) = (BootstrapSecret::generate(), id());
     let cluster = Fingerprint([7; 32]);
-    let token = secret.join_token(cluster, founder);
-    assert_eq!(token, secret.join_token(cluster, founder));
+    let token = secret.join_token(cluster, server);
+    assert_eq!(token, secret.join_token(cluster, server));
     assert_eq!(token.fingerprint(), cluster);
     let others = [
         secret.join_token(cluster, id()),
-        secret.join_token(Fingerprint([8; 32]), founder),
-        BootstrapSecret::draw().join_token(cluster, founder),
+        secret.join_token(Fingerprint([8; 32]), server),
+        BootstrapSecret::generate().join_token(cluster, server),
     ];
     assert!(others.iter().all(|other| other.hash() != token.hash()));
 }
 
 proptest! {
     #[test]
-    fn no_changed_byte_goes_unnoticed(at in 0usize..64, bit in 0u8..8) {
-        let secret = BootstrapSecret::draw();
-        let mut question = secret.ask(id(), b"the question is sixteen or more bytes long, so that each has its place");
-        let mut bytes = question.salt.iter_mut().chain(question.sealed.iter_mut());
+    fn tampering_is_detected(at in 0usize..64, bit in 0u8..8) {
+        let secret = BootstrapSecret::generate();
+        let mut request = secret.encrypt_request(id(), b"the question is sixteen or more bytes long, so that each has its place");
+        let mut bytes = request.salt.iter_mut().chain(request.ciphertext.iter_mut());
         *bytes.nth(at).unwrap() ^= 1 << bit;
-        prop_assert_eq!(secret.hear(&question), Err(OpenError::OtherSecret));
+        prop_assert_eq!(secret.decrypt_request(&request), Err(DecryptError::WrongSecret));
     }
 }

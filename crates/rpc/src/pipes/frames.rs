@@ -25,27 +25,27 @@ pub(super) const GOODBYE: u64 = 0;
 /// Maximum accepted frame size. Responses may be larger than requests.
 const MAX_FRAME_BYTES: usize = 64 << 20;
 /// Size at which batching of queued frames stops.
-const TOGETHER: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 /// Sizes of the length prefix, and of the header after it (call ID and tag length).
-const LENGTH: usize = 4;
-const HEAD: usize = 9;
+const LENGTH_BYTES: usize = 4;
+const HEADER_BYTES: usize = 9;
 
 /// A received frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Frame {
-    pub(super) number: u64,
-    pub(super) word: Bytes,
+    pub(super) id: u64,
+    pub(super) tag: Bytes,
     pub(super) body: Bytes,
 }
 
 /// Encodes a frame. Tags are short internal constants, and the sender limits the body size.
-pub(super) fn encode(number: u64, word: &str, body: &[u8]) -> Bytes {
-    let length = HEAD + word.len() + body.len();
-    let mut frame = BytesMut::with_capacity(LENGTH + length);
+pub(super) fn encode(id: u64, tag: &str, body: &[u8]) -> Bytes {
+    let length = HEADER_BYTES + tag.len() + body.len();
+    let mut frame = BytesMut::with_capacity(LENGTH_BYTES + length);
     frame.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
-    frame.put_u64(number);
-    frame.put_u8(u8::try_from(word.len()).unwrap_or(u8::MAX));
-    frame.put_slice(word.as_bytes());
+    frame.put_u64(id);
+    frame.put_u8(u8::try_from(tag.len()).unwrap_or(u8::MAX));
+    frame.put_slice(tag.as_bytes());
     frame.put_slice(body);
     frame.freeze()
 }
@@ -53,22 +53,22 @@ pub(super) fn encode(number: u64, word: &str, body: &[u8]) -> Bytes {
 /// Removes and returns the first frame, if it is complete.
 fn decode(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
     let malformed = || io::Error::new(io::ErrorKind::InvalidData, "invalid RPC pipe frame");
-    let Some((length, _)) = buffer.split_first_chunk::<LENGTH>() else { return Ok(None) };
+    let Some((length, _)) = buffer.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-    if !(HEAD..=MAX_FRAME_BYTES).contains(&length) {
+    if !(HEADER_BYTES..=MAX_FRAME_BYTES).contains(&length) {
         return Err(malformed());
     }
-    if buffer.len() < LENGTH + length {
+    if buffer.len() < LENGTH_BYTES + length {
         return Ok(None);
     }
-    let mut frame = buffer.split_to(LENGTH + length).freeze();
-    frame.advance(LENGTH);
-    let (number, word) = (frame.get_u64(), usize::from(frame.get_u8()));
-    if frame.len() < word {
+    let mut frame = buffer.split_to(LENGTH_BYTES + length).freeze();
+    frame.advance(LENGTH_BYTES);
+    let (id, tag) = (frame.get_u64(), usize::from(frame.get_u8()));
+    if frame.len() < tag {
         return Err(malformed());
     }
-    let word = frame.split_to(word);
-    Ok(Some(Frame { number, word, body: frame }))
+    let tag = frame.split_to(tag);
+    Ok(Some(Frame { id, tag, body: frame }))
 }
 
 /// Decodes a streaming body into frames.
@@ -78,7 +78,7 @@ pub(super) struct Frames<B> {
 }
 
 impl<B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Unpin> Frames<B> {
-    pub(super) fn of(body: B) -> Self {
+    pub(super) fn new(body: B) -> Self {
         Self { body, buffer: BytesMut::new() }
     }
 
@@ -89,8 +89,8 @@ impl<B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>
                 return Ok(Some(frame));
             }
             match self.body.frame().await {
-                Some(come) => {
-                    if let Ok(data) = come.map_err(io::Error::other)?.into_data() {
+                Some(received) => {
+                    if let Ok(data) = received.map_err(io::Error::other)?.into_data() {
                         self.buffer.extend_from_slice(&data);
                     }
                 }
@@ -117,15 +117,15 @@ impl Body for Outgoing {
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<BodyFrame<Bytes>>>> {
         let Some(first) = ready!(self.0.poll_recv(context)) else { return Poll::Ready(None) };
         let Ok(second) = self.0.try_recv() else { return Poll::Ready(Some(Ok(BodyFrame::data(first)))) };
-        let mut together = BytesMut::with_capacity(2 * (first.len() + second.len()));
-        together.extend_from_slice(&first);
-        together.extend_from_slice(&second);
-        while together.len() < TOGETHER
+        let mut batch = BytesMut::with_capacity(2 * (first.len() + second.len()));
+        batch.extend_from_slice(&first);
+        batch.extend_from_slice(&second);
+        while batch.len() < BATCH_BYTES
             && let Ok(next) = self.0.try_recv()
         {
-            together.extend_from_slice(&next);
+            batch.extend_from_slice(&next);
         }
-        Poll::Ready(Some(Ok(BodyFrame::data(together.freeze()))))
+        Poll::Ready(Some(Ok(BodyFrame::data(batch.freeze()))))
     }
 }
 
@@ -135,31 +135,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_out_as_they_went_in_wherever_they_are_cut() {
+    fn frames_round_trip_with_any_chunking() {
         let sent = [(1, "append", &b"abc"[..]), (u64::MAX, "", b""), (7, "done", &[0; 300])];
-        let bytes: Vec<u8> = sent.iter().flat_map(|(number, word, body)| encode(*number, word, body)).collect();
+        let bytes: Vec<u8> = sent.iter().flat_map(|(id, tag, body)| encode(*id, tag, body)).collect();
         for size in [1, 2, 13, 14, bytes.len()] {
-            let (mut buffer, mut come) = (BytesMut::new(), Vec::new());
-            for piece in bytes.chunks(size) {
-                buffer.extend_from_slice(piece);
+            let (mut buffer, mut received) = (BytesMut::new(), Vec::new());
+            for chunk in bytes.chunks(size) {
+                buffer.extend_from_slice(chunk);
                 while let Some(frame) = decode(&mut buffer).unwrap() {
-                    come.push(frame);
+                    received.push(frame);
                 }
             }
-            let all = sent.map(|(number, word, body)| Frame {
-                number,
-                word: Bytes::from_static(word.as_bytes()),
-                body: Bytes::copy_from_slice(body),
-            });
-            assert_eq!((come.as_slice(), buffer.len()), (&all[..], 0), "in pieces of {size}");
+            let expected =
+                sent.map(|(id, tag, body)| Frame { id, tag: Bytes::from_static(tag.as_bytes()), body: Bytes::copy_from_slice(body) });
+            assert_eq!((received.as_slice(), buffer.len()), (&expected[..], 0), "in chunks of {size}");
         }
     }
 
     #[test]
-    fn what_is_no_frame_ends_the_pipe() {
+    fn malformed_frames_are_errors() {
         let too_long = u32::try_from(MAX_FRAME_BYTES + 1).unwrap().to_be_bytes();
-        let word_beyond_its_end = [&9_u32.to_be_bytes()[..], &[0; 8], &[1]].concat();
-        for bytes in [&[0; 4][..], &8_u32.to_be_bytes(), &too_long, &word_beyond_its_end] {
+        let tag_past_end = [&9_u32.to_be_bytes()[..], &[0; 8], &[1]].concat();
+        for bytes in [&[0; 4][..], &8_u32.to_be_bytes(), &too_long, &tag_past_end] {
             assert!(decode(&mut BytesMut::from(bytes)).is_err(), "{bytes:?}");
         }
     }

@@ -1,6 +1,6 @@
 //! Connection sharing, failure and reconnection.
 
-use crate::support::{ENOUGH, Host, agent, call, ms, new_cluster, text, wait_for};
+use crate::support::{Host, TIMEOUT, agent, call, ms, new_cluster, text, wait_for};
 use floe_pki::Role;
 use floe_rpc::{CallError, Channels, Security};
 use futures::future::join_all;
@@ -21,7 +21,7 @@ async fn calls_share_one_connection_to_an_address() {
 }
 
 #[tokio::test]
-async fn a_call_that_is_given_up_leaves_the_connection_to_the_others() {
+async fn timed_out_call_keeps_connection_open() {
     let host = Host::start(PLAIN);
     let channels = Channels::new(PLAIN);
     call(&channels, &host.address, "/never", ms(50)).await.unwrap_err();
@@ -30,7 +30,7 @@ async fn a_call_that_is_given_up_leaves_the_connection_to_the_others() {
 }
 
 #[tokio::test]
-async fn a_server_that_came_back_is_reached_by_a_new_connection() {
+async fn reconnects_after_server_restart() {
     let cluster = new_cluster();
     let (server, caller) = (Security::Tls(agent(&cluster, Role::Server)), Security::Tls(agent(&cluster, Role::Server)));
     let channels = Channels::new(caller);
@@ -45,18 +45,18 @@ async fn a_server_that_came_back_is_reached_by_a_new_connection() {
 
 /// Restarts the host so that the next call is already queued when the client notices the closed connection. The order is deterministic on
 /// this single-threaded runtime: the test resumes before the connection's tasks do.
-async fn die_and_come_back(host: Host) -> Host {
+async fn restart(host: Host) -> Host {
     let next = Host::start_at(PLAIN, &host.kill());
     yield_now().await;
     next
 }
 
 #[tokio::test]
-async fn what_did_not_leave_by_a_dead_connection_goes_by_a_new_one() {
+async fn unsent_request_is_retried_on_new_connection() {
     let channels = Channels::new(PLAIN);
     let first = Host::start(PLAIN);
     text(&channels, &first, "/who").await;
-    let second = die_and_come_back(first).await;
+    let second = restart(first).await;
     text(&channels, &second, "/who").await;
     assert_eq!((second.connections(), second.requests()), (1, 1));
 }
@@ -66,13 +66,13 @@ async fn calls_that_lose_their_connection_together_share_the_next_one() {
     let channels = Channels::new(PLAIN);
     let first = Host::start(PLAIN);
     text(&channels, &first, "/who").await;
-    let second = die_and_come_back(first).await;
+    let second = restart(first).await;
     join_all((0..20).map(|_| text(&channels, &second, "/who"))).await;
     assert_eq!((second.connections(), second.requests()), (1, 20));
 }
 
 #[tokio::test]
-async fn who_hangs_up_on_everybody_is_called_twice_and_no_more() {
+async fn reconnects_at_most_once_per_call() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (accepted, mut hung_up) = tokio::sync::watch::channel(0);
@@ -81,7 +81,7 @@ async fn who_hangs_up_on_everybody_is_called_twice_and_no_more() {
             accepted.send_modify(|count| *count += 1);
         }
     });
-    let error = call(&Channels::new(PLAIN), &address, "/who", ENOUGH).await.unwrap_err();
+    let error = call(&Channels::new(PLAIN), &address, "/who", TIMEOUT).await.unwrap_err();
     assert!(matches!(error, CallError::Broken { .. }), "{error:?}");
     let seen = *hung_up.borrow_and_update();
     assert!((1..=2).contains(&seen), "{seen} connections");
@@ -89,18 +89,18 @@ async fn who_hangs_up_on_everybody_is_called_twice_and_no_more() {
 }
 
 #[tokio::test]
-async fn nobody_listens() {
+async fn closed_port_is_a_connect_error() {
     // Bound but not listening, so that no other process can take the port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
-    let error = call(&Channels::new(PLAIN), &address, "/who", ENOUGH).await.unwrap_err();
+    let error = call(&Channels::new(PLAIN), &address, "/who", TIMEOUT).await.unwrap_err();
     assert!(matches!(&error, CallError::Connect { .. }) && error.is_certainly_unsent(), "{error:?}");
     assert!(error.to_string().starts_with(&format!("connect to {address}: ")), "{error}");
 }
 
 #[tokio::test]
-async fn a_server_that_never_answers() {
+async fn unresponsive_server_times_out() {
     let host = Host::start(PLAIN);
     let error = call(&Channels::new(PLAIN), &host.address, "/never", ms(300)).await.unwrap_err();
     assert!(matches!(&error, CallError::Timeout { .. }) && !error.is_certainly_unsent(), "{error:?}");
@@ -109,10 +109,10 @@ async fn a_server_that_never_answers() {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_cut_before_the_answer() {
+async fn disconnect_before_response_is_an_error() {
     let host = Host::start(PLAIN);
     let (channels, address) = (Channels::new(PLAIN), host.address.clone());
-    let calling = tokio::spawn(async move { call(&channels, &address, "/never", ENOUGH).await });
+    let calling = tokio::spawn(async move { call(&channels, &address, "/never", TIMEOUT).await });
     wait_for("the request", || host.requests() == 1).await;
     host.kill();
     let error = calling.await.unwrap().unwrap_err();
@@ -120,17 +120,17 @@ async fn a_connection_that_is_cut_before_the_answer() {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_cut_in_the_middle_of_an_answer() {
+async fn disconnect_during_response_is_an_error() {
     let host = Host::start(PLAIN);
-    let mut body = call(&Channels::new(PLAIN), &host.address, "/begin", ENOUGH).await.unwrap().into_body();
+    let mut body = call(&Channels::new(PLAIN), &host.address, "/begin", TIMEOUT).await.unwrap().into_body();
     assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "trusted");
     host.kill();
-    let rest = floe_rpc::read_body(body, 1000, ENOUGH).await;
-    assert_ne!(rest.unwrap_err().kind(), std::io::ErrorKind::TimedOut, "a part is never taken for the whole");
+    let rest = floe_rpc::read_body(body, 1000, TIMEOUT).await;
+    assert_ne!(rest.unwrap_err().kind(), std::io::ErrorKind::TimedOut, "a truncated body must be an error");
 }
 
 #[tokio::test]
-async fn a_connection_is_made_though_the_first_call_could_not_wait_for_it() {
+async fn connection_attempt_outlives_timed_out_call() {
     let cluster = new_cluster();
     // The kernel accepts the connection, but nothing responds yet.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -3,7 +3,7 @@
 
 mod support;
 
-mod bounds;
 mod callers;
 mod connections;
+mod limits;
 mod pipes;

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 
 /// Controllers required to enforce limits.
-pub const NEEDED_CONTROLLERS: &[&str] = &["cpu", "memory", "pids"];
+pub const REQUIRED_CONTROLLERS: &[&str] = &["cpu", "memory", "pids"];
 
 /// The host's cgroup hierarchies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,13 +20,13 @@ pub enum Layout {
     /// One hierarchy per controller. On a hybrid host this includes a v2 hierarchy without controllers.
     V1 {
         /// All mounted hierarchies.
-        trees: Vec<Tree>,
+        hierarchies: Vec<Hierarchy>,
     },
 }
 
 /// A v1 hierarchy, or the v2 hierarchy of a hybrid host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tree {
+pub struct Hierarchy {
     /// The mount point.
     pub root: PathBuf,
     /// Its controllers, such as `memory`, or `cpu` and `cpuacct`. Empty for hierarchies that only track processes.
@@ -40,7 +40,7 @@ impl Layout {
     /// If `/proc` cannot be read or no cgroup hierarchy is mounted.
     pub fn detect() -> Result<Self, SystemError> {
         const PATH: &str = "/proc/self/mountinfo";
-        let mounts = fs::read_to_string(PATH).doing(|| format!("read {PATH}"))?;
+        let mounts = fs::read_to_string(PATH).context(|| format!("read {PATH}"))?;
         Self::from_mounts(&mounts).ok_or_else(|| {
             SystemError::new(
                 "find a cgroup tree in /proc/self/mountinfo: mount one at /sys/fs/cgroup",
@@ -53,7 +53,7 @@ impl Layout {
     ///
     /// # Errors
     /// As for `detect`. A failure is not cached.
-    pub(crate) fn of_this_machine() -> Result<&'static Self, SystemError> {
+    pub(crate) fn cached() -> Result<&'static Self, SystemError> {
         static LAYOUT: OnceLock<Layout> = OnceLock::new();
         match LAYOUT.get() {
             Some(layout) => Ok(layout),
@@ -63,27 +63,27 @@ impl Layout {
 
     /// Parses the layout from `mountinfo`. The layout is v2 only if no controller is attached to a v1 hierarchy.
     fn from_mounts(text: &str) -> Option<Self> {
-        let mut trees = Vec::new();
+        let mut hierarchies = Vec::new();
         let mut unified = None;
         for line in text.lines() {
             let Some((left, right)) = line.split_once(" - ") else { continue };
             let mut right = right.split(' ');
             let (kind, options) = (right.next(), right.nth(1).unwrap_or(""));
             let mut left = left.split(' ').skip(3);
-            let (Some(mounted_part), Some(point)) = (left.next(), left.next()) else { continue };
+            let (Some(subtree), Some(point)) = (left.next(), left.next()) else { continue };
             // Skip bind mounts of a subtree, as found inside containers.
-            if mounted_part != "/" || !point.starts_with("/sys/fs/cgroup") {
+            if subtree != "/" || !point.starts_with("/sys/fs/cgroup") {
                 continue;
             }
             match kind {
                 Some("cgroup2") => unified = unified.or_else(|| Some(PathBuf::from(point))),
-                Some("cgroup") => trees.push(Tree { root: point.into(), controllers: v1_controllers(options) }),
+                Some("cgroup") => hierarchies.push(Hierarchy { root: point.into(), controllers: v1_controllers(options) }),
                 _ => {}
             }
         }
-        if trees.iter().any(|tree| !tree.controllers.is_empty()) {
-            trees.extend(unified.map(|root| Tree { root, controllers: Vec::new() }));
-            return Some(Self::V1 { trees });
+        if hierarchies.iter().any(|hierarchy| !hierarchy.controllers.is_empty()) {
+            hierarchies.extend(unified.map(|root| Hierarchy { root, controllers: Vec::new() }));
+            return Some(Self::V1 { hierarchies });
         }
         unified.map(|root| Self::V2 { root })
     }
@@ -96,16 +96,16 @@ impl Layout {
                 .split_ascii_whitespace()
                 .map(str::to_owned)
                 .collect(),
-            Self::V1 { trees } => trees.iter().flat_map(|tree| tree.controllers.iter().cloned()).collect(),
+            Self::V1 { hierarchies } => hierarchies.iter().flat_map(|hierarchy| hierarchy.controllers.iter().cloned()).collect(),
         };
-        NEEDED_CONTROLLERS.iter().copied().filter(|needed| !present.iter().any(|have| have == needed)).collect()
+        REQUIRED_CONTROLLERS.iter().copied().filter(|needed| !present.iter().any(|name| name == needed)).collect()
     }
 
     /// Whether tasks can be pinned to specific CPUs.
-    pub fn confines(&self) -> bool {
+    pub fn has_cpuset(&self) -> bool {
         match self {
             Self::V2 { root } => fs::read_to_string(root.join("cgroup.controllers"))
-                .is_ok_and(|text| text.split_ascii_whitespace().any(|have| have == "cpuset")),
+                .is_ok_and(|text| text.split_ascii_whitespace().any(|name| name == "cpuset")),
             Self::V1 { .. } => self.v1_root("cpuset").is_some(),
         }
     }
@@ -114,7 +114,7 @@ impl Layout {
     pub(crate) fn roots(&self) -> Vec<&Path> {
         match self {
             Self::V2 { root } => vec![root],
-            Self::V1 { trees } => trees.iter().map(|tree| tree.root.as_path()).collect(),
+            Self::V1 { hierarchies } => hierarchies.iter().map(|hierarchy| hierarchy.root.as_path()).collect(),
         }
     }
 
@@ -122,9 +122,10 @@ impl Layout {
     pub(crate) fn v1_root(&self, controller: &str) -> Option<&Path> {
         match self {
             Self::V2 { .. } => None,
-            Self::V1 { trees } => {
-                trees.iter().find(|tree| tree.controllers.iter().any(|have| have == controller)).map(|tree| tree.root.as_path())
-            }
+            Self::V1 { hierarchies } => hierarchies
+                .iter()
+                .find(|hierarchy| hierarchy.controllers.iter().any(|name| name == controller))
+                .map(|hierarchy| hierarchy.root.as_path()),
         }
     }
 }
@@ -147,7 +148,7 @@ fn v1_controllers(options: &str) -> Vec<String> {
         "rdma",
         "misc",
     ];
-    options.split(',').filter(|word| KNOWN.contains(word)).map(str::to_owned).collect()
+    options.split(',').filter(|option| KNOWN.contains(option)).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn hybrid_takes_the_v1_trees_and_keeps_the_v2_tree_for_tracking() {
+    fn hybrid_uses_v1_and_keeps_v2_for_tracking() {
         let text = "30 23 0:26 / /sys/fs/cgroup/unified rw shared:9 - cgroup2 cgroup2 rw\n\
                     31 23 0:27 / /sys/fs/cgroup/systemd rw shared:10 - cgroup cgroup rw,xattr,name=systemd\n\
                     32 23 0:28 / /sys/fs/cgroup/cpu,cpuacct rw shared:11 - cgroup cgroup rw,cpu,cpuacct\n\
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_what_is_needed() {
+    fn host_has_required_controllers() {
         let missing = Layout::detect().unwrap().missing_controllers();
         assert!(missing.is_empty(), "enable these cgroup controllers to run the tests: {missing:?}");
     }

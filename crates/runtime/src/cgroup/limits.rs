@@ -90,11 +90,11 @@ mod tests {
     fn memory_is_the_hard_limit_unless_there_is_a_maximum() {
         assert_eq!(value(&v2(&resources()), "memory.max"), Some("67108864"));
         assert_eq!(value(&v2(&resources()), "memory.low"), None);
-        let over = Resources { memory_max_bytes: Some(128 << 20), ..resources() };
-        assert_eq!(value(&v2(&over), "memory.max"), Some("134217728"));
-        assert_eq!(value(&v2(&over), "memory.low"), Some("67108864"));
-        assert_eq!(value(&v1(&over), "memory.limit_in_bytes"), Some("134217728"));
-        assert_eq!(value(&v1(&over), "memory.soft_limit_in_bytes"), Some("67108864"));
+        let oversubscribed = Resources { memory_max_bytes: Some(128 << 20), ..resources() };
+        assert_eq!(value(&v2(&oversubscribed), "memory.max"), Some("134217728"));
+        assert_eq!(value(&v2(&oversubscribed), "memory.low"), Some("67108864"));
+        assert_eq!(value(&v1(&oversubscribed), "memory.limit_in_bytes"), Some("134217728"));
+        assert_eq!(value(&v1(&oversubscribed), "memory.soft_limit_in_bytes"), Some("67108864"));
     }
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn quota_is_written_only_when_asked_for() {
+    fn quota_is_written_only_when_set() {
         assert_eq!(value(&v2(&resources()), "cpu.max"), None);
         let limited = Resources { cpu_quota: Some(CpuQuota { quota_us: 20_000, period_us: 100_000 }), ..resources() };
         assert_eq!(value(&v2(&limited), "cpu.max"), Some("20000 100000"));

@@ -19,10 +19,10 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-pub use layout::{Layout, NEEDED_CONTROLLERS, Tree};
+pub use layout::{Hierarchy, Layout, REQUIRED_CONTROLLERS};
 pub use stats::TaskStats;
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::process;
 use crate::spec::Resources;
 
@@ -36,7 +36,7 @@ const KILL_POLL: Duration = Duration::from_millis(2);
 /// Pidfds of a cgroup's processes. Cgroup v2 stops listing a process once it starts to exit, so waiting for one requires a pidfd opened
 /// earlier.
 #[derive(Default)]
-pub(crate) struct Seen(BTreeMap<i32, OwnedFd>);
+pub(crate) struct TrackedProcesses(BTreeMap<i32, OwnedFd>);
 
 /// A cgroup, with the same relative path in every hierarchy.
 #[derive(Debug, Clone)]
@@ -51,7 +51,7 @@ impl Cgroup {
     /// # Errors
     /// If the host's cgroup hierarchies cannot be found.
     pub fn new(path: impl Into<PathBuf>) -> Result<Self, SystemError> {
-        Ok(Self { layout: Layout::of_this_machine()?, path: path.into() })
+        Ok(Self { layout: Layout::cached()?, path: path.into() })
     }
 
     /// The host's cgroup layout.
@@ -82,7 +82,7 @@ impl Cgroup {
             Layout::V2 { root } => create_v2(root, &self.path),
             Layout::V1 { .. } => {
                 for dir in self.tracked_v1_dirs() {
-                    fs::create_dir_all(&dir).doing(|| format!("create cgroup {}", dir.display()))?;
+                    fs::create_dir_all(&dir).context(|| format!("create cgroup {}", dir.display()))?;
                 }
                 Ok(())
             }
@@ -91,11 +91,11 @@ impl Cgroup {
 
     /// Creates the cgroup below a parent that contains processes. On v2 no controller may be delegated here: that would turn the parent
     /// into a threaded cgroup, whose children cannot hold processes.
-    pub(crate) fn create_below_processes(&self) -> Result<(), SystemError> {
+    pub(crate) fn create_nested(&self) -> Result<(), SystemError> {
         match self.layout {
             Layout::V2 { root } => {
                 let dir = root.join(&self.path);
-                fs::create_dir(&dir).doing(|| format!("create cgroup {}", dir.display()))
+                fs::create_dir(&dir).context(|| format!("create cgroup {}", dir.display()))
             }
             Layout::V1 { .. } => self.create(),
         }
@@ -113,7 +113,7 @@ impl Cgroup {
     }
 
     /// Writes the resource limits.
-    pub(crate) fn limit(&self, resources: &Resources) -> Result<(), SystemError> {
+    pub(crate) fn set_limits(&self, resources: &Resources) -> Result<(), SystemError> {
         let settings = match self.layout {
             Layout::V2 { .. } => limits::v2(resources),
             Layout::V1 { .. } => limits::v1(resources),
@@ -145,11 +145,11 @@ impl Cgroup {
 
     /// Moves a process into the cgroup. Children that it forks later inherit the cgroup.
     pub(crate) fn join(&self, pid: u32) -> Result<(), SystemError> {
-        self.joined().iter().try_for_each(|dir| write_procs(dir, pid))
+        self.member_dirs().iter().try_for_each(|dir| write_procs(dir, pid))
     }
 
     /// The directories whose `cgroup.procs` list a member process.
-    pub(crate) fn joined(&self) -> Vec<PathBuf> {
+    pub(crate) fn member_dirs(&self) -> Vec<PathBuf> {
         match self.layout {
             Layout::V2 { root } => vec![root.join(&self.path)],
             Layout::V1 { .. } => self.tracked_v1_dirs(),
@@ -157,11 +157,11 @@ impl Cgroup {
     }
 
     /// In the v1 hierarchies where this cgroup was not created, such as `devices`, moves a process into the parent cgroup.
-    pub(crate) fn join_parents_beside(&self, pid: u32) -> Result<(), SystemError> {
+    pub(crate) fn join_parent_elsewhere(&self, pid: u32) -> Result<(), SystemError> {
         let (Layout::V1 { .. }, Some(parent)) = (self.layout, self.path.parent()) else { return Ok(()) };
-        let made = self.tracked_v1_dirs();
-        let beside = self.layout.roots().into_iter().filter(|root| !made.contains(&root.join(&self.path))).map(|root| root.join(parent));
-        beside.filter(|dir| dir.is_dir()).try_for_each(|dir| write_procs(&dir, pid))
+        let created = self.tracked_v1_dirs();
+        let others = self.layout.roots().into_iter().filter(|root| !created.contains(&root.join(&self.path))).map(|root| root.join(parent));
+        others.filter(|dir| dir.is_dir()).try_for_each(|dir| write_procs(&dir, pid))
     }
 
     /// Moves this process out of the agent's service unit, in the hierarchies that the service manager uses for tracking, so that stopping
@@ -169,7 +169,7 @@ impl Cgroup {
     /// (milliseconds).
     pub(crate) fn leave_unit(&self) -> Result<(), SystemError> {
         const PATH: &str = "/proc/self/cgroup";
-        if !is_in_unit(&fs::read_to_string(PATH).doing(|| format!("read {PATH}"))?, &self.path) {
+        if !is_in_unit(&fs::read_to_string(PATH).context(|| format!("read {PATH}"))?, &self.path) {
             return Ok(());
         }
         let pid = std::process::id();
@@ -178,11 +178,13 @@ impl Cgroup {
                 create_v2(root, &self.path)?;
                 write_procs(&root.join(&self.path), pid)
             }
-            Layout::V1 { trees } => trees.iter().filter(|tree| tree.controllers.is_empty()).try_for_each(|tree| {
-                let dir = tree.root.join(&self.path);
-                fs::create_dir_all(&dir).doing(|| format!("create cgroup {}", dir.display()))?;
-                write_procs(&dir, pid)
-            }),
+            Layout::V1 { hierarchies } => {
+                hierarchies.iter().filter(|hierarchy| hierarchy.controllers.is_empty()).try_for_each(|hierarchy| {
+                    let dir = hierarchy.root.join(&self.path);
+                    fs::create_dir_all(&dir).context(|| format!("create cgroup {}", dir.display()))?;
+                    write_procs(&dir, pid)
+                })
+            }
         }
     }
 
@@ -222,9 +224,9 @@ impl Cgroup {
     }
 
     /// Adds the cgroup's current processes to `tracked`.
-    pub(crate) fn see(&self, seen: &mut Seen) {
+    pub(crate) fn track(&self, tracked: &mut TrackedProcesses) {
         for pid in self.processes() {
-            if let Entry::Vacant(new) = seen.0.entry(pid)
+            if let Entry::Vacant(new) = tracked.0.entry(pid)
                 && let Ok(Some(pidfd)) = process::pidfd_open(pid)
             {
                 new.insert(pidfd);
@@ -237,19 +239,19 @@ impl Cgroup {
     ///
     /// # Errors
     /// If processes remain after [`KILL_TIMEOUT`].
-    pub(crate) fn kill_all(&self, mut seen: Seen, mut reap: impl FnMut()) -> Result<(), SystemError> {
+    pub(crate) fn kill_all(&self, mut tracked: TrackedProcesses, mut reap: impl FnMut()) -> Result<(), SystemError> {
         let deadline = Instant::now() + KILL_TIMEOUT;
         loop {
-            self.see(&mut seen);
+            self.track(&mut tracked);
             if !self.kill_once() {
                 break;
             }
             reap();
             if Instant::now() >= deadline {
-                let left = self.processes();
+                let remaining = self.processes();
                 return Err(SystemError::new(
                     format!(
-                        "kill processes {left:?} of cgroup {}: they hang in the kernel (look at their state with ps)",
+                        "kill processes {remaining:?} of cgroup {}: they hang in the kernel (look at their state with ps)",
                         self.path.display()
                     ),
                     io::Error::from(io::ErrorKind::TimedOut),
@@ -259,8 +261,8 @@ impl Cgroup {
         }
         // Cgroup v2 unlists a process when it starts to exit, shortly before its memory and files are released.
         let deadline = Instant::now() + DYING_TIMEOUT;
-        for pidfd in seen.0.values() {
-            process::wait_ended(pidfd.as_fd(), deadline.saturating_duration_since(Instant::now()))?;
+        for pidfd in tracked.0.values() {
+            process::wait_for_exit(pidfd.as_fd(), deadline.saturating_duration_since(Instant::now()))?;
         }
         reap();
         Ok(())
@@ -318,20 +320,20 @@ fn missing_controller(controller: &str) -> SystemError {
 
 fn write_procs(dir: &Path, pid: u32) -> Result<(), SystemError> {
     let file = dir.join("cgroup.procs");
-    fs::write(&file, pid.to_string()).doing(|| format!("move process {pid} into {}", file.display()))
+    fs::write(&file, pid.to_string()).context(|| format!("move process {pid} into {}", file.display()))
 }
 
 /// Creates every level and delegates the controllers down to the leaf. A failed delegation surfaces when a limit is written.
 fn create_v2(root: &Path, path: &Path) -> Result<(), SystemError> {
     let mut dir = root.to_owned();
     for part in path {
-        for controller in NEEDED_CONTROLLERS.iter().chain(&["io", "cpuset"]) {
+        for controller in REQUIRED_CONTROLLERS.iter().chain(&["io", "cpuset"]) {
             drop(fs::write(dir.join("cgroup.subtree_control"), format!("+{controller}")));
         }
         dir.push(part);
         match fs::create_dir(&dir) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            result => result.doing(|| format!("create cgroup {}", dir.display()))?,
+            result => result.context(|| format!("create cgroup {}", dir.display()))?,
         }
     }
     Ok(())
@@ -370,10 +372,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_found_in_the_trees_that_only_track() {
+    fn units_are_detected_in_tracking_hierarchies() {
         let is_in_unit = |cgroups| is_in_unit(cgroups, Path::new("floe.slice/shims"));
         assert!(is_in_unit("0::/system.slice/floe.service\n"));
-        assert!(!is_in_unit("0::/floe.slice/shims\n"), "it has left already");
+        assert!(!is_in_unit("0::/floe.slice/shims\n"), "the process has already left the unit");
         assert!(is_in_unit("12:pids:/\n1:name=systemd:/system.slice/floe.service\n0::/\n"));
         assert!(!is_in_unit("12:memory:/user.slice\n1:name=systemd:/\n0::/\n"));
         assert!(!is_in_unit(""));

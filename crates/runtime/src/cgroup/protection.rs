@@ -8,7 +8,7 @@ use std::path::Path;
 
 use nix::fcntl::{Flock, FlockArg};
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 
 const FILE: &str = "memory.low";
 
@@ -19,12 +19,12 @@ pub(super) fn protected_bytes(dir: &Path) -> u64 {
 
 /// Sets a cgroup's protection to the sum of its children's.
 pub(super) fn update(parent: &Path) -> Result<(), SystemError> {
-    let what = || format!("update {}", parent.join(FILE).display());
+    let operation = || format!("update {}", parent.join(FILE).display());
     // Shims do this concurrently, and an older sum must not be written last. No other user can open this write-only file to hold the lock.
     let file = File::options().write(true).open(parent.join("cgroup.kill")).ok();
     let _lock = file.and_then(|file| Flock::lock(file, FlockArg::LockExclusive).ok());
     let sum = super::child_dirs(parent).iter().map(|child| protected_bytes(child)).fold(0, u64::saturating_add);
-    fs::write(parent.join(FILE), sum.to_string()).doing(what)
+    fs::write(parent.join(FILE), sum.to_string()).context(operation)
 }
 
 #[cfg(test)]

@@ -54,12 +54,12 @@ impl Cgroup {
             Layout::V2 { .. } => "memory.events",
             Layout::V1 { .. } => "memory.oom_control",
         };
-        self.dir("memory").map(|dir| keyed(&dir.join(file), "oom_kill")).unwrap_or(0)
+        self.dir("memory").map(|dir| read_key(&dir.join(file), "oom_kill")).unwrap_or(0)
     }
 
     fn v1_stats(&self) -> TaskStats {
-        let read = |controller: &str, file: &str| self.dir(controller).map_or(0, |dir| number(&dir.join(file)));
-        let read_keyed = |controller: &str, file: &str, key: &str| self.dir(controller).map_or(0, |dir| keyed(&dir.join(file), key));
+        let read = |controller: &str, file: &str| self.dir(controller).map_or(0, |dir| read_number(&dir.join(file)));
+        let read_keyed = |controller: &str, file: &str, key: &str| self.dir(controller).map_or(0, |dir| read_key(&dir.join(file), key));
         TaskStats {
             memory_bytes: read("memory", "memory.usage_in_bytes"),
             memory_rss_bytes: read_keyed("memory", "memory.stat", "total_rss"),
@@ -78,29 +78,29 @@ impl Cgroup {
 }
 
 fn v2_stats(dir: &Path) -> TaskStats {
-    let microseconds = |key: &str| keyed(&dir.join("cpu.stat"), key).saturating_mul(1_000);
+    let microseconds = |key: &str| read_key(&dir.join("cpu.stat"), key).saturating_mul(1_000);
     TaskStats {
-        memory_bytes: number(&dir.join("memory.current")),
-        memory_rss_bytes: keyed(&dir.join("memory.stat"), "anon"),
-        memory_cache_bytes: keyed(&dir.join("memory.stat"), "file"),
-        memory_peak_bytes: number(&dir.join("memory.peak")),
-        swap_bytes: number(&dir.join("memory.swap.current")),
+        memory_bytes: read_number(&dir.join("memory.current")),
+        memory_rss_bytes: read_key(&dir.join("memory.stat"), "anon"),
+        memory_cache_bytes: read_key(&dir.join("memory.stat"), "file"),
+        memory_peak_bytes: read_number(&dir.join("memory.peak")),
+        swap_bytes: read_number(&dir.join("memory.swap.current")),
         cpu_ns: microseconds("usage_usec"),
         cpu_user_ns: microseconds("user_usec"),
         cpu_system_ns: microseconds("system_usec"),
-        throttled_periods: keyed(&dir.join("cpu.stat"), "nr_throttled"),
+        throttled_periods: read_key(&dir.join("cpu.stat"), "nr_throttled"),
         throttled_ns: microseconds("throttled_usec"),
-        pids: number(&dir.join("pids.current")),
-        oom_kills: keyed(&dir.join("memory.events"), "oom_kill"),
+        pids: read_number(&dir.join("pids.current")),
+        oom_kills: read_key(&dir.join("memory.events"), "oom_kill"),
     }
 }
 
-fn number(path: &Path) -> u64 {
+fn read_number(path: &Path) -> u64 {
     fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
 /// Looks up `key` in a file of `key value` lines.
-fn keyed(path: &Path, key: &str) -> u64 {
+fn read_key(path: &Path, key: &str) -> u64 {
     let text = fs::read_to_string(path).unwrap_or_default();
     text.lines()
         .filter_map(|line| line.split_once(' '))
@@ -119,7 +119,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("memory.events");
         fs::write(&path, "oom 7\noom_kill 3\noom_group_kill 9\nbad\n").unwrap();
-        assert_eq!((keyed(&path, "oom"), keyed(&path, "oom_kill"), keyed(&path, "kill")), (7, 3, 0));
-        assert_eq!(keyed(&dir.path().join("missing"), "oom"), 0);
+        assert_eq!((read_key(&path, "oom"), read_key(&path, "oom_kill"), read_key(&path, "kill")), (7, 3, 0));
+        assert_eq!(read_key(&dir.path().join("missing"), "oom"), 0);
     }
 }

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use httparse::{EMPTY_HEADER, Response, Status};
 
 /// Maximum response size, including headers.
-pub(super) const MAX_ANSWER_BYTES: usize = 256 << 10;
+pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 10;
 /// Maximum number of response headers.
 const MAX_HEADERS: usize = 64;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct HttpResponse {
     pub(super) status: u16,
     pub(super) body: Vec<u8>,
 }
@@ -24,21 +24,21 @@ pub(super) struct Answer {
 pub(super) enum HttpError {
     #[error("no response before the timeout")]
     TimedOut,
-    #[error("it returned more than {most} bytes", most = MAX_ANSWER_BYTES)]
+    #[error("it returned more than {most} bytes", most = MAX_RESPONSE_BYTES)]
     TooLarge,
     #[error("its response is not HTTP: {0}")]
-    Garbled(&'static str),
+    Malformed(&'static str),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 /// A sent request whose response has not been read yet.
-pub(super) struct Asked {
+pub(super) struct PendingRequest {
     stream: UnixStream,
 }
 
 /// Sends a request. The write is bounded by the stream's send timeout.
-pub(super) fn ask(mut stream: UnixStream, method: &str, path: &str, body: Option<&[u8]>) -> io::Result<Asked> {
+pub(super) fn send(mut stream: UnixStream, method: &str, path: &str, body: Option<&[u8]>) -> io::Result<PendingRequest> {
     let mut request = format!("{method} {path} HTTP/1.1\r\nHost: driver\r\nConnection: close\r\nAccept: application/json\r\n");
     if let Some(body) = body {
         request.push_str(&format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len()));
@@ -46,25 +46,25 @@ pub(super) fn ask(mut stream: UnixStream, method: &str, path: &str, body: Option
     request.push_str("\r\n");
     // A single write, because simple servers read the request only once.
     stream.write_all(&[request.as_bytes(), body.unwrap_or_default()].concat())?;
-    Ok(Asked { stream })
+    Ok(PendingRequest { stream })
 }
 
-impl Asked {
+impl PendingRequest {
     /// Becomes readable when the response starts or the peer disconnects.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }
 
     /// Waits for the complete response.
-    pub(super) fn answer(mut self, within: Duration) -> Result<Answer, HttpError> {
-        let deadline = Instant::now() + within;
+    pub(super) fn response(mut self, timeout: Duration) -> Result<HttpResponse, HttpError> {
+        let deadline = Instant::now() + timeout;
         let (mut received, mut buffer) = (Vec::new(), [0; 8192]);
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return Err(HttpError::TimedOut);
             }
-            self.stream.set_read_timeout(Some(left))?;
+            self.stream.set_read_timeout(Some(remaining))?;
             let length = match self.stream.read(&mut buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(HttpError::TimedOut),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -73,12 +73,12 @@ impl Asked {
                 result => result?,
             };
             received.extend_from_slice(buffer.get(..length).unwrap_or_default());
-            if received.len() > MAX_ANSWER_BYTES {
+            if received.len() > MAX_RESPONSE_BYTES {
                 return Err(HttpError::TooLarge);
             }
-            match read(&received, length == 0)? {
-                Some(answer) => return Ok(answer),
-                None if length == 0 => return Err(HttpError::Garbled("it ends too early")),
+            match parse(&received, length == 0)? {
+                Some(response) => return Ok(response),
+                None if length == 0 => return Err(HttpError::Malformed("it ends too early")),
                 None => {}
             }
         }
@@ -86,43 +86,43 @@ impl Asked {
 }
 
 /// Parses the response, or returns `None` if it is incomplete. `at_end` means that no more data will arrive.
-fn read(received: &[u8], at_end: bool) -> Result<Option<Answer>, HttpError> {
+fn parse(received: &[u8], at_end: bool) -> Result<Option<HttpResponse>, HttpError> {
     let mut headers = [EMPTY_HEADER; MAX_HEADERS];
     let mut response = Response::new(&mut headers);
     let head = match response.parse(received) {
         Ok(Status::Complete(head)) => head,
         Ok(Status::Partial) => return Ok(None),
-        Err(_) => return Err(HttpError::Garbled("its headers cannot be read")),
+        Err(_) => return Err(HttpError::Malformed("its headers cannot be read")),
     };
     let status = response.code.unwrap_or_default();
     let rest = received.get(head..).unwrap_or_default();
     if (100..200).contains(&status) {
-        return read(rest, at_end);
+        return parse(rest, at_end);
     }
     let header = |name: &str| response.headers.iter().find(|h| h.name.eq_ignore_ascii_case(name)).map(|h| h.value);
-    let whole = |body: &[u8]| Some(Answer { status, body: body.to_vec() });
+    let complete = |body: &[u8]| Some(HttpResponse { status, body: body.to_vec() });
     if status == 204 {
-        return Ok(whole(&[]));
+        return Ok(complete(&[]));
     }
     if header("transfer-encoding").is_some_and(|coding| coding.eq_ignore_ascii_case(b"chunked")) {
-        return Ok(chunks(rest)?.map(|body| Answer { status, body }));
+        return Ok(decode_chunked(rest)?.map(|body| HttpResponse { status, body }));
     }
     let length = header("content-length").map(|value| std::str::from_utf8(value).ok().and_then(|text| text.trim().parse::<usize>().ok()));
     match length {
-        Some(Some(length)) => Ok(rest.get(..length).and_then(whole)),
-        Some(None) => Err(HttpError::Garbled("its length is not a number")),
-        None => Ok(whole(rest).filter(|_| at_end)),
+        Some(Some(length)) => Ok(rest.get(..length).and_then(complete)),
+        Some(None) => Err(HttpError::Malformed("its length is not a number")),
+        None => Ok(complete(rest).filter(|_| at_end)),
     }
 }
 
 /// Decodes a chunked body, or returns `None` if the last chunk is still missing.
-fn chunks(mut rest: &[u8]) -> Result<Option<Vec<u8>>, HttpError> {
+fn decode_chunked(mut rest: &[u8]) -> Result<Option<Vec<u8>>, HttpError> {
     let mut body = Vec::new();
     loop {
         let (start, length) = match httparse::parse_chunk_size(rest) {
             Ok(Status::Complete((start, length))) => (start, usize::try_from(length).unwrap_or(usize::MAX)),
             Ok(Status::Partial) => return Ok(None),
-            Err(_) => return Err(HttpError::Garbled("the size of a chunk cannot be read")),
+            Err(_) => return Err(HttpError::Malformed("the size of a chunk cannot be read")),
         };
         if length == 0 {
             return Ok(Some(body));
@@ -140,43 +140,43 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn exchange(answer: &[u8], stays_open: bool) -> Result<Answer, HttpError> {
+    fn exchange(response: &[u8], stays_open: bool) -> Result<HttpResponse, HttpError> {
         let (ours, mut theirs) = UnixStream::pair().unwrap();
-        let asked = ask(ours, "GET", "/", Some(b"{}")).unwrap();
-        theirs.write_all(answer).unwrap();
+        let pending = send(ours, "GET", "/", Some(b"{}")).unwrap();
+        theirs.write_all(response).unwrap();
         let _open = stays_open.then_some(theirs);
-        asked.answer(Duration::from_millis(200))
+        pending.response(Duration::from_millis(200))
     }
 
     #[test]
-    fn answers_end_by_length_by_chunks_or_with_the_connection() {
-        let is = |text: &str, stays_open| {
-            let answer = exchange(text.as_bytes(), stays_open).unwrap();
-            assert_eq!((answer.status, answer.body.as_slice()), (200, b"hello".as_slice()), "{text}");
+    fn body_ends_by_length_chunking_or_eof() {
+        let check = |text: &str, stays_open| {
+            let response = exchange(text.as_bytes(), stays_open).unwrap();
+            assert_eq!((response.status, response.body.as_slice()), (200, b"hello".as_slice()), "{text}");
         };
-        is("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello", true);
-        is("HTTP/1.1 200 OK\r\ntransfer-encoding: Chunked\r\n\r\n2\r\nhe\r\n3\r\nllo\r\n0\r\n\r\n", true);
-        is("HTTP/1.0 200 OK\r\n\r\nhello", false);
-        is("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello", true);
+        check("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello", true);
+        check("HTTP/1.1 200 OK\r\ntransfer-encoding: Chunked\r\n\r\n2\r\nhe\r\n3\r\nllo\r\n0\r\n\r\n", true);
+        check("HTTP/1.0 200 OK\r\n\r\nhello", false);
+        check("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello", true);
         assert_eq!(exchange(b"HTTP/1.1 204 No Content\r\n\r\n", true).unwrap().status, 204);
     }
 
     #[test]
-    fn answers_that_are_late_cut_too_long_or_something_else_are_told_apart() {
+    fn late_truncated_oversized_and_malformed_responses_differ() {
         let late = exchange(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhel", true);
         assert!(matches!(late, Err(HttpError::TimedOut)), "{late:?}");
-        let cut = exchange(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhel", false);
-        assert!(matches!(cut, Err(HttpError::Garbled("it ends too early"))), "{cut:?}");
-        for odd in ["SSH-2.0-OpenSSH\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n"] {
-            assert!(matches!(exchange(odd.as_bytes(), true), Err(HttpError::Garbled(_))), "{odd}");
+        let truncated = exchange(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhel", false);
+        assert!(matches!(truncated, Err(HttpError::Malformed("it ends too early"))), "{truncated:?}");
+        for malformed in ["SSH-2.0-OpenSSH\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n"] {
+            assert!(matches!(exchange(malformed.as_bytes(), true), Err(HttpError::Malformed(_))), "{malformed}");
         }
         let (ours, mut theirs) = UnixStream::pair().unwrap();
-        let asked = ask(ours, "GET", "/", None).unwrap();
+        let pending = send(ours, "GET", "/", None).unwrap();
         let endless = std::thread::spawn(move || {
             theirs.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
             while theirs.write_all(&[b'x'; 4096]).is_ok() {}
         });
-        assert!(matches!(asked.answer(Duration::from_secs(60)), Err(HttpError::TooLarge)));
+        assert!(matches!(pending.response(Duration::from_secs(60)), Err(HttpError::TooLarge)));
         endless.join().unwrap();
     }
 }

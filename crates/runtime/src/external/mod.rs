@@ -30,18 +30,18 @@ use crate::records::{self, TaskHandle};
 use crate::signal::Signal;
 use crate::spec::TaskSpec;
 use crate::volumes::Volume;
-use http::{Answer, Asked, HttpError};
+use http::{HttpError, HttpResponse, PendingRequest};
 
 /// Written by the shim before it first sends a task to a driver, and deleted once the driver has removed the task.
 pub(crate) const RECORD: &str = "driver.json";
 /// Timeout for requests that involve little work.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for starting a task. The agent allows one minute for the entire start.
-const STARTS_WITHIN: Duration = Duration::from_secs(40);
+const START_TIMEOUT: Duration = Duration::from_secs(40);
 /// Maximum length of a driver's error message, in characters.
-const MAX_WORDS: usize = 1000;
+const MAX_MESSAGE_CHARS: usize = 1000;
 
-const NOTHING: Option<&Value> = None;
+const NO_BODY: Option<&Value> = None;
 
 /// An external driver's name and address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,22 +79,22 @@ pub struct DriverState {
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// The driver is not listening or does not respond.
-    #[error("driver {name:?} does not respond at {socket}: {why}; check its service")]
-    Silent {
+    #[error("driver {name:?} does not respond at {socket}: {reason}; check its service")]
+    Unreachable {
         /// Driver name.
         name: String,
         /// Socket path.
         socket: String,
         /// The underlying error.
-        why: String,
+        reason: String,
     },
     /// A non-root user could impersonate or control the driver.
-    #[error("driver {name:?} is not trusted: {why}")]
+    #[error("driver {name:?} is not trusted: {reason}")]
     Untrusted {
         /// Driver name.
         name: String,
         /// The problem and how to fix it.
-        why: String,
+        reason: String,
     },
     /// The driver speaks a different protocol or protocol version.
     #[error("driver {name:?} does not serve /v1/driver: use a driver that implements version 1 of the driver protocol")]
@@ -103,37 +103,37 @@ pub enum DriverError {
         name: String,
     },
     /// The driver rejected the request. A retry would fail the same way.
-    #[error("driver {name:?}: {words}")]
+    #[error("driver {name:?}: {message}")]
     Refused {
         /// Driver name.
         name: String,
         /// The driver's error message.
-        words: String,
+        message: String,
     },
     /// The request failed, possibly temporarily.
-    #[error("driver {name:?} failed: {words}")]
+    #[error("driver {name:?} failed: {message}")]
     Failed {
         /// Driver name.
         name: String,
         /// The driver's error message.
-        words: String,
+        message: String,
     },
 }
 
 impl DriverError {
     /// Whether a retry may succeed.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub(crate) fn is_retryable(&self) -> bool {
         !matches!(self, DriverError::Refused { .. })
     }
 }
 
 /// Body of the request that starts a task.
 #[derive(Serialize)]
-struct Start<'a> {
+struct StartRequest<'a> {
     config: &'a BTreeMap<String, Value>,
     env: &'a BTreeMap<String, String>,
     user: Option<&'a str>,
-    folders: Folders<'a>,
+    folders: Dirs<'a>,
     volumes: &'a [Volume],
     resources: Limits,
     cgroups: &'a [PathBuf],
@@ -146,7 +146,7 @@ struct Start<'a> {
 }
 
 #[derive(Serialize)]
-struct Folders<'a> {
+struct Dirs<'a> {
     alloc: &'a Path,
     local: &'a Path,
     secrets: &'a Path,
@@ -187,16 +187,16 @@ pub(crate) enum TaskState {
 }
 
 /// A task's output pipes and cgroup directories.
-pub(crate) struct Places<'a> {
+pub(crate) struct TaskPaths<'a> {
     pub(crate) stdout: &'a Path,
     pub(crate) stderr: &'a Path,
     pub(crate) cgroups: &'a [PathBuf],
 }
 
 /// A pending long-poll request, which completes when the task exits or the wait time elapses.
-pub(crate) struct Waiting<'a> {
+pub(crate) struct PendingWait<'a> {
     driver: &'a ExternalDriver,
-    asked: Asked,
+    pending: PendingRequest,
 }
 
 impl ExternalDriver {
@@ -204,135 +204,136 @@ impl ExternalDriver {
     ///
     /// # Errors
     /// If the driver does not return a valid response.
-    pub fn look(&self) -> Result<DriverState, DriverError> {
-        self.read(self.call("GET", "/v1/driver", NOTHING, ANSWERS_WITHIN)?)
+    pub fn fingerprint(&self) -> Result<DriverState, DriverError> {
+        self.parse(self.call("GET", "/v1/driver", NO_BODY, REQUEST_TIMEOUT)?)
     }
 
     /// Starts a task. Has no effect if the task is already running.
-    pub(crate) fn start(&self, spec: &TaskSpec, task: &ExternalTask, places: &Places<'_>) -> Result<(), DriverError> {
+    pub(crate) fn start(&self, spec: &TaskSpec, task: &ExternalTask, paths: &TaskPaths<'_>) -> Result<(), DriverError> {
         let (dirs, resources) = (&spec.dirs, &spec.resources);
-        let start = Start {
+        let start = StartRequest {
             config: &task.config,
             env: &spec.env,
             user: spec.user.as_deref(),
-            folders: Folders { alloc: &dirs.alloc, local: &dirs.local, secrets: &dirs.secrets, tmp: &dirs.tmp },
+            folders: Dirs { alloc: &dirs.alloc, local: &dirs.local, secrets: &dirs.secrets, tmp: &dirs.tmp },
             volumes: &spec.volumes,
             resources: Limits {
                 cpu_mhz: resources.cpu_shares,
                 memory_bytes: resources.memory_bytes,
                 memory_max_bytes: resources.memory_max_bytes.unwrap_or(resources.memory_bytes),
             },
-            cgroups: places.cgroups,
+            cgroups: paths.cgroups,
             network_namespace: spec.netns.as_deref(),
             hostname: spec.hostname.as_deref(),
             hosts: spec.hosts.as_deref(),
             resolv_conf: spec.resolv_conf.as_deref(),
-            stdout: places.stdout,
-            stderr: places.stderr,
+            stdout: paths.stdout,
+            stderr: paths.stderr,
         };
-        self.done(self.call("PUT", &path_of(&spec.id), Some(&start), STARTS_WITHIN)?)
+        self.check_status(self.call("PUT", &task_path(&spec.id), Some(&start), START_TIMEOUT)?)
     }
 
     /// Sends a long-poll request for a task's state, which completes when the task exits or after `seconds`.
-    pub(crate) fn wait(&self, id: &str, seconds: u64) -> Result<Waiting<'_>, DriverError> {
-        let path = format!("{}?wait={seconds}", path_of(id));
-        let asked = http::ask(self.connect()?, "GET", &path, None).map_err(|error| self.silent(&error.into()))?;
-        Ok(Waiting { driver: self, asked })
+    pub(crate) fn wait(&self, id: &str, seconds: u64) -> Result<PendingWait<'_>, DriverError> {
+        let path = format!("{}?wait={seconds}", task_path(id));
+        let pending = http::send(self.connect()?, "GET", &path, None).map_err(|error| self.unreachable(&error.into()))?;
+        Ok(PendingWait { driver: self, pending })
     }
 
     /// Sends a signal to a task.
     pub(crate) fn signal(&self, id: &str, signal: Signal) -> Result<(), DriverError> {
         let body = serde_json::json!({ "signal": signal });
-        self.done(self.call("POST", &format!("{}/signal", path_of(id)), Some(&body), ANSWERS_WITHIN)?)
+        self.check_status(self.call("POST", &format!("{}/signal", task_path(id)), Some(&body), REQUEST_TIMEOUT)?)
     }
 
     /// Stops and removes a task. An unknown task is not an error.
     pub(crate) fn remove(&self, id: &str) -> Result<(), DriverError> {
-        match self.call("DELETE", &path_of(id), NOTHING, ANSWERS_WITHIN)? {
-            Answer { status: 404, .. } => Ok(()),
-            answer => self.done(answer),
+        match self.call("DELETE", &task_path(id), NO_BODY, REQUEST_TIMEOUT)? {
+            HttpResponse { status: 404, .. } => Ok(()),
+            response => self.check_status(response),
         }
     }
 
-    fn call(&self, method: &str, path: &str, body: Option<&impl Serialize>, within: Duration) -> Result<Answer, DriverError> {
-        let body = body.map(serde_json::to_vec).transpose().map_err(|error| self.silent(&io::Error::from(error).into()))?;
-        let asked = http::ask(self.connect()?, method, path, body.as_deref()).map_err(|error| self.silent(&error.into()))?;
-        asked.answer(within).map_err(|error| self.silent(&error))
+    fn call(&self, method: &str, path: &str, body: Option<&impl Serialize>, timeout: Duration) -> Result<HttpResponse, DriverError> {
+        let body = body.map(serde_json::to_vec).transpose().map_err(|error| self.unreachable(&io::Error::from(error).into()))?;
+        let pending = http::send(self.connect()?, method, path, body.as_deref()).map_err(|error| self.unreachable(&error.into()))?;
+        pending.response(timeout).map_err(|error| self.unreachable(&error))
     }
 
-    fn silent(&self, error: &HttpError) -> DriverError {
-        DriverError::Silent { name: self.name.clone(), socket: self.socket.display().to_string(), why: error.to_string() }
+    fn unreachable(&self, error: &HttpError) -> DriverError {
+        DriverError::Unreachable { name: self.name.clone(), socket: self.socket.display().to_string(), reason: error.to_string() }
     }
 
     /// Connects to the driver, and verifies that the listener runs as root and that only root can access the socket.
     fn connect(&self) -> Result<UnixStream, DriverError> {
-        let untrusted = |why: String| DriverError::Untrusted { name: self.name.clone(), why };
-        let stream = crate::socket::connect(&self.socket, ANSWERS_WITHIN).map_err(|error| self.silent(&error.into()))?;
-        let peer = getsockopt(&stream, sockopt::PeerCredentials).map_err(|error| self.silent(&io::Error::from(error).into()))?;
-        let at = self.socket.display();
+        let untrusted = |reason: String| DriverError::Untrusted { name: self.name.clone(), reason };
+        let stream = crate::socket::connect(&self.socket, REQUEST_TIMEOUT).map_err(|error| self.unreachable(&error.into()))?;
+        let peer = getsockopt(&stream, sockopt::PeerCredentials).map_err(|error| self.unreachable(&io::Error::from(error).into()))?;
+        let socket = self.socket.display();
         if peer.uid() != 0 {
-            return Err(untrusted(format!("user {} listens at {at}; run its service as root", peer.uid())));
+            return Err(untrusted(format!("user {} listens at {socket}; run its service as root", peer.uid())));
         }
-        let file = fs::metadata(&self.socket).map_err(|error| self.silent(&error.into()))?;
+        let file = fs::metadata(&self.socket).map_err(|error| self.unreachable(&error.into()))?;
         let mode = file.permissions().mode();
         if file.uid() != 0 || mode & 0o002 != 0 || (mode & 0o020 != 0 && file.gid() != 0) {
-            return Err(untrusted(format!("non-root users can control it through {at}; make root its owner, with mode 0600")));
+            return Err(untrusted(format!("non-root users can control it through {socket}; make root its owner, with mode 0600")));
         }
         Ok(stream)
     }
 
-    fn done(&self, answer: Answer) -> Result<(), DriverError> {
+    fn check_status(&self, response: HttpResponse) -> Result<(), DriverError> {
         let name = || self.name.clone();
-        let words = || words(&answer.body).unwrap_or_else(|| format!("it returned {} without an error message", answer.status));
-        match answer.status {
+        let message =
+            || error_message(&response.body).unwrap_or_else(|| format!("it returned {} without an error message", response.status));
+        match response.status {
             200..300 => Ok(()),
-            400..500 => Err(DriverError::Refused { name: name(), words: words() }),
-            _ => Err(DriverError::Failed { name: name(), words: words() }),
+            400..500 => Err(DriverError::Refused { name: name(), message: message() }),
+            _ => Err(DriverError::Failed { name: name(), message: message() }),
         }
     }
 
-    fn read<T: DeserializeOwned>(&self, answer: Answer) -> Result<T, DriverError> {
-        if answer.status == 404 {
+    fn parse<T: DeserializeOwned>(&self, response: HttpResponse) -> Result<T, DriverError> {
+        if response.status == 404 {
             return Err(DriverError::Version { name: self.name.clone() });
         }
-        let body = answer.body.clone();
-        self.done(answer)?;
+        let body = response.body.clone();
+        self.check_status(response)?;
         serde_json::from_slice(&body)
-            .map_err(|error| DriverError::Failed { name: self.name.clone(), words: format!("its response cannot be read: {error}") })
+            .map_err(|error| DriverError::Failed { name: self.name.clone(), message: format!("its response cannot be read: {error}") })
     }
 }
 
-impl Waiting<'_> {
+impl PendingWait<'_> {
     /// Becomes readable when the response arrives.
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
-        self.asked.fd()
+        self.pending.fd()
     }
 
     /// Reads the task's state from the response.
     pub(crate) fn state(self) -> Result<TaskState, DriverError> {
-        let answer = self.asked.answer(ANSWERS_WITHIN).map_err(|error| self.driver.silent(&error))?;
-        if answer.status == 404 { Ok(TaskState::Unknown) } else { self.driver.read(answer) }
+        let response = self.pending.response(REQUEST_TIMEOUT).map_err(|error| self.driver.unreachable(&error))?;
+        if response.status == 404 { Ok(TaskState::Unknown) } else { self.driver.parse(response) }
     }
 }
 
-fn path_of(id: &str) -> String {
+fn task_path(id: &str) -> String {
     // IDs need no escaping: they contain only letters, digits, dots, dashes and underscores.
     format!("/v1/tasks/{id}")
 }
 
 /// Extracts the message from `{"error": "..."}`, truncated for display.
-fn words(body: &[u8]) -> Option<String> {
-    let answer: Value = serde_json::from_slice(body).ok()?;
-    let text = answer.get("error")?.as_str()?.trim();
-    Some(text.chars().take(MAX_WORDS).collect()).filter(|text: &String| !text.is_empty())
+fn error_message(body: &[u8]) -> Option<String> {
+    let response: Value = serde_json::from_slice(body).ok()?;
+    let text = response.get("error")?.as_str()?.trim();
+    Some(text.chars().take(MAX_MESSAGE_CHARS).collect()).filter(|text: &String| !text.is_empty())
 }
 
 /// Retries driver-side removal for tasks below `root` (one shim directory each) whose shims have exited. Records of unconfirmed removals
 /// are kept.
-pub fn clear_leftovers(root: &Path) {
+pub fn clean_up_external_tasks(root: &Path) {
     for dir in fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path()).filter(|dir| dir.join(RECORD).exists()) {
-        let is_over = TaskHandle::load(&dir).ok().flatten().is_some_and(|handle| !handle.shim.is_running());
-        if let Some(error) = is_over.then(|| clear(&dir).err()).flatten() {
+        let has_exited = TaskHandle::load(&dir).ok().flatten().is_some_and(|handle| !handle.shim.is_running());
+        if let Some(error) = has_exited.then(|| clean_up(&dir).err()).flatten() {
             tracing::warn!(error = %chain(&error), "a driver may still hold resources of a finished task");
         }
     }
@@ -342,11 +343,11 @@ pub fn clear_leftovers(root: &Path) {
 ///
 /// # Errors
 /// If the driver does not confirm the removal. The record is kept for the next attempt.
-pub(crate) fn clear(dir: &Path) -> Result<(), SystemError> {
+pub(crate) fn clean_up(dir: &Path) -> Result<(), SystemError> {
     let path = dir.join(RECORD);
     let Some((driver, id)) = records::read::<(ExternalDriver, String)>(&path)? else { return Ok(()) };
-    let what = || format!("end task {id:?}");
-    driver.remove(&id).map_err(|error| SystemError::new(what(), io::Error::other(error.to_string())))?;
+    let operation = || format!("end task {id:?}");
+    driver.remove(&id).map_err(|error| SystemError::new(operation(), io::Error::other(error.to_string())))?;
     fs::remove_file(&path).map_err(|error| SystemError::new(format!("remove {}", path.display()), error))
 }
 

@@ -55,7 +55,7 @@ impl Filter {
         builder.unless_equal(ARCHITECTURE, KILL);
         builder.load(OFFSET_NUMBER);
         builder.if_greater(number(profile::NEWEST_KNOWN), NOT_IMPLEMENTED);
-        for call in capabilities.iter().flat_map(|name| profile::opened_by(name)) {
+        for call in capabilities.iter().flat_map(|name| profile::allowed_by(name)) {
             builder.if_equal(number(*call), &[(Test::Always, ALLOW)]);
         }
         // A filter cannot inspect clone3's argument struct. C libraries fall back to clone on ENOSYS.
@@ -184,12 +184,12 @@ mod tests {
     /// Evaluates the filter as the kernel would, by interpreting the few instructions that it uses.
     fn verdict(architecture: u32, call: u32, argument: u32) -> u32 {
         let program = Filter::new(&[]).program;
-        let (mut at, mut value) = (0usize, 0u32);
+        let (mut pc, mut value) = (0usize, 0u32);
         loop {
-            let instruction = program[at];
+            let instruction = program[pc];
             let (code, k) = (u32::from(instruction.code), instruction.k);
-            at += 1;
-            let mut jump = |holds: bool| at += usize::from(if holds { instruction.jt } else { instruction.jf });
+            pc += 1;
+            let mut jump = |holds: bool| pc += usize::from(if holds { instruction.jt } else { instruction.jf });
             match code & 0x07 {
                 libc::BPF_LD => {
                     value = match k {
@@ -212,51 +212,51 @@ mod tests {
         }
     }
 
-    fn here(call: libc::c_long, argument: u32) -> u32 {
+    fn native_verdict(call: libc::c_long, argument: u32) -> u32 {
         verdict(ARCHITECTURE, number(call), argument)
     }
 
     #[test]
-    fn every_number_gets_the_answer_of_the_list() {
+    fn every_call_follows_the_allowlist() {
         let special = [libc::SYS_clone, libc::SYS_clone3, libc::SYS_socket, libc::SYS_personality];
         let allowed = profile::allowed();
         for call in (0..=profile::NEWEST_KNOWN).filter(|call| !special.contains(call)) {
             let expected = if allowed.contains(&call) { ALLOW } else { NOT_PERMITTED };
-            assert_eq!(here(call, 0), expected, "call {call}");
+            assert_eq!(native_verdict(call, 0), expected, "call {call}");
         }
     }
 
     #[test]
-    fn calls_that_nobody_knows_yet_are_not_implemented() {
-        assert_eq!(here(profile::NEWEST_KNOWN + 1, 0), NOT_IMPLEMENTED);
-        assert_eq!(here(libc::SYS_clone3, 0), NOT_IMPLEMENTED);
+    fn unknown_calls_return_enosys() {
+        assert_eq!(native_verdict(profile::NEWEST_KNOWN + 1, 0), NOT_IMPLEMENTED);
+        assert_eq!(native_verdict(libc::SYS_clone3, 0), NOT_IMPLEMENTED);
         // The x32 calls of x86_64.
         assert_eq!(verdict(ARCHITECTURE, 0x4000_0000, 0), NOT_IMPLEMENTED);
     }
 
     #[test]
-    fn other_architectures_are_ended() {
+    fn foreign_architectures_are_killed() {
         assert_eq!(verdict(0x4000_0003, 1, 0), KILL);
     }
 
     #[test]
     fn clone_makes_threads_and_processes_but_no_namespaces() {
-        assert_eq!(here(libc::SYS_clone, libc::SIGCHLD.unsigned_abs()), ALLOW);
+        assert_eq!(native_verdict(libc::SYS_clone, libc::SIGCHLD.unsigned_abs()), ALLOW);
         let thread = (libc::CLONE_VM | libc::CLONE_FS | libc::CLONE_FILES | libc::CLONE_SIGHAND | libc::CLONE_THREAD).unsigned_abs();
-        assert_eq!(here(libc::SYS_clone, thread), ALLOW);
+        assert_eq!(native_verdict(libc::SYS_clone, thread), ALLOW);
         for bit in (0..32).map(|bit| 1u32 << bit).filter(|bit| NAMESPACE_FLAGS & bit != 0) {
-            assert_eq!(here(libc::SYS_clone, thread | bit), NOT_PERMITTED);
+            assert_eq!(native_verdict(libc::SYS_clone, thread | bit), NOT_PERMITTED);
         }
         assert_eq!(NAMESPACE_FLAGS.count_ones(), 7);
     }
 
     #[test]
     fn sockets_and_personalities() {
-        assert_eq!(here(libc::SYS_socket, libc::AF_INET.unsigned_abs()), ALLOW);
-        assert_eq!(here(libc::SYS_socket, libc::AF_VSOCK.unsigned_abs()), NOT_PERMITTED);
-        assert_eq!(here(libc::SYS_socket, libc::AF_ALG.unsigned_abs()), NOT_PERMITTED);
-        assert_eq!(here(libc::SYS_personality, 0xffff_ffff), ALLOW);
-        assert_eq!(here(libc::SYS_personality, 0x40_0000), NOT_PERMITTED);
+        assert_eq!(native_verdict(libc::SYS_socket, libc::AF_INET.unsigned_abs()), ALLOW);
+        assert_eq!(native_verdict(libc::SYS_socket, libc::AF_VSOCK.unsigned_abs()), NOT_PERMITTED);
+        assert_eq!(native_verdict(libc::SYS_socket, libc::AF_ALG.unsigned_abs()), NOT_PERMITTED);
+        assert_eq!(native_verdict(libc::SYS_personality, 0xffff_ffff), ALLOW);
+        assert_eq!(native_verdict(libc::SYS_personality, 0x40_0000), NOT_PERMITTED);
     }
 
     #[test]

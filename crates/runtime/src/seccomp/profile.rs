@@ -70,7 +70,7 @@ const NEW: &[libc::c_long] = &[
 ];
 
 /// The otherwise denied calls that a capability allows.
-pub(super) fn opened_by(capability: &str) -> &'static [libc::c_long] {
+pub(super) fn allowed_by(capability: &str) -> &'static [libc::c_long] {
     match capability {
         "BPF" => numbers! { SYS_bpf },
         "DAC_READ_SEARCH" => numbers! { SYS_open_by_handle_at },
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn dangerous_calls_are_not_on_the_list() {
-        let closed: &[libc::c_long] = numbers! {
+        let denied: &[libc::c_long] = numbers! {
             SYS_mount SYS_umount2 SYS_unshare SYS_setns SYS_pivot_root SYS_open_tree SYS_move_mount SYS_fsopen SYS_fsmount SYS_fsconfig
             SYS_mount_setattr SYS_keyctl SYS_add_key SYS_request_key SYS_bpf SYS_perf_event_open SYS_ptrace SYS_process_vm_readv
             SYS_process_vm_writev SYS_pidfd_getfd SYS_kexec_load SYS_init_module SYS_finit_module SYS_delete_module SYS_swapon SYS_swapoff SYS_reboot
@@ -116,13 +116,13 @@ mod tests {
             SYS_kcmp SYS_clone SYS_clone3 SYS_socket SYS_personality
         };
         let allowed = allowed();
-        for number in closed {
+        for number in denied {
             assert!(!allowed.contains(number), "call {number} must not be allowed");
         }
     }
 
     #[test]
-    fn the_list_is_sorted_within_bounds_and_without_doubles() {
+    fn allowlist_is_sorted_bounded_and_unique() {
         let allowed = allowed();
         assert!(allowed.windows(2).all(|pair| pair.first() < pair.last()));
         assert!(allowed.iter().all(|number| (0..=NEWEST_KNOWN).contains(number)));

@@ -16,7 +16,7 @@ use oci_spec::runtime::{
     ProcessBuilder, RootBuilder, Spec, SpecBuilder, UserBuilder,
 };
 
-use super::devices::{self, Made};
+use super::devices::{self, CreatedNode};
 use super::init::{InitExecutor, Plan};
 use super::link::{ExecOutcome, Link};
 use super::low_ports::{self, Broker};
@@ -24,9 +24,9 @@ use super::rootfs::{self, BUNDLE, Rootfs, STATE};
 use super::{RunningTask, StartError, privileged};
 use crate::cgroup::Cgroup;
 use crate::command;
-use crate::error::Doing;
+use crate::error::Context;
 use crate::ids::MAX_ID;
-use crate::mount::path_of;
+use crate::mount::fd_path;
 use crate::namespaces::HostNamespaces;
 use crate::process::ProcessId;
 use crate::seccomp::Filter;
@@ -67,11 +67,11 @@ pub(super) fn start(
     stdout: OwnedFd,
     stderr: OwnedFd,
 ) -> Result<RunningTask, StartError> {
-    cgroup.limit(&spec.resources)?;
+    cgroup.set_limits(&spec.resources)?;
     let shared_mounts = super::shared_mounts::clone_sources(spec)?;
     let Rootfs { root, identity, user_namespace, overlays } = rootfs::build(spec, cgroup)?;
     let mut spec = with_home(spec, &identity);
-    privileged::unfold(&mut spec.devices.nodes)?;
+    privileged::expand_dirs(&mut spec.devices.nodes)?;
     if spec.is_privileged() {
         privileged::add_devices(&mut spec.devices.nodes)?;
     }
@@ -85,9 +85,9 @@ pub(super) fn start(
     drop(root);
 
     let link = Link::new()?;
-    let made = devices::make(spec)?;
-    configuration(spec, &identity, cgroup, &made, &user_namespace)?.save(Path::new(BUNDLE).join("config.json"))?;
-    devices::run_hooks(spec, &made)?;
+    let nodes = devices::create_nodes(spec)?;
+    oci_config(spec, &identity, cgroup, &nodes, &user_namespace)?.save(Path::new(BUNDLE).join("config.json"))?;
+    devices::run_hooks(spec, &nodes)?;
     overlays.make_read_only()?;
     let mut builder = ContainerBuilder::new(spec.id.clone(), SyscallType::Linux);
     if spec.options.open_stdin {
@@ -113,10 +113,10 @@ pub(super) fn start(
     let pid = link.program_pid()?;
     super::shared_mounts::attach(shared_mounts, pid)?;
     let task = ProcessId::of(pid)?;
-    let broker = slot.map_or(Ok(None), |slot| Broker::take(pid, slot)).doing(|| "allow the task to bind its ports below 1024")?;
-    match link.go()? {
-        ExecOutcome::Running => Ok(RunningTask { task, child: init, link: Some(link), broker, outcome: None }),
-        ExecOutcome::Refused(errno) => Err(StartError::Exec(command::explain_exec_failure(&spec.command, &program, errno))),
+    let broker = slot.map_or(Ok(None), |slot| Broker::take(pid, slot)).context(|| "allow the task to bind its ports below 1024")?;
+    match link.start_program()? {
+        ExecOutcome::Running => Ok(RunningTask { task, child: init, link: Some(link), broker, exit_pipe: None }),
+        ExecOutcome::Failed(errno) => Err(StartError::Exec(command::explain_exec_failure(&spec.command, &program, errno))),
     }
 }
 
@@ -124,7 +124,7 @@ pub(super) fn start(
 fn with_home(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
     let mut spec = spec.clone();
     if spec.image.is_some() {
-        let hostname = spec.seen_hostname();
+        let hostname = spec.container_hostname();
         spec.env.entry("HOSTNAME".to_owned()).or_insert(hostname);
         spec.env.entry("HOME".to_owned()).or_insert_with(|| identity.home.clone());
     }
@@ -137,12 +137,12 @@ fn allow_ulimits(spec: &TaskSpec) -> Result<(), StartError> {
     for limit in &spec.ulimits {
         let resource = ulimit(&limit.name).ok_or_else(|| StartError::UnknownUlimit(limit.name.clone()))?;
         let number = rlimit_number(resource);
-        let (_, most) = number.map(nix::sys::resource::getrlimit).transpose().doing(|| "read the node's limits")?.unwrap_or((0, u64::MAX));
+        let (_, max) = number.map(nix::sys::resource::getrlimit).transpose().context(|| "read the node's limits")?.unwrap_or((0, u64::MAX));
         // These only consume resources that the task's cgroup already limits. The container inherits them and could not raise them itself.
-        let may_rise = |number: &Resource| matches!(number, Resource::RLIMIT_NOFILE | Resource::RLIMIT_MEMLOCK | Resource::RLIMIT_NPROC);
+        let may_raise = |number: &Resource| matches!(number, Resource::RLIMIT_NOFILE | Resource::RLIMIT_MEMLOCK | Resource::RLIMIT_NPROC);
         let raise = |number| nix::sys::resource::setrlimit(number, limit.hard, limit.hard).is_ok();
-        if limit.hard > most && !number.filter(may_rise).is_some_and(raise) {
-            return Err(StartError::UlimitAboveNode { name: limit.name.clone(), hard: limit.hard, most });
+        if limit.hard > max && !number.filter(may_raise).is_some_and(raise) {
+            return Err(StartError::UlimitAboveNode { name: limit.name.clone(), hard: limit.hard, max });
         }
     }
     Ok(())
@@ -183,24 +183,24 @@ fn plan(spec: &TaskSpec, program: &Path, link: &Link) -> Result<Plan, StartError
     })
 }
 
-fn configuration(
+fn oci_config(
     spec: &TaskSpec,
     identity: &Identity,
     cgroup: &Cgroup,
-    made: &[Made<'_>],
+    nodes: &[CreatedNode<'_>],
     user_namespace: &OwnedFd,
 ) -> Result<Spec, StartError> {
     let read_only = spec.image.as_ref().is_none_or(|image| image.read_only);
     let root = RootBuilder::default().path(rootfs::path()).readonly(read_only).build()?;
-    let mut configuration = SpecBuilder::default()
+    let mut oci_config = SpecBuilder::default()
         .version("1.0.2")
         .root(root)
-        .mounts(mounts(spec, made)?)
+        .mounts(mounts(spec, nodes)?)
         .process(process(spec, identity)?)
-        .linux(linux(spec, cgroup, made, user_namespace)?)
+        .linux(linux(spec, cgroup, nodes, user_namespace)?)
         .build()?;
-    configuration.set_hostname(Some(spec.seen_hostname()).filter(|_| !spec.host_namespaces.uts));
-    Ok(configuration)
+    oci_config.set_hostname(Some(spec.container_hostname()).filter(|_| !spec.host_namespaces.uts));
+    Ok(oci_config)
 }
 
 fn process(spec: &TaskSpec, identity: &Identity) -> Result<Process, StartError> {
@@ -226,11 +226,11 @@ fn capabilities(spec: &TaskSpec, identity: &Identity) -> Result<LinuxCapabilitie
     let set: Capabilities = names.iter().map(|name| parse_capability(name)).collect::<Result<_, _>>()?;
     if spec.image.is_some() {
         // As programs in images expect: root has the capabilities, and other users have none.
-        let own = if identity.uid == 0 { set.clone() } else { Capabilities::default() };
+        let granted = if identity.uid == 0 { set.clone() } else { Capabilities::default() };
         return Ok(LinuxCapabilitiesBuilder::default()
             .bounding(set)
-            .effective(own.clone())
-            .permitted(own)
+            .effective(granted.clone())
+            .permitted(granted)
             .inheritable(Capabilities::default())
             .ambient(Capabilities::default())
             .build()?);
@@ -251,22 +251,22 @@ fn parse_capability(name: &str) -> Result<oci_spec::runtime::Capability, StartEr
     serde_json::from_value(serde_json::Value::String(full)).map_err(|_| StartError::UnknownCapability(name.to_owned()))
 }
 
-fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>], user_namespace: &OwnedFd) -> Result<Linux, StartError> {
+fn linux(spec: &TaskSpec, cgroup: &Cgroup, nodes: &[CreatedNode<'_>], user_namespace: &OwnedFd) -> Result<Linux, StartError> {
     // Other devices already cannot be created or opened (user namespace, nodev mounts); on v1 the device controller enforces that as well.
     let mut rules = vec![LinuxDeviceCgroupBuilder::default().allow(spec.is_privileged()).access("rwm").build()?];
-    for device in made.iter().filter(|device| device.node.read || device.node.write) {
+    for device in nodes.iter().filter(|device| device.node.read || device.node.write) {
         rules.push(device.rule()?);
     }
     let mut builder = LinuxBuilder::default();
     if let Some(image) = &spec.image {
-        let own = image.sysctls.iter().filter(|(name, _)| !name.starts_with("net."));
-        builder = builder.sysctl(own.map(|(name, value)| (name.clone(), value.clone())).collect::<HashMap<_, _>>());
+        let sysctls = image.sysctls.iter().filter(|(name, _)| !name.starts_with("net."));
+        builder = builder.sysctl(sysctls.map(|(name, value)| (name.clone(), value.clone())).collect::<HashMap<_, _>>());
     }
     // If these lists are left unset, the library applies its own defaults.
-    let closed = |paths: &[&str]| {
+    let restricted = |paths: &[&str]| {
         paths.iter().filter(|_| !spec.is_privileged() && !spec.options.unmasked).map(|path| (*path).to_owned()).collect::<Vec<String>>()
     };
-    builder = builder.masked_paths(closed(MASKED_PATHS)).readonly_paths(closed(READ_ONLY_PATHS));
+    builder = builder.masked_paths(restricted(MASKED_PATHS)).readonly_paths(restricted(READ_ONLY_PATHS));
     Ok(builder
         .namespaces(namespaces(spec, user_namespace)?)
         .cgroups_path(Path::new("/").join(cgroup.path()))
@@ -278,13 +278,15 @@ fn linux(spec: &TaskSpec, cgroup: &Cgroup, made: &[Made<'_>], user_namespace: &O
 fn namespaces(spec: &TaskSpec, user_namespace: &OwnedFd) -> Result<Vec<LinuxNamespace>, OciSpecError> {
     use LinuxNamespaceType::{Cgroup, Ipc, Mount, Pid, User, Uts};
     let HostNamespaces { user: _, pid, ipc, uts } = spec.host_namespaces;
-    let own = [(Mount, true), (Pid, !pid), (Ipc, !ipc), (Uts, !uts), (Cgroup, !spec.options.host_cgroups), (User, spec.has_own_users())];
-    own.into_iter()
-        .filter(|(_, is_own)| *is_own)
+    let kinds =
+        [(Mount, true), (Pid, !pid), (Ipc, !ipc), (Uts, !uts), (Cgroup, !spec.options.host_cgroups), (User, spec.has_user_namespace())];
+    kinds
+        .into_iter()
+        .filter(|(_, is_private)| *is_private)
         .map(|(kind, _)| kind)
         .map(|kind| match kind {
             // Joined, not created: libcontainer needs the newuidmap program for a map of more than one line.
-            User => LinuxNamespaceBuilder::default().typ(kind).path(path_of(user_namespace)).build(),
+            User => LinuxNamespaceBuilder::default().typ(kind).path(fd_path(user_namespace)).build(),
             _ => LinuxNamespaceBuilder::default().typ(kind).build(),
         })
         .collect()
@@ -292,34 +294,34 @@ fn namespaces(spec: &TaskSpec, user_namespace: &OwnedFd) -> Result<Vec<LinuxName
 
 /// The file systems that must be mounted from inside the container's namespaces, and the devices in them. Everything else is already
 /// mounted.
-fn mounts(spec: &TaskSpec, made: &[Made<'_>]) -> Result<Vec<Mount>, OciSpecError> {
+fn mounts(spec: &TaskSpec, nodes: &[CreatedNode<'_>]) -> Result<Vec<Mount>, OciSpecError> {
     let shm = format!("size={}", spec.image.as_ref().map_or(DEFAULT_SHM_BYTES, |image| image.shm_bytes));
     let plain = ["nosuid", "nodev", "noexec"];
-    let shown = ("bind", &["rbind", "nosuid", "nodev", "noexec"][..]);
+    let host_bind = ("bind", &["rbind", "nosuid", "nodev", "noexec"][..]);
     let HostNamespaces { pid, ipc, .. } = spec.host_namespaces;
     // Mounting a namespace's file system requires owning the namespace, so otherwise the host's mount is bound with its submounts. A task
     // with host root must not get that bind mount, because it could write there (binfmt_misc).
-    let is_nobody = spec.has_own_users();
+    let is_remapped = spec.has_user_namespace();
     let fixed: &[(&str, (&str, &[&str]))] = &[
-        ("/proc", if pid && is_nobody { shown } else { ("proc", &plain) }),
+        ("/proc", if pid && is_remapped { host_bind } else { ("proc", &plain) }),
         ("/dev", ("tmpfs", &["nosuid", "noexec", "strictatime", "mode=755", "size=64k"])),
         ("/dev/pts", ("devpts", &["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"])),
-        ("/dev/shm", if ipc { shown } else { ("tmpfs", &["nosuid", "nodev", "noexec", "mode=1777", &shm]) }),
-        ("/dev/mqueue", if ipc && is_nobody { shown } else { ("mqueue", &plain) }),
+        ("/dev/shm", if ipc { host_bind } else { ("tmpfs", &["nosuid", "nodev", "noexec", "mode=1777", &shm]) }),
+        ("/dev/mqueue", if ipc && is_remapped { host_bind } else { ("mqueue", &plain) }),
     ];
-    let there = fixed.iter().filter(|(destination, (kind, _))| *kind != "bind" || Path::new(destination).exists());
+    let available = fixed.iter().filter(|(destination, (kind, _))| *kind != "bind" || Path::new(destination).exists());
     // With hooks, /dev and its devices are mounted before they run.
     let needs_dev = spec.devices.hooks.is_empty();
-    let there = there.filter(|(destination, _)| needs_dev || *destination != "/dev");
-    let fixed = there.map(|(destination, (kind, options))| {
+    let available = available.filter(|(destination, _)| needs_dev || *destination != "/dev");
+    let fixed = available.map(|(destination, (kind, options))| {
         let options: Vec<String> = options.iter().map(|option| (*option).to_owned()).collect();
         let source = if *kind == "bind" { destination } else { kind };
         MountBuilder::default().destination(*destination).typ(*kind).source(*source).options(options).build()
     });
-    let own = spec.image.iter().flat_map(|image| &image.tmpfs).map(|tmpfs| {
+    let tmpfs_mounts = spec.image.iter().flat_map(|image| &image.tmpfs).map(|tmpfs| {
         let mut options = vec!["nosuid".to_owned(), "nodev".to_owned(), "noexec".to_owned(), format!("mode={:o}", tmpfs.mode)];
         options.extend(tmpfs.bytes.map(|bytes| format!("size={bytes}")));
         MountBuilder::default().destination(&tmpfs.destination).typ("tmpfs").source("tmpfs").options(options).build()
     });
-    fixed.chain(own).chain(made.iter().filter(|_| needs_dev).map(Made::mount)).collect()
+    fixed.chain(tmpfs_mounts).chain(nodes.iter().filter(|_| needs_dev).map(CreatedNode::mount)).collect()
 }

@@ -8,22 +8,22 @@ use std::path::Path;
 
 use nix::mount::{MntFlags, MsFlags, umount2};
 
-use super::devices::{Made, make_one};
+use super::devices::{CreatedNode, create_node};
 use super::rootfs::{self, SCRATCH};
-use crate::error::{Doing, SystemError};
-use crate::mount::{Access, DetachedTree, Root, mount_new, path_of};
+use crate::error::{Context, SystemError};
+use crate::mount::{Access, DetachedTree, Root, fd_path, mount_new};
 use crate::spec::TaskSpec;
 
 /// Mounts the container's final `/dev`, and a temporary `/proc`.
-pub(super) fn prepare(spec: &TaskSpec, devices: &[Made<'_>]) -> Result<(), SystemError> {
-    let options = format!("mode=755,size=64k,uid={0},gid={0}", spec.first_id());
+pub(super) fn prepare(spec: &TaskSpec, devices: &[CreatedNode<'_>]) -> Result<(), SystemError> {
+    let options = format!("mode=755,size=64k,uid={0},gid={0}", spec.host_root_id());
     mount_new("tmpfs", &rootfs::path().join("dev"), MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
-    let root = Root::open(&rootfs::path())?.owned_by(spec.first_id());
+    let root = Root::open(&rootfs::path())?.owned_by(spec.host_root_id());
     // Real nodes instead of bind mounts, because NVIDIA's hooks check the type of the directory entry. The last node for a path wins.
     for node in devices.iter().rev().map(|device| device.node).filter(|node| root.find(&node.path).is_err()) {
         let (Some(parent), Some(name)) = (node.path.parent(), node.path.file_name()) else { continue };
-        let dir = root.directory(parent)?;
-        make_one(node, path_of(&dir).join(name), spec.first_id())?;
+        let dir = root.ensure_dir(parent)?;
+        create_node(node, fd_path(&dir).join(name), spec.host_root_id())?;
     }
     // Hooks expect a /proc: one NVIDIA hook mounts over a file there to stop its libraries from creating devices, which they cannot do here
     // anyway. The container's own /proc is mounted later. Only the host's /proc/driver is exposed, because a symlink in the image could
@@ -32,21 +32,21 @@ pub(super) fn prepare(spec: &TaskSpec, devices: &[Made<'_>]) -> Result<(), Syste
     mount_new("tmpfs", &proc, MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC, "size=4k,mode=755")?;
     let drivers = DetachedTree::clone_of(Path::new("/proc/driver"))?;
     drivers.restrict(Access::READ_ONLY)?;
-    drivers.attach(Root::open(&proc)?.directory(Path::new("/driver"))?.as_fd())?;
+    drivers.attach(Root::open(&proc)?.ensure_dir(Path::new("/driver"))?.as_fd())?;
     Ok(())
 }
 
 /// Removes the temporary `/proc`, and makes the container's root the owner of the files that hooks created in `/dev` and in the image.
 pub(super) fn finish(spec: &TaskSpec) -> Result<(), SystemError> {
     let root = rootfs::path();
-    umount2(&root.join("proc"), MntFlags::MNT_DETACH).doing(|| "unmount the hooks' /proc")?;
-    let what = || "change the owner of files that device hooks created";
+    umount2(&root.join("proc"), MntFlags::MNT_DETACH).context(|| "unmount the hooks' /proc")?;
+    let operation = || "change the owner of files that device hooks created";
     // Submounts hold files of the host, which must keep their owners.
     let dev = DetachedTree::without_submounts(&root.join("dev"))?;
-    change_owner(&path_of(&dev), &path_of(&dev), spec.first_id()).doing(what)?;
-    if spec.image.is_some() && spec.has_own_users() {
+    change_owner(&fd_path(&dev), &fd_path(&dev), spec.host_root_id()).context(operation)?;
+    if spec.image.is_some() && spec.has_user_namespace() {
         let image = DetachedTree::without_submounts(&root)?;
-        change_owner(&Path::new(SCRATCH).join("upper"), &path_of(&image), spec.first_id()).doing(what)?;
+        change_owner(&Path::new(SCRATCH).join("upper"), &fd_path(&image), spec.host_root_id()).context(operation)?;
     }
     Ok(())
 }

@@ -12,20 +12,20 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, fork, pipe2};
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::ids::IdMap;
 
 /// Creates a user namespace with the [`IdMap`] whose root is the host's ID `start`.
 pub(super) fn user_namespace(start: u32) -> Result<OwnedFd, SystemError> {
     let flags = nix::fcntl::OFlag::O_CLOEXEC;
-    let (ready_read, ready_write) = pipe2(flags).doing(|| "create a pipe")?;
-    let (done_read, done_write) = pipe2(flags).doing(|| "create a pipe")?;
+    let (ready_read, ready_write) = pipe2(flags).context(|| "create a pipe")?;
+    let (done_read, done_write) = pipe2(flags).context(|| "create a pipe")?;
     // SAFETY: the shim is single-threaded, so no lock is held in the child, which only makes system calls and exits.
-    match unsafe { fork() }.doing(|| "fork for a user namespace")? {
+    match unsafe { fork() }.context(|| "fork for a user namespace")? {
         ForkResult::Child => {
             drop((ready_read, done_write));
-            let answer = if unshare(CloneFlags::CLONE_NEWUSER).is_ok() { b"1" } else { b"0" };
-            drop(File::from(ready_write).write_all(answer));
+            let reply = if unshare(CloneFlags::CLONE_NEWUSER).is_ok() { b"1" } else { b"0" };
+            drop(File::from(ready_write).write_all(reply));
             // Block until the parent has opened the namespace or has died.
             drop(File::from(done_read).read(&mut [0u8; 1]));
             // SAFETY: exits this fork of the shim immediately, without running its cleanup.
@@ -33,9 +33,9 @@ pub(super) fn user_namespace(start: u32) -> Result<OwnedFd, SystemError> {
         }
         ForkResult::Parent { child } => {
             drop((ready_write, done_read));
-            let mut answer = [0u8; 1];
-            let read = File::from(ready_read).read_exact(&mut answer);
-            let result = if read.is_ok() && answer == *b"1" {
+            let mut reply = [0u8; 1];
+            let read = File::from(ready_read).read_exact(&mut reply);
+            let result = if read.is_ok() && reply == *b"1" {
                 map_and_open(child.as_raw(), start)
             } else {
                 let limit = std::io::Error::other("the kernel refused (is user.max_user_namespaces 0?)");
@@ -53,8 +53,8 @@ fn map_and_open(pid: i32, start: u32) -> Result<OwnedFd, SystemError> {
     for file in ["uid_map", "gid_map"] {
         let path = format!("/proc/{pid}/{file}");
         // An agent that runs in a user namespace itself may not have the large IDs.
-        fs::write(&path, format!("{low}{high}")).or_else(|_| fs::write(&path, &low)).doing(|| format!("write {path}"))?;
+        fs::write(&path, format!("{low}{high}")).or_else(|_| fs::write(&path, &low)).context(|| format!("write {path}"))?;
     }
     let path = format!("/proc/{pid}/ns/user");
-    Ok(File::open(&path).doing(|| format!("open {path}"))?.into())
+    Ok(File::open(&path).context(|| format!("open {path}"))?.into())
 }

@@ -64,7 +64,7 @@ impl InitExecutor {
 
 impl Executor for InitExecutor {
     fn exec(&self, _spec: &Spec) -> Result<(), ExecutorError> {
-        let failed = |what: &str, errno: Errno| ExecutorError::Other(format!("{what}: {errno}"));
+        let failed = |operation: &str, errno: Errno| ExecutorError::Other(format!("{operation}: {errno}"));
         close_all_but(self.plan.link, self.plan.failure).map_err(|errno| failed("close descriptors", errno))?;
         // The task must not outlive its shim: its exit status and output would be lost.
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(|errno| failed("tie the task to its shim", errno))?;
@@ -74,7 +74,7 @@ impl Executor for InitExecutor {
         }
         self.plan.filter.iter().try_for_each(Filter::load).map_err(|errno| failed("load the system call filter", errno))?;
         if self.plan.is_init {
-            become_program(&self.plan);
+            exec_program(&self.plan);
         }
         // The program waits until init closes this pipe, because its first action may be to open /proc/1/fd/1.
         let (wait, ready) = pipe2(OFlag::O_CLOEXEC).map_err(|errno| failed("create a pipe", errno))?;
@@ -83,7 +83,7 @@ impl Executor for InitExecutor {
             ForkResult::Child => {
                 drop(ready);
                 let _ = read(&wait, &mut [0]);
-                become_program(&self.plan)
+                exec_program(&self.plan)
             }
             ForkResult::Parent { child } => {
                 if std::process::id() == 1 {
@@ -91,7 +91,7 @@ impl Executor for InitExecutor {
                     let _ = super::init_program::exec(child, self.plan.link, ready.as_raw_fd());
                 }
                 drop((wait, ready));
-                watch(child.as_raw(), &self.plan)
+                reap_until_exit(child.as_raw(), &self.plan)
             }
         }
     }
@@ -118,7 +118,7 @@ fn close_all_but(one: RawFd, other: RawFd) -> nix::Result<()> {
 }
 
 /// Announces this process to the shim, waits for `GO`, and executes the program.
-fn become_program(plan: &Plan) -> ! {
+fn exec_program(plan: &Plan) -> ! {
     let attempt = || -> nix::Result<()> {
         // PID 1 is already a session leader.
         if !plan.is_init {
@@ -145,7 +145,7 @@ fn become_program(plan: &Plan) -> ! {
 
 /// Init's main loop: reaps children until the program exits, then reports its status and exits, which makes the kernel kill the remaining
 /// processes.
-fn watch(program: i32, plan: &Plan) -> ! {
+fn reap_until_exit(program: i32, plan: &Plan) -> ! {
     // SAFETY: closes only descriptors that init does not use. If they stayed open, the shim would see neither a successful exec nor EOF on
     // the output.
     unsafe {
@@ -156,9 +156,9 @@ fn watch(program: i32, plan: &Plan) -> ! {
     let mut status = 0;
     loop {
         // SAFETY: `status` lives during the call.
-        let ended = unsafe { libc::waitpid(-1, &raw mut status, 0) };
-        let failed = ended < 0 && io::Error::last_os_error().raw_os_error() != Some(libc::EINTR);
-        if ended == program || failed {
+        let pid = unsafe { libc::waitpid(-1, &raw mut status, 0) };
+        let failed = pid < 0 && io::Error::last_os_error().raw_os_error() != Some(libc::EINTR);
+        if pid == program || failed {
             let _ = send(plan.link, &status.to_ne_bytes());
             // SAFETY: exits this fork without running the shim's cleanup.
             unsafe { libc::_exit(0) }

@@ -13,7 +13,7 @@ use nix::sys::socket::{
 use nix::unistd::pipe2;
 
 use super::init::{GO, HELLO};
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 
 /// How long the task's process may take to reach its exec once it is in the container.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,15 +31,15 @@ pub(super) enum ExecOutcome {
     /// The program is running.
     Running,
     /// The exec failed with this errno.
-    Refused(i32),
+    Failed(i32),
 }
 
 impl Link {
     pub(super) fn new() -> Result<Self, SystemError> {
         let (shim, init) =
-            socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).doing(|| "create a socket pair")?;
-        setsockopt(&shim, sockopt::PassCred, &true).doing(|| "ask for credentials on a socket")?;
-        let (failure_read, failure_write) = pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe")?;
+            socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).context(|| "create a socket pair")?;
+        setsockopt(&shim, sockopt::PassCred, &true).context(|| "ask for credentials on a socket")?;
+        let (failure_read, failure_write) = pipe2(OFlag::O_CLOEXEC).context(|| "create a pipe")?;
         Ok(Self { shim, init, failure_read, failure_write })
     }
 
@@ -62,50 +62,51 @@ pub(super) struct ConnectedLink {
 impl ConnectedLink {
     /// Receives the master of the task's terminal, which init sends first.
     pub(super) fn terminal(&self) -> Result<OwnedFd, SystemError> {
-        let what = || "receive the task's terminal";
-        wait_readable(&self.socket).doing(what)?;
+        let operation = || "receive the task's terminal";
+        wait_readable(&self.socket).context(operation)?;
         let mut buffer = [0u8; 8];
         let mut space = nix::cmsg_space!(UnixCredentials, RawFd);
         let mut parts = [IoSliceMut::new(&mut buffer)];
-        let message = recvmsg::<()>(self.socket.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC).doing(what)?;
-        let fd = message.cmsgs().doing(what)?.find_map(|control| match control {
+        let message =
+            recvmsg::<()>(self.socket.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC).context(operation)?;
+        let fd = message.cmsgs().context(operation)?.find_map(|control| match control {
             ControlMessageOwned::ScmRights(fds) => fds.first().copied(),
             _ => None,
         });
-        let fd = fd.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof)).doing(what)?;
+        let fd = fd.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof)).context(operation)?;
         // SAFETY: the kernel just created this descriptor for this process.
         Ok(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
     }
 
     /// Waits for the program's `HELLO` and returns its PID, as verified by the kernel.
     pub(super) fn program_pid(&self) -> Result<i32, SystemError> {
-        let what = || "learn the pid of the task's process";
-        wait_readable(&self.socket).doing(what)?;
+        let operation = || "learn the pid of the task's process";
+        wait_readable(&self.socket).context(operation)?;
         let mut buffer = [0u8; 8];
         let mut space = nix::cmsg_space!(UnixCredentials);
         let mut parts = [IoSliceMut::new(&mut buffer)];
-        let message = recvmsg::<()>(self.socket.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::empty()).doing(what)?;
+        let message = recvmsg::<()>(self.socket.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::empty()).context(operation)?;
         let length = message.bytes;
-        let pid = message.cmsgs().doing(what)?.find_map(|control| match control {
+        let pid = message.cmsgs().context(operation)?.find_map(|control| match control {
             ControlMessageOwned::ScmCredentials(credentials) => Some(credentials.pid()),
             _ => None,
         });
         match pid {
             Some(pid) if buffer.get(..length) == Some(HELLO) => Ok(pid),
-            _ => Err(SystemError::new(what(), io::Error::from(io::ErrorKind::UnexpectedEof))),
+            _ => Err(SystemError::new(operation(), io::Error::from(io::ErrorKind::UnexpectedEof))),
         }
     }
 
     /// Lets the program exec, and waits for the result.
-    pub(super) fn go(&self) -> Result<ExecOutcome, SystemError> {
-        let what = || "start the task's program";
-        send(self.socket.as_raw_fd(), GO, MsgFlags::MSG_NOSIGNAL).doing(what)?;
-        wait_readable(&self.failure).doing(what)?;
+    pub(super) fn start_program(&self) -> Result<ExecOutcome, SystemError> {
+        let operation = || "start the task's program";
+        send(self.socket.as_raw_fd(), GO, MsgFlags::MSG_NOSIGNAL).context(operation)?;
+        wait_readable(&self.failure).context(operation)?;
         let mut errno = [0u8; 4];
-        match File::from(self.failure.try_clone().doing(what)?).read_exact(&mut errno) {
-            Ok(()) => Ok(ExecOutcome::Refused(i32::from_ne_bytes(errno))),
+        match File::from(self.failure.try_clone().context(operation)?).read_exact(&mut errno) {
+            Ok(()) => Ok(ExecOutcome::Failed(i32::from_ne_bytes(errno))),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(ExecOutcome::Running),
-            Err(error) => Err(SystemError::new(what(), error)),
+            Err(error) => Err(SystemError::new(operation(), error)),
         }
     }
 

@@ -24,7 +24,7 @@ const FLAG_CONTINUE: u32 = 1;
 
 /// The descriptor under which the task's process holds the listener until its exec, above init's other ones; `None` if the task needs none.
 pub(super) fn listener_slot(spec: &TaskSpec, (link, failure): (RawFd, RawFd)) -> Option<RawFd> {
-    (!spec.low_ports.is_empty() && spec.netns.is_none() && spec.has_own_users()).then(|| link.max(failure) + 1)
+    (!spec.low_ports.is_empty() && spec.netns.is_none() && spec.has_user_namespace()).then(|| link.max(failure) + 1)
 }
 
 /// In the task's process: reports its `bind` calls to a listener at `slot`. On failure the slot stays empty, which [`Broker::take`] reports.
@@ -69,7 +69,7 @@ impl Broker {
     pub(super) fn take(pid: i32, slot: RawFd) -> io::Result<Option<Self>> {
         match copy_descriptor(pid, slot) {
             Err(error) if error.raw_os_error() == Some(libc::EBADF) => {
-                super::complain("seccomp notifications are not available, so the task cannot bind ports below 1024");
+                super::log_error("seccomp notifications are not available, so the task cannot bind ports below 1024");
                 Ok(None)
             }
             other => other.map(|listener| Some(Self { listener })),

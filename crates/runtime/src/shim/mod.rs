@@ -47,8 +47,8 @@ use std::time::Duration;
 use nix::sched::{CloneFlags, setns};
 use nix::unistd::setsid;
 
-use crate::cgroup::{Cgroup, Seen};
-use crate::error::{Doing, SystemError, chain};
+use crate::cgroup::{Cgroup, TrackedProcesses};
+use crate::error::{Context, SystemError, chain};
 use crate::process::ProcessId;
 use crate::records::{self, EXIT, ExitStatus, HANDLE, STARTED, Started, TASK, TaskHandle};
 use crate::spec::{Driver, SHIMS_CGROUP, SpecError, TaskSpec};
@@ -73,8 +73,8 @@ enum StartError {
     Command(#[from] crate::command::CommandError),
     #[error("{0}")]
     Exec(String),
-    #[error("{words}")]
-    Driver { words: String, may_pass: bool },
+    #[error("{message}")]
+    Driver { message: String, is_retryable: bool },
     #[error("user id {uid} or group id {gid} is above {max}, the largest ID in a container: choose another user for the task", max = crate::ids::MAX_ID)]
     IdOutOfRange { uid: u32, gid: u32 },
     #[error("unknown capability {0:?}: use a name such as CAP_NET_BIND_SERVICE")]
@@ -89,18 +89,18 @@ enum StartError {
         "the file system of {0} does not support id-mapped mounts, so new files would get wrong owners: set client.host_namespaces = true \
          on the node, or userns_mode = \"host\" in the task if the node has that already, or make the mount read-only (read_only, ro)"
     )]
-    Owners(String),
+    UnmappableMount(String),
     #[error(
         "later mounts below volume {0} would not propagate to the task, because mounts there are private on this node: make them shared \
          (mount --make-rshared), or use propagation_mode \"private\""
     )]
     PrivateVolume(String),
     #[error("the image's /{0} is not a directory: mounting over it could allow an escape from the image")]
-    OddImage(&'static str),
+    UnsafeMountPoint(&'static str),
     #[error("unknown ulimit {0:?}: use a name such as nofile")]
     UnknownUlimit(String),
-    #[error("ulimit {name:?} of {hard} is above the node's {most}: lower it, or raise the limit of floe's service there")]
-    UlimitAboveNode { name: String, hard: u64, most: u64 },
+    #[error("ulimit {name:?} of {hard} is above the node's {max}: lower it, or raise the limit of floe's service there")]
+    UlimitAboveNode { name: String, hard: u64, max: u64 },
     #[error("command, arguments and environment must not contain a NUL byte")]
     Nul,
     #[error("the container has no init process")]
@@ -113,13 +113,13 @@ enum StartError {
 
 impl StartError {
     fn status(&self) -> ExitStatus {
-        const SCARCE: [i32; 5] = [libc::ENOSPC, libc::EDQUOT, libc::ENOMEM, libc::EAGAIN, libc::ENFILE];
-        let may_pass = match self {
-            StartError::Driver { may_pass, .. } => *may_pass,
-            StartError::System(error) => error.io().raw_os_error().is_some_and(|errno| SCARCE.contains(&errno)),
+        const RESOURCE_ERRORS: [i32; 5] = [libc::ENOSPC, libc::EDQUOT, libc::ENOMEM, libc::EAGAIN, libc::ENFILE];
+        let is_retryable = match self {
+            StartError::Driver { is_retryable, .. } => *is_retryable,
+            StartError::System(error) => error.io().raw_os_error().is_some_and(|errno| RESOURCE_ERRORS.contains(&errno)),
             _ => false,
         };
-        ExitStatus { may_pass, ..ExitStatus::failed_to_start(chain(self)) }
+        ExitStatus { may_pass: is_retryable, ..ExitStatus::failed_to_start(chain(self)) }
     }
 }
 
@@ -134,7 +134,7 @@ struct RunningTask {
     /// Binds privileged ports for the task.
     broker: Option<low_ports::Broker>,
     /// Pipe over which the proxy process of an external task reports the exit status.
-    outcome: Option<File>,
+    exit_pipe: Option<File>,
 }
 
 /// Entry point of `<agent> shim <dir>`. Call it first in `main`, before starting threads, runtimes or loggers.
@@ -142,20 +142,20 @@ struct RunningTask {
 /// In the zygote it returns when the agent exits, and in a shim when the task exits. In an exec helper (`TaskProcess::enter`) it returns
 /// when the helper's program exits.
 pub fn main(dir: &Path) -> ExitCode {
-    if std::env::var_os(crate::enter::MARK).is_some() {
+    if std::env::var_os(crate::enter::HELPER_ENV).is_some() {
         return enter::main(dir);
     }
     match zygote::main() {
         Ok(code) => code,
         Err(error) => {
-            complain(&chain(&error));
+            log_error(&chain(&error));
             ExitCode::FAILURE
         }
     }
 }
 
 /// Writes to standard error, which in a shim is a log file beside the records.
-fn complain(text: &str) {
+fn log_error(text: &str) {
     #[allow(clippy::print_stderr)]
     {
         eprintln!("shim: {text}");
@@ -177,9 +177,9 @@ fn run(dir: &Path, ready: OwnedFd) -> ExitCode {
 }
 
 fn set_up(dir: &Path) -> Result<(TaskSpec, Cgroup), StartError> {
-    setsid().doing(|| "start a session")?;
-    nix::sys::prctl::set_child_subreaper(true).doing(|| "become a subreaper")?;
-    nix::sys::prctl::set_name(c"floe-shim").doing(|| "name the shim")?;
+    setsid().context(|| "start a session")?;
+    nix::sys::prctl::set_child_subreaper(true).context(|| "become a subreaper")?;
+    nix::sys::prctl::set_name(c"floe-shim").context(|| "name the shim")?;
     let spec: TaskSpec = records::read(&dir.join(TASK))?.ok_or_else(|| {
         SystemError::new(format!("read {}", dir.join(TASK).display()), std::io::Error::from(std::io::ErrorKind::NotFound))
     })?;
@@ -201,11 +201,11 @@ fn own_pid() -> i32 {
 }
 
 fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<OwnedFd>) -> Result<ExitStatus, StartError> {
-    let signals = supervise::take_signals()?;
+    let signals = supervise::block_signals()?;
     let (mut output, stdout, stderr) = output::open(&spec.logs, Some(dir).filter(|_| spec.driver == Driver::External))?;
     spec.options.journal.iter().try_for_each(|journal| output.copy_to(journal))?;
     cgroup.create()?;
-    cgroup.confine(&spec.resources.cpus)?;
+    cgroup.set_cpus(&spec.resources.cpus)?;
     set_oom_score(&spec.resources.oom_score_adj.to_string());
     enter_network_namespace(spec)?;
     let task = match spec.driver {
@@ -224,9 +224,9 @@ fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<Own
 /// does not own. The shim itself does not use the network.
 fn enter_network_namespace(spec: &TaskSpec) -> Result<(), SystemError> {
     let Some(path) = &spec.netns else { return Ok(()) };
-    let what = || format!("enter network namespace {}", path.display());
-    let namespace = File::open(path).doing(what)?;
-    setns(namespace.as_fd(), CloneFlags::CLONE_NEWNET).doing(what)
+    let operation = || format!("enter network namespace {}", path.display());
+    let namespace = File::open(path).context(operation)?;
+    setns(namespace.as_fd(), CloneFlags::CLONE_NEWNET).context(operation)
 }
 
 /// Best effort: without the privilege to lower it, the score stays unchanged.
@@ -236,13 +236,13 @@ fn set_oom_score(score: &str) {
 
 /// Removes everything except the records. The status is written before the cgroup is removed, so that a later failure cannot lose it.
 fn finish(dir: &Path, cgroup: &Cgroup, mut status: ExitStatus) -> ExitCode {
-    let killed = cgroup.kill_all(Seen::default(), supervise::reap_orphans);
-    external::leave(dir, &mut status);
+    let killed = cgroup.kill_all(TrackedProcesses::default(), supervise::reap_orphans);
+    external::remove_task(dir, &mut status);
     let code = record_exit(dir, &status);
     let cleaned = killed.and_then(|()| cgroup.remove());
     if let Err(error) = cleaned {
         let text = chain(&error);
-        complain(&text);
+        log_error(&text);
         status.error.get_or_insert(format!("clean up after the task: {text}"));
         return record_exit(dir, &status);
     }
@@ -253,7 +253,7 @@ fn record_exit(dir: &Path, status: &ExitStatus) -> ExitCode {
     match records::write_exit(&dir.join(EXIT), status) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            complain(&format!("{}: the status was {status:?}", chain(&error)));
+            log_error(&format!("{}: the status was {status:?}", chain(&error)));
             ExitCode::FAILURE
         }
     }
@@ -275,8 +275,8 @@ fn c_string(text: &str) -> Result<CString, StartError> {
 
 /// Opens a device that discards the output of a task with disabled logs. Not `/dev/null`, because libcontainer replaces any standard stream
 /// that is `/dev/null` with the container's own, opened read-only.
-fn swallowing_device() -> Result<OwnedFd, SystemError> {
-    Ok(File::options().write(true).open("/dev/zero").doing(|| "open /dev/zero")?.into())
+fn discard_device() -> Result<OwnedFd, SystemError> {
+    Ok(File::options().write(true).open("/dev/zero").context(|| "open /dev/zero")?.into())
 }
 
 #[cfg(test)]
@@ -285,8 +285,8 @@ mod tests {
     use nix::errno::Errno;
 
     #[test]
-    fn a_start_that_lacks_room_is_tried_again() {
-        let may_pass = |errno| StartError::System(SystemError::new("open the log", errno)).status().may_pass;
-        assert_eq!([Errno::ENOSPC, Errno::EDQUOT, Errno::ENOENT].map(may_pass), [true, true, false]);
+    fn start_failure_on_a_full_disk_is_retryable() {
+        let is_retryable = |errno| StartError::System(SystemError::new("open the log", errno)).status().may_pass;
+        assert_eq!([Errno::ENOSPC, Errno::EDQUOT, Errno::ENOENT].map(is_retryable), [true, true, false]);
     }
 }

@@ -5,17 +5,17 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::ids::IdMap;
-use crate::mount::{Root, path_of};
+use crate::mount::{Root, fd_path};
 use crate::spec::TaskSpec;
 
 /// Runs before anything else is mounted in `image`, so only the image's own files are copied.
 pub(super) fn create_missing(spec: &TaskSpec, image: &Root) -> Result<(), SystemError> {
     for (path, from) in spec.options.named_volumes.iter().filter(|(path, _)| !path.exists()) {
-        let held = from.as_ref().and_then(|dir| image.find(dir).ok());
-        let content = held.as_ref().map(|fd| path_of(fd).join(".")).filter(|dir| dir.is_dir());
-        create(path, content, IdMap(spec.first_id())).doing(|| format!("create the named volume {}", path.display()))?;
+        let source = from.as_ref().and_then(|dir| image.find(dir).ok());
+        let content = source.as_ref().map(|fd| fd_path(fd).join(".")).filter(|dir| dir.is_dir());
+        create(path, content, IdMap(spec.host_root_id())).context(|| format!("create the named volume {}", path.display()))?;
     }
     Ok(())
 }

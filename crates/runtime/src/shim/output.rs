@@ -9,9 +9,9 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl, open as open_file};
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
+use super::discard_device;
 use super::journal::Journal;
-use super::swallowing_device;
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::logs::RotatingLog;
 use crate::spec::LogSpec;
 
@@ -34,25 +34,25 @@ struct Stream {
 
 /// Opens the logs and the pipes. Returns the write ends for the task's standard output and standard error. If `fifo_dir` is set, the pipes
 /// are FIFOs named `stdout` and `stderr` in that directory.
-pub(super) fn open(logs: &LogSpec, named: Option<&Path>) -> Result<(Output, OwnedFd, OwnedFd), SystemError> {
+pub(super) fn open(logs: &LogSpec, fifo_dir: Option<&Path>) -> Result<(Output, OwnedFd, OwnedFd), SystemError> {
     let buffer = vec![0; CHUNK_BYTES].into_boxed_slice();
     if logs.disabled {
-        return Ok((Output { streams: Vec::new(), buffer, stdin: None }, swallowing_device()?, swallowing_device()?));
+        return Ok((Output { streams: Vec::new(), buffer, stdin: None }, discard_device()?, discard_device()?));
     }
-    let (stdout, stdout_write) = open_stream(logs, named, "stdout")?;
-    let (stderr, stderr_write) = open_stream(logs, named, "stderr")?;
+    let (stdout, stdout_write) = open_stream(logs, fifo_dir, "stdout")?;
+    let (stderr, stderr_write) = open_stream(logs, fifo_dir, "stderr")?;
     Ok((Output { streams: vec![stdout, stderr], buffer, stdin: None }, stdout_write, stderr_write))
 }
 
-fn open_stream(logs: &LogSpec, named: Option<&Path>, name: &str) -> Result<(Stream, OwnedFd), SystemError> {
+fn open_stream(logs: &LogSpec, fifo_dir: Option<&Path>, name: &str) -> Result<(Stream, OwnedFd), SystemError> {
     let log = RotatingLog::open(&logs.dir, &format!("{}.{name}", logs.stem), logs.max_files, logs.max_file_bytes)?;
-    let pipe = || match named {
-        None => crate::process::standard_pipe(),
-        Some(folder) => named_pipe(&folder.join(name)),
+    let pipe = || match fifo_dir {
+        None => crate::process::stdio_pipe(),
+        Some(dir) => named_pipe(&dir.join(name)),
     };
-    let (read, write) = pipe().doing(|| format!("create a pipe for {name}"))?;
+    let (read, write) = pipe().context(|| format!("create a pipe for {name}"))?;
     // Only the read end is non-blocking: the task must see an ordinary blocking pipe.
-    fcntl(read.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).doing(|| format!("set up the pipe for {name}"))?;
+    fcntl(read.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).context(|| format!("set up the pipe for {name}"))?;
     Ok((Stream { pipe: File::from(read), log: Some(log), journal: None }, write))
 }
 
@@ -66,10 +66,10 @@ fn named_pipe(path: &Path) -> nix::Result<(OwnedFd, OwnedFd)> {
 
 /// Result of one read from a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pumped {
-    Some,
-    NothingNow,
-    Ended,
+enum PumpResult {
+    Progress,
+    WouldBlock,
+    Eof,
 }
 
 impl Output {
@@ -83,7 +83,7 @@ impl Output {
 
     /// Creates a standard input that never reaches EOF.
     pub(super) fn open_stdin(&mut self) -> Result<OwnedFd, SystemError> {
-        let (read, write) = crate::process::standard_pipe().doing(|| "create a pipe for stdin")?;
+        let (read, write) = crate::process::stdio_pipe().context(|| "create a pipe for stdin")?;
         self.stdin = Some(write);
         Ok(read)
     }
@@ -91,7 +91,7 @@ impl Output {
     /// Also sends both streams to the journal, with the priorities info and err.
     pub(super) fn copy_to(&mut self, journal: &crate::JournalSpec) -> Result<(), SystemError> {
         for (stream, priority) in self.streams.iter_mut().zip(["6", "3"]) {
-            stream.journal = Some(Journal::open(journal, priority).doing(|| "create a socket for the journal")?);
+            stream.journal = Some(Journal::open(journal, priority).context(|| "create a socket for the journal")?);
         }
         Ok(())
     }
@@ -104,30 +104,30 @@ impl Output {
     /// Copies at most one chunk from each stream, and drops the streams that reached EOF.
     pub(super) fn pump(&mut self) {
         let buffer = &mut self.buffer;
-        self.streams.retain_mut(|stream| stream.pump(buffer) != Pumped::Ended);
+        self.streams.retain_mut(|stream| stream.pump(buffer) != PumpResult::Eof);
     }
 
     /// Copies whatever is left in the pipes. This terminates because the writers are gone.
     pub(super) fn drain(&mut self) {
         for stream in &mut self.streams {
-            while stream.pump(&mut self.buffer) == Pumped::Some {}
+            while stream.pump(&mut self.buffer) == PumpResult::Progress {}
         }
     }
 }
 
 impl Stream {
-    fn pump(&mut self, buffer: &mut [u8]) -> Pumped {
+    fn pump(&mut self, buffer: &mut [u8]) -> PumpResult {
         match self.pipe.read(buffer) {
-            Ok(0) => Pumped::Ended,
+            Ok(0) => PumpResult::Eof,
             Ok(count) => {
                 let bytes = buffer.get(..count).unwrap_or_default();
                 self.log.iter_mut().for_each(|log| log.write(bytes));
                 self.journal.iter_mut().for_each(|journal| journal.write(bytes));
-                Pumped::Some
+                PumpResult::Progress
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Pumped::Some,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Pumped::NothingNow,
-            Err(_) => Pumped::Ended,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => PumpResult::Progress,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => PumpResult::WouldBlock,
+            Err(_) => PumpResult::Eof,
         }
     }
 }

@@ -11,8 +11,8 @@ use nix::mount::MsFlags;
 use nix::sys::statvfs::{FsFlags, fstatvfs};
 
 use super::rootfs::PRIVATE;
-use crate::error::{Doing, SystemError};
-use crate::mount::{DetachedTree, Root, mount_new, path_of};
+use crate::error::{Context, SystemError};
+use crate::mount::{DetachedTree, Root, fd_path, mount_new};
 use crate::mountinfo::MountInfo;
 
 const FLAGS: MsFlags = MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV);
@@ -32,15 +32,15 @@ impl Overlays {
 
     /// Covers a read-only directory with an overlay.
     pub(super) fn make_writable(&mut self, root: &Root, path: &Path) -> Result<(), SystemError> {
-        let what = || format!("mount an overlay on {}", path.display());
-        let dir = root.find(path).doing(what)?;
-        if !fstatvfs(&dir).doing(what)?.flags().contains(FsFlags::ST_RDONLY) {
+        let operation = || format!("mount an overlay on {}", path.display());
+        let dir = root.find(path).context(operation)?;
+        if !fstatvfs(&dir).context(operation)?.flags().contains(FsFlags::ST_RDONLY) {
             return Ok(());
         }
-        let own = Path::new(PRIVATE).join(format!("over{}", self.0.len()));
-        let (lower, upper, work) = (path_of(&dir), own.join("upper"), own.join("work"));
-        fs::create_dir_all(&upper).and_then(|()| fs::create_dir(&work)).doing(what)?;
-        fs::set_permissions(&upper, fs::Permissions::from_mode(0o755)).doing(what)?;
+        let scratch = Path::new(PRIVATE).join(format!("over{}", self.0.len()));
+        let (lower, upper, work) = (fd_path(&dir), scratch.join("upper"), scratch.join("work"));
+        fs::create_dir_all(&upper).and_then(|()| fs::create_dir(&work)).context(operation)?;
+        fs::set_permissions(&upper, fs::Permissions::from_mode(0o755)).context(operation)?;
         // An overlay shows none of the mounts below its lower directory, so they are mounted again on top of it.
         let submounts = submounts(&lower)?;
         mount_new(
@@ -49,23 +49,23 @@ impl Overlays {
             FLAGS,
             &format!("lowerdir={},upperdir={},workdir={}", lower.display(), upper.display(), work.display()),
         )?;
-        self.0.push(root.find(path).doing(what)?);
-        submounts.into_iter().try_for_each(|(at, tree)| tree.attach(root.find(&path.join(at)).doing(what)?.as_fd()))
+        self.0.push(root.find(path).context(operation)?);
+        submounts.into_iter().try_for_each(|(at, tree)| tree.attach(root.find(&path.join(at)).context(operation)?.as_fd()))
     }
 
     /// Remounts the file systems themselves, which also covers copies of their mounts.
     pub(super) fn make_read_only(self) -> Result<(), SystemError> {
-        self.0.iter().try_for_each(|overlay| mount_new("overlay", &path_of(overlay), FLAGS | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY, ""))
+        self.0.iter().try_for_each(|overlay| mount_new("overlay", &fd_path(overlay), FLAGS | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY, ""))
     }
 }
 
 /// Copies of the outermost mounts below an open directory, with their paths relative to it.
-fn submounts(held: &Path) -> Result<Vec<(PathBuf, DetachedTree)>, SystemError> {
-    let (dir, path) = (Root::open(held)?, fs::read_link(held).doing(|| format!("resolve {}", held.display()))?);
+fn submounts(dir_path: &Path) -> Result<Vec<(PathBuf, DetachedTree)>, SystemError> {
+    let (dir, path) = (Root::open(dir_path)?, fs::read_link(dir_path).context(|| format!("resolve {}", dir_path.display()))?);
     let mounts = MountInfo::all()?;
     let points: BTreeSet<&Path> = mounts.iter().filter(|m| m.point != path).filter_map(|m| m.point.strip_prefix(&path).ok()).collect();
     let outermost = points.iter().filter(|point| !point.ancestors().skip(1).any(|above| points.contains(above)));
     // A mount point that cannot be found is already hidden.
     let visible = outermost.filter_map(|point| Some((point.to_path_buf(), dir.find_no_follow(point).ok()?)));
-    visible.map(|(point, found)| Ok((point, DetachedTree::clone_of(&path_of(&found))?))).collect()
+    visible.map(|(point, found)| Ok((point, DetachedTree::clone_of(&fd_path(&found))?))).collect()
 }

@@ -5,8 +5,8 @@ use super::{
     rootfs::{Builder, PRIVATE},
 };
 use crate::{
-    error::{Doing, SystemError},
-    mount::{Access, DetachedTree, Root, make_read_only, path_of},
+    error::{Context, SystemError},
+    mount::{Access, DetachedTree, Root, fd_path, make_read_only},
     mountinfo::MountInfo,
     storage::MountTable,
 };
@@ -27,19 +27,19 @@ impl Builder<'_> {
         if self.map_ids(&tree)? {
             return Ok(self.attach(tree, source, destination)?);
         }
-        let (is_mapped, mounts) = (tree.map_top(self.user_namespace.as_fd())?, MountTable::read()?);
+        let (is_mapped, mounts) = (tree.map_root_ids(self.user_namespace.as_fd())?, MountTable::read()?);
         if !source.is_dir() {
             return Ok(self.attach(tree, source, destination)?);
         }
         if !is_mapped && !access.read_only {
-            let dir = Root::open(source)?.find(Path::new("/")).doing(|| format!("open {}", name.display()))?;
+            let dir = Root::open(source)?.find(Path::new("/")).context(|| format!("open {}", name.display()))?;
             if !mounts.of(&dir)?.is_some_and(MountInfo::is_volatile) {
-                return Err(StartError::Owners(name.display().to_string()));
+                return Err(StartError::UnmappableMount(name.display().to_string()));
             }
         }
         self.attach(tree, source, destination)?;
-        let attached = self.root.find(destination).doing(|| format!("find {}", destination.display()))?;
-        let attached = Root::open(&path_of(&attached))?;
+        let attached = self.root.find(destination).context(|| format!("find {}", destination.display()))?;
+        let attached = Root::open(&fd_path(&attached))?;
         // A network share that needs no change is not even looked up, because its server may hang.
         let is_kept = |mount: &MountInfo| mount.is_volatile() || mount.point.starts_with(PRIVATE) || (access.read_only && mount.is_share());
         for mount in mounts.below(name).into_iter().filter(|mount| !is_kept(mount)) {
@@ -49,20 +49,20 @@ impl Builder<'_> {
     }
 
     fn map_submount(&self, tree: &Root, path: &Path, access: Access) -> Result<(), SystemError> {
-        let what = || format!("find the mount {} below a host path", path.display());
+        let operation = || format!("find the mount {} below a host path", path.display());
         let mount = match tree.find_no_follow(path) {
             // Hidden by another mount, or unmounted meanwhile.
             Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => return Ok(()),
             Err(_) if access.read_only => return Ok(()),
-            found => found.doing(what)?,
+            found => found.context(operation)?,
         };
-        let copy = DetachedTree::clone_of(&path_of(&mount))?;
-        if !copy.map_top(self.user_namespace.as_fd())? {
-            return make_read_only(mount.as_fd()).doing(|| format!("make the mount {} below a host path read-only", path.display()));
+        let copy = DetachedTree::clone_of(&fd_path(&mount))?;
+        if !copy.map_root_ids(self.user_namespace.as_fd())? {
+            return make_read_only(mount.as_fd()).context(|| format!("make the mount {} below a host path read-only", path.display()));
         }
         // In the original's place, the copy still follows an unmount on the host. A locked original is covered instead.
-        match umount2(&path_of(&mount), MntFlags::MNT_DETACH) {
-            Ok(()) | Err(Errno::EINVAL) => copy.attach(tree.find_no_follow(path).doing(what)?.as_fd()),
+        match umount2(&fd_path(&mount), MntFlags::MNT_DETACH) {
+            Ok(()) | Err(Errno::EINVAL) => copy.attach(tree.find_no_follow(path).context(operation)?.as_fd()),
             Err(errno) => Err(SystemError::new(format!("replace the mount {} below a host path", path.display()), errno)),
         }
     }

@@ -19,7 +19,7 @@ use super::init::reset_signals;
 use super::{RunningTask, StartError};
 use crate::cgroup::Cgroup;
 use crate::command;
-use crate::error::{Doing, SystemError, chain};
+use crate::error::{Context, SystemError, chain};
 use crate::process::ProcessId;
 use crate::spec::TaskSpec;
 use crate::user::{self, Identity};
@@ -60,26 +60,30 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
         cgroup,
         identity: spec.user.as_deref().map(user::resolve).transpose()?,
         no_new_privs: spec.no_new_privs,
-        stdin: File::open("/dev/null").doing(|| "open /dev/null")?.into(),
+        stdin: File::open("/dev/null").context(|| "open /dev/null")?.into(),
         stdout,
         stderr,
     };
-    let (failure, failure_write) = pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe")?;
+    let (failure, failure_write) = pipe2(OFlag::O_CLOEXEC).context(|| "create a pipe")?;
     // SAFETY: the shim is single-threaded, so the child may allocate and take locks, and it leaves only through exec or `_exit`.
-    match unsafe { fork() }.doing(|| "fork the task's process")? {
+    match unsafe { fork() }.context(|| "fork the task's process")? {
         ForkResult::Child => {
             drop(failure);
-            fail(failure_write, become_program(&plan))
+            fail(failure_write, exec_program(&plan))
         }
         ForkResult::Parent { child } => {
             drop((failure_write, plan));
             match read_failure(failure)? {
-                None => {
-                    Ok(RunningTask { task: ProcessId::of(child.as_raw())?, child: child.as_raw(), link: None, broker: None, outcome: None })
-                }
+                None => Ok(RunningTask {
+                    task: ProcessId::of(child.as_raw())?,
+                    child: child.as_raw(),
+                    link: None,
+                    broker: None,
+                    exit_pipe: None,
+                }),
                 Some(Failure::Exec(errno)) => Err(StartError::Exec(command::explain_exec_failure(&spec.command, &program, errno as i32))),
-                Some(Failure::Preparation(sentence)) => {
-                    Err(StartError::Exec(format!("prepare the process of command {:?}: {sentence}", spec.command)))
+                Some(Failure::Preparation(reason)) => {
+                    Err(StartError::Exec(format!("prepare the process of command {:?}: {reason}", spec.command)))
                 }
             }
         }
@@ -87,7 +91,7 @@ pub(super) fn start(spec: &TaskSpec, cgroup: &Cgroup, stdout: OwnedFd, stderr: O
 }
 
 /// Executes the program in the child. Returns only on failure.
-fn become_program(plan: &Plan<'_>) -> Failure {
+fn exec_program(plan: &Plan<'_>) -> Failure {
     match prepare(plan) {
         Err(error) => Failure::Preparation(chain(&error)),
         Ok(()) => Failure::Exec(execve(&plan.program, &plan.argv, &plan.envp).err().unwrap_or(Errno::EINVAL)),
@@ -96,30 +100,30 @@ fn become_program(plan: &Plan<'_>) -> Failure {
 
 /// Prepares the child process, dropping root only in the last steps.
 fn prepare(plan: &Plan<'_>) -> Result<(), SystemError> {
-    setsid().doing(|| "start a session")?;
+    setsid().context(|| "start a session")?;
     reset_signals();
     plan.cgroup.join(getpid().as_raw().unsigned_abs())?;
     dup2_stdin(plan.stdin.as_fd())
         .and_then(|()| dup2_stdout(plan.stdout.as_fd()))
         .and_then(|()| dup2_stderr(plan.stderr.as_fd()))
-        .doing(|| "set up the standard streams")?;
+        .context(|| "set up the standard streams")?;
     if let Some(identity) = &plan.identity {
         let groups: Vec<Gid> = identity.groups.iter().map(|group| Gid::from_raw(*group)).collect();
         let (uid, gid) = (Uid::from_raw(identity.uid), Gid::from_raw(identity.gid));
-        setgroups(&groups).and_then(|()| setgid(gid)).and_then(|()| setuid(uid)).doing(|| "become the task's user")?;
+        setgroups(&groups).and_then(|()| setgid(gid)).and_then(|()| setuid(uid)).context(|| "become the task's user")?;
     }
-    chdir(&plan.work_dir).doing(|| format!("change to {}", plan.work_dir.display()))?;
+    chdir(&plan.work_dir).context(|| format!("change to {}", plan.work_dir.display()))?;
     if plan.no_new_privs {
-        nix::sys::prctl::set_no_new_privs().doing(|| "set no_new_privs")?;
+        nix::sys::prctl::set_no_new_privs().context(|| "set no_new_privs")?;
     }
     // Last, because a change of user clears it. As in a container, the task must not outlive its shim.
-    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the task to its shim")
+    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the task to its shim")
 }
 
 fn fail(pipe: OwnedFd, failure: Failure) -> ! {
     let message = match failure {
         Failure::Exec(errno) => [&[EXEC_TAG][..], &(errno as i32).to_ne_bytes()].concat(),
-        Failure::Preparation(sentence) => [&[PREPARATION_TAG][..], sentence.as_bytes()].concat(),
+        Failure::Preparation(reason) => [&[PREPARATION_TAG][..], reason.as_bytes()].concat(),
     };
     // If this write fails, the shim mistakes this exit for the program's, and there is no other channel to report it on.
     drop(File::from(pipe).write_all(&message));
@@ -130,11 +134,11 @@ fn fail(pipe: OwnedFd, failure: Failure) -> ! {
 /// Returns `None` if the exec succeeded and closed the pipe.
 fn read_failure(pipe: OwnedFd) -> Result<Option<Failure>, SystemError> {
     let mut message = Vec::new();
-    File::from(pipe).read_to_end(&mut message).doing(|| "wait for the task's program to start")?;
+    File::from(pipe).read_to_end(&mut message).context(|| "wait for the task's program to start")?;
     Ok(match message.split_first() {
         None => None,
         Some((&EXEC_TAG, errno)) => Some(Failure::Exec(Errno::from_raw(errno.try_into().map_or(0, i32::from_ne_bytes)))),
-        Some((_, sentence)) => Some(Failure::Preparation(String::from_utf8_lossy(sentence).into_owned())),
+        Some((_, reason)) => Some(Failure::Preparation(String::from_utf8_lossy(reason).into_owned())),
     })
 }
 

@@ -22,9 +22,9 @@ use super::overlay::Overlays;
 use super::{StartError, idmap, image};
 use super::{task_dir, volumes};
 use crate::cgroup::{Cgroup, Layout};
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::ids::{IdMap, MAX_ID};
-use crate::mount::{Access, DetachedTree, Root, mount_new, path_of, set_propagation};
+use crate::mount::{Access, DetachedTree, Root, fd_path, mount_new, set_propagation};
 use crate::secrets::unmount;
 use crate::spec::{Bind, DEFAULT_EXEC_USER, DEFAULT_IMAGE_USER, ImageRoot, TaskSpec, ViewEntry};
 use crate::user::{self, Identity};
@@ -57,13 +57,13 @@ pub(super) struct Rootfs {
 /// Builds the file system at [`ROOTFS`] and resolves the task's user, who may be defined in it.
 pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartError> {
     enter_mount_namespace()?;
-    let user_namespace = idmap::user_namespace(spec.first_id())?;
+    let user_namespace = idmap::user_namespace(spec.host_root_id())?;
     let (root, identity) = match &spec.image {
         Some(image) => {
             let root = image::mount(spec, image, &user_namespace)?;
             super::named_volumes::create_missing(spec, &root)?;
-            let mut identity = user::resolve_in(&root, spec.user.as_deref().unwrap_or(DEFAULT_IMAGE_USER))?;
-            let added = user::groups_in(&root, &image.groups)?;
+            let mut identity = user::resolve_in_image(&root, spec.user.as_deref().unwrap_or(DEFAULT_IMAGE_USER))?;
+            let added = user::groups_in_image(&root, &image.groups)?;
             if let Some(gid) = added.iter().copied().find(|gid| *gid > MAX_ID) {
                 return Err(StartError::IdOutOfRange { uid: identity.uid, gid });
             }
@@ -77,25 +77,25 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     }
     let mut builder = Builder { root, spec, identity, user_namespace, sources: Vec::new(), overlays: Overlays::default() };
     match &spec.image {
-        Some(image) => builder.image_files(image)?,
-        None => builder.host_files()?,
+        Some(image) => builder.add_image_files(image)?,
+        None => builder.add_host_files()?,
     }
-    image::network_parameters(spec)?;
-    builder.task_dirs()?;
-    let (private, following) = volumes::in_order(spec);
+    image::set_network_sysctls(spec)?;
+    builder.mount_task_dirs()?;
+    let (private, propagating) = volumes::ordered_mounts(spec);
     builder.mount_all(&private)?;
-    builder.device_mounts()?;
+    builder.mount_device_files()?;
     mount_sysfs(spec)?;
     if spec.options.host_cgroups {
-        builder.view(Path::new("/sys/fs/cgroup"), Path::new("/sys/fs/cgroup"))?;
+        builder.mount_read_only(Path::new("/sys/fs/cgroup"), Path::new("/sys/fs/cgroup"))?;
     } else {
         mount_cgroup_view(cgroup)?;
     }
     // Later host mounts no longer propagate to the task.
     set_propagation(Path::new(PRIVATE), MsFlags::MS_PRIVATE)?;
-    builder.mount_all(&following)?;
-    if let Some(folder) = &spec.allocs_mount {
-        unmount(folder)?;
+    builder.mount_all(&propagating)?;
+    if let Some(dir) = &spec.allocs_mount {
+        unmount(dir)?;
     }
     let Builder { root, identity, user_namespace, overlays, .. } = builder;
     Ok(Rootfs { root, identity, user_namespace, overlays })
@@ -111,12 +111,12 @@ fn empty_root() -> Result<Root, SystemError> {
 /// Enters a new mount namespace. It is a slave, so host unmounts still reach the shim and it does not keep file systems busy.
 fn enter_mount_namespace() -> Result<(), SystemError> {
     let mut builder = fs::DirBuilder::new();
-    builder.recursive(true).mode(0o755).create(PRIVATE).doing(|| format!("create {PRIVATE}"))?;
-    unshare(CloneFlags::CLONE_NEWNS).doing(|| "create a mount namespace")?;
+    builder.recursive(true).mode(0o755).create(PRIVATE).context(|| format!("create {PRIVATE}"))?;
+    unshare(CloneFlags::CLONE_NEWNS).context(|| "create a mount namespace")?;
     set_propagation(Path::new("/"), MsFlags::MS_SLAVE)?;
     mount_new("tmpfs", Path::new(PRIVATE), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, PRIVATE_OPTIONS)?;
     for (path, mode) in [(ROOTFS, 0o755), (BUNDLE, 0o700), (STATE, 0o700)] {
-        fs::DirBuilder::new().mode(mode).create(path).doing(|| format!("create {path}"))?;
+        fs::DirBuilder::new().mode(mode).create(path).context(|| format!("create {path}"))?;
     }
     Ok(())
 }
@@ -133,21 +133,21 @@ pub(super) struct Builder<'a> {
 
 impl Builder<'_> {
     /// Adds the host's programs and the few files that they need.
-    fn host_files(&mut self) -> Result<(), SystemError> {
+    fn add_host_files(&mut self) -> Result<(), SystemError> {
         for dir in ["proc", "sys", "dev", "etc", "run", "var", "var/tmp"] {
-            self.root.directory(&Path::new("/").join(dir))?;
+            self.root.ensure_dir(&Path::new("/").join(dir))?;
         }
-        self.store_paths()?;
-        self.host_view()?;
-        self.generated_files()?;
+        self.mount_store_paths()?;
+        self.mount_host_view()?;
+        self.generate_files()?;
         if !self.spec.devices.hooks.is_empty() {
-            self.open_view_to_hooks()?;
+            self.overlay_view_for_hooks()?;
         }
         self.merge_task_dir()
     }
 
     /// Hooks create links beside the host's libraries. The Nix store and `/run` stay live views, because they change while a task runs.
-    fn open_view_to_hooks(&mut self) -> Result<(), SystemError> {
+    fn overlay_view_for_hooks(&mut self) -> Result<(), SystemError> {
         for entry in &self.spec.host_view {
             let is_live = ["/nix", "/run", "/etc"].iter().any(|dir| entry.container.starts_with(dir));
             if !is_live && entry.host.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
@@ -159,40 +159,40 @@ impl Builder<'_> {
 
     /// Mounts the task's Nix store paths. A symlink is recreated and resolves inside the container, so that its author cannot choose which
     /// host path gets mounted.
-    fn store_paths(&self) -> Result<(), SystemError> {
+    fn mount_store_paths(&self) -> Result<(), SystemError> {
         for path in &self.spec.store_paths {
-            let what = || format!("find {}, which the task needs from the Nix store", path.display());
-            if fs::symlink_metadata(path).doing(what)?.is_symlink() {
-                self.link(path, &fs::read_link(path).doing(what)?)?;
+            let operation = || format!("find {}, which the task needs from the Nix store", path.display());
+            if fs::symlink_metadata(path).context(operation)?.is_symlink() {
+                self.link(path, &fs::read_link(path).context(operation)?)?;
             } else {
-                self.view(path, path)?;
+                self.mount_read_only(path, path)?;
             }
         }
         Ok(())
     }
 
     /// Adds what an image cannot provide, such as its host name and resolver files. All other files come from the image.
-    fn image_files(&self, image: &ImageRoot) -> Result<(), SystemError> {
+    fn add_image_files(&self, image: &ImageRoot) -> Result<(), SystemError> {
         image::mount_volumes(&self.root, image)?;
-        let hostname = Some(format!("{}\n", self.spec.seen_hostname()));
+        let hostname = Some(format!("{}\n", self.spec.container_hostname()));
         for (name, content) in [("resolv.conf", &self.spec.resolv_conf), ("hosts", &self.spec.hosts), ("hostname", &hostname)] {
             // Skipped if the host has no such file either.
             if let Some(content) = content.clone().map(String::into_bytes).or_else(|| fs::read(Path::new("/etc").join(name)).ok()) {
-                image::show_file(&self.root, self.spec, name, &content)?;
+                image::mount_etc_file(&self.root, self.spec, name, &content)?;
             }
         }
         self.link(Path::new("/etc/mtab"), Path::new("/proc/mounts"))?;
         for tmpfs in &image.tmpfs {
-            self.root.directory(&tmpfs.destination)?;
+            self.root.ensure_dir(&tmpfs.destination)?;
         }
         if let Some(dir) = self.spec.work_dir.as_ref().filter(|dir| !MOUNTED_INSIDE.iter().any(|mount| dir.starts_with(mount))) {
-            self.root.directory(dir)?;
+            self.root.ensure_dir(dir)?;
         }
         Ok(())
     }
 
     /// Mounts the host view. Symlinks come last, so that they can stay symlinks if their target is in the view.
-    fn host_view(&self) -> Result<(), SystemError> {
+    fn mount_host_view(&self) -> Result<(), SystemError> {
         let mut links = Vec::new();
         for entry in &self.spec.host_view {
             match fs::symlink_metadata(&entry.host) {
@@ -201,10 +201,10 @@ impl Builder<'_> {
                     self.copy_library_cache(&entry.host)?
                 }
                 Ok(metadata) if metadata.is_symlink() => links.push(entry),
-                Ok(_) => self.view(&entry.host, &entry.container)?,
+                Ok(_) => self.mount_read_only(&entry.host, &entry.container)?,
             }
         }
-        links.into_iter().try_for_each(|entry| self.view_link(entry))
+        links.into_iter().try_for_each(|entry| self.mirror_link(entry))
     }
 
     /// Copies the cache together with ldconfig's configuration, so that a hook which rebuilds it keeps the host's library directories.
@@ -218,15 +218,15 @@ impl Builder<'_> {
 
     /// Gives the task a private copy of a host file.
     fn copy(&self, host: &Path, container: &Path) -> Result<(), SystemError> {
-        let file = self.root.file(container)?;
-        fs::copy(host, path_of(&file)).doing(|| format!("copy {} for the task", host.display())).map(drop)
+        let file = self.root.ensure_file(container)?;
+        fs::copy(host, fd_path(&file)).context(|| format!("copy {} for the task", host.display())).map(drop)
     }
 
-    fn view_link(&self, entry: &ViewEntry) -> Result<(), SystemError> {
+    fn mirror_link(&self, entry: &ViewEntry) -> Result<(), SystemError> {
         // A dangling symlink on the host counts as a missing entry.
         let Ok(target) = fs::canonicalize(&entry.host) else { return Ok(()) };
         if self.root.find(&target).is_err() {
-            return self.view(&target, &entry.container);
+            return self.mount_read_only(&target, &entry.container);
         }
         self.link(&entry.container, &target)
     }
@@ -234,25 +234,25 @@ impl Builder<'_> {
     /// Creates a symlink, unless the path already exists.
     pub(super) fn link(&self, container: &Path, target: &Path) -> Result<(), SystemError> {
         let (Some(parent), Some(name)) = (container.parent(), container.file_name()) else { return Ok(()) };
-        let parent = self.root.directory(parent)?;
+        let parent = self.root.ensure_dir(parent)?;
         match nix::unistd::symlinkat(target, parent.as_fd(), name) {
             Err(nix::Error::EEXIST) => Ok(()),
             result => result
-                .and_then(|()| self.root.give_away(parent.as_fd(), name))
-                .doing(|| format!("link {} in the task's file system", container.display())),
+                .and_then(|()| self.root.chown_new(parent.as_fd(), name))
+                .context(|| format!("link {} in the task's file system", container.display())),
         }
     }
 
-    fn view(&self, host: &Path, container: &Path) -> Result<(), SystemError> {
+    fn mount_read_only(&self, host: &Path, container: &Path) -> Result<(), SystemError> {
         let tree = DetachedTree::clone_of(host)?;
         tree.restrict(Access::READ_ONLY)?;
         self.attach(tree, host, container)
     }
 
     pub(super) fn attach(&self, tree: DetachedTree, host: &Path, container: &Path) -> Result<(), SystemError> {
-        let target = if host.is_dir() { self.root.directory(container)? } else { self.root.file(container)? };
+        let target = if host.is_dir() { self.root.ensure_dir(container)? } else { self.root.ensure_file(container)? };
         // A symlink in the image may point to the root. Mounting there would hide the validated root from later path-based mounts.
-        if fs::read_link(path_of(&target)).is_ok_and(|path| path == Path::new(ROOTFS)) {
+        if fs::read_link(fd_path(&target)).is_ok_and(|path| path == Path::new(ROOTFS)) {
             return Err(SystemError::new(
                 format!("mount at {}", container.display()),
                 std::io::Error::other("it leads to the root of the image"),
@@ -261,55 +261,55 @@ impl Builder<'_> {
         tree.attach(target.as_fd())
     }
 
-    fn generated_files(&self) -> Result<(), SystemError> {
+    fn generate_files(&self) -> Result<(), SystemError> {
         let files = [("resolv.conf", self.spec.resolv_conf.as_deref()), ("hosts", self.spec.hosts.as_deref())];
         for (name, content) in files {
             let container = Path::new("/etc").join(name);
             match content {
                 Some(content) => {
                     let path = Path::new(ROOTFS).join("etc").join(name);
-                    fs::write(&path, content).doing(|| format!("write {} for the task", container.display()))?;
+                    fs::write(&path, content).context(|| format!("write {} for the task", container.display()))?;
                 }
-                None => self.view_link(&ViewEntry { host: container.clone(), container })?,
+                None => self.mirror_link(&ViewEntry { host: container.clone(), container })?,
             }
         }
-        let hostname = format!("{}\n", self.spec.seen_hostname());
-        fs::write(Path::new(ROOTFS).join("etc/hostname"), hostname).doing(|| "write /etc/hostname for the task")?;
+        let hostname = format!("{}\n", self.spec.container_hostname());
+        fs::write(Path::new(ROOTFS).join("etc/hostname"), hostname).context(|| "write /etc/hostname for the task")?;
         // Some programs use /var/tmp for files too large for /tmp; here both are the task's own directory.
         let var_tmp = Path::new(ROOTFS).join("var/tmp");
-        fs::remove_dir(&var_tmp).and_then(|()| symlink("/tmp", &var_tmp)).doing(|| "link /var/tmp for the task")
+        fs::remove_dir(&var_tmp).and_then(|()| symlink("/tmp", &var_tmp)).context(|| "link /var/tmp for the task")
     }
 
-    fn task_dirs(&mut self) -> Result<(), SystemError> {
+    fn mount_task_dirs(&mut self) -> Result<(), SystemError> {
         let dirs = &self.spec.dirs;
-        self.shared_dir(&dirs.alloc)?;
-        self.own_dir(&dirs.local, "/local", Access::READ_WRITE)?;
-        self.own_dir(&dirs.secrets, "/secrets", Access::READ_WRITE_NO_EXEC)?;
+        self.mount_alloc_dir(&dirs.alloc)?;
+        self.mount_private_dir(&dirs.local, "/local", Access::READ_WRITE)?;
+        self.mount_private_dir(&dirs.secrets, "/secrets", Access::READ_WRITE_NO_EXEC)?;
         // An image has its own /tmp, which may have content.
-        if self.spec.image.is_some() { Ok(()) } else { self.own_dir(&dirs.tmp, "/tmp", Access::READ_WRITE) }
+        if self.spec.image.is_some() { Ok(()) } else { self.mount_private_dir(&dirs.tmp, "/tmp", Access::READ_WRITE) }
     }
 
     /// Mounts a directory that is private to this task, and makes the task's user its owner.
-    fn own_dir(&mut self, host: &Path, container: &str, access: Access) -> Result<(), SystemError> {
-        let mapped = self.writable(host, Path::new(container), access)?;
+    fn mount_private_dir(&mut self, host: &Path, container: &str, access: Access) -> Result<(), SystemError> {
+        let mapped = self.mount_mapped(host, Path::new(container), access)?;
         self.sources.push((container.into(), Some(Root::open(host)?)));
-        let ids = IdMap(if mapped { 0 } else { self.spec.first_id() });
+        let ids = IdMap(if mapped { 0 } else { self.spec.host_root_id() });
         let dir = open_dir(host)?;
         let (uid, gid) = (Uid::from_raw(ids.to_host(self.identity.uid)), Gid::from_raw(ids.to_host(self.identity.gid)));
-        fchown(dir.as_fd(), Some(uid), Some(gid)).doing(|| format!("chown {} to the task's user", host.display()))
+        fchown(dir.as_fd(), Some(uid), Some(gid)).context(|| format!("chown {} to the task's user", host.display()))
     }
 
     /// Mounts the directory shared by all tasks of the allocation, whatever their users. Other host users cannot reach it, because the
     /// allocation directory above it is inaccessible to them. The logs are read-only, so that a task cannot rewrite files that the shim
     /// appends to.
-    fn shared_dir(&mut self, host: &Path) -> Result<(), SystemError> {
-        self.writable(host, Path::new("/alloc"), Access::READ_WRITE)?;
+    fn mount_alloc_dir(&mut self, host: &Path) -> Result<(), SystemError> {
+        self.mount_mapped(host, Path::new("/alloc"), Access::READ_WRITE)?;
         self.sources.push(("/alloc".into(), Some(Root::open(host)?)));
         for name in ["", "data", "tmp"] {
             match open_dir(&host.join(name)) {
                 Ok(dir) => File::from(dir)
                     .set_permissions(Permissions::from_mode(0o777))
-                    .doing(|| format!("open {} to all tasks", host.join(name).display()))?,
+                    .context(|| format!("open {} to all tasks", host.join(name).display()))?,
                 Err(error) if !name.is_empty() && error.is_not_found() => {}
                 Err(error) => return Err(error),
             }
@@ -317,8 +317,8 @@ impl Builder<'_> {
         match self.spec.logs.dir.strip_prefix(host) {
             Ok(inside) if !inside.as_os_str().is_empty() && !self.spec.logs.disabled => {
                 // Another task of the allocation may replace it with a symlink at any time.
-                let held = Root::open(host)?.find(inside).doing(|| format!("find {} to mount it", self.spec.logs.dir.display()))?;
-                self.view(&path_of(&held), &Path::new("/alloc").join(inside))
+                let fd = Root::open(host)?.find(inside).context(|| format!("find {} to mount it", self.spec.logs.dir.display()))?;
+                self.mount_read_only(&fd_path(&fd), &Path::new("/alloc").join(inside))
             }
             _ => Ok(()),
         }
@@ -326,32 +326,32 @@ impl Builder<'_> {
 
     pub(super) fn bind(&mut self, bind: &Bind) -> Result<(), StartError> {
         let access = Access { read_only: bind.read_only, no_exec: bind.no_exec };
-        let what = || format!("find {} to mount it at {}", bind.source.display(), bind.destination.display());
+        let operation = || format!("find {} to mount it at {}", bind.source.display(), bind.destination.display());
         // Kept open until it is mounted, because `source` refers to the descriptor.
-        let held;
+        let fd;
         let source = match &bind.below {
             Some(dir) if dir == self.spec.dirs.task() => {
                 if bind.source.as_os_str().is_empty() {
                     return Ok(self.mount_task_dir(&bind.destination, access)?);
                 }
-                held = task_dir::open_below(dir, &bind.source)?;
-                path_of(&held)
+                fd = task_dir::open_below(dir, &bind.source)?;
+                fd_path(&fd)
             }
-            Some(folder) => {
-                held = Root::open(folder)?.directory(&bind.source)?;
-                path_of(&held)
+            Some(base) => {
+                fd = Root::open(base)?.ensure_dir(&bind.source)?;
+                fd_path(&fd)
             }
             None => {
                 if bind.create && bind.source.symlink_metadata().is_err() {
                     let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&bind.source);
-                    created.doing(|| format!("create {} to mount it at {}", bind.source.display(), bind.destination.display()))?;
+                    created.context(|| format!("create {} to mount it at {}", bind.source.display(), bind.destination.display()))?;
                 }
-                fs::canonicalize(&bind.source).doing(what)?
+                fs::canonicalize(&bind.source).context(operation)?
             }
         };
         self.make_mount_point(&bind.destination, source.is_dir())?;
         if bind.below.is_some() {
-            self.writable(&source, &bind.destination, access)?;
+            self.mount_mapped(&source, &bind.destination, access)?;
         } else {
             self.mount_host_path(&source, &source, &bind.destination, access)?;
         }
@@ -361,10 +361,10 @@ impl Builder<'_> {
     }
 
     /// Mounts the files that devices require, without an ID map, so that libraries and sockets keep their host owners.
-    fn device_mounts(&mut self) -> Result<(), SystemError> {
+    fn mount_device_files(&mut self) -> Result<(), SystemError> {
         for mount in &self.spec.devices.mounts {
             let source = fs::canonicalize(&mount.source)
-                .doing(|| format!("find {} of a device to mount it at {}", mount.source.display(), mount.destination.display()))?;
+                .context(|| format!("find {} of a device to mount it at {}", mount.source.display(), mount.destination.display()))?;
             self.make_mount_point(&mount.destination, source.is_dir())?;
             self.overlays.allow_creating(&self.root, &mount.destination)?;
             let tree = DetachedTree::clone_of(&source)?;
@@ -377,9 +377,9 @@ impl Builder<'_> {
     /// Creates a mount point below an already mounted directory, in that directory's source: the shim's root has no ID in the mapped mount
     /// and cannot own files there. The lookup is confined to the source, so a symlink left by a task cannot escape it.
     pub(super) fn make_mount_point(&self, destination: &Path, is_dir: bool) -> Result<(), SystemError> {
-        let around = self.sources.iter().rev().find_map(|(at, source)| Some((destination.strip_prefix(at).ok()?, source)));
-        if let Some((inside, Some(root))) = around {
-            drop(if is_dir { root.directory(inside)? } else { root.file(inside)? });
+        let enclosing = self.sources.iter().rev().find_map(|(at, source)| Some((destination.strip_prefix(at).ok()?, source)));
+        if let Some((inside, Some(root))) = enclosing {
+            drop(if is_dir { root.ensure_dir(inside)? } else { root.ensure_file(inside)? });
         }
         Ok(())
     }
@@ -387,11 +387,11 @@ impl Builder<'_> {
     /// ID-maps the tree if needed, and returns whether it shows the on-disk owners. A task with the host's users needs no map and must not
     /// get one: a bind mount that a CSI plugin makes from a mapped mount could not be mapped for another task.
     pub(super) fn map_ids(&self, tree: &DetachedTree) -> Result<bool, SystemError> {
-        Ok(!self.spec.has_own_users() || tree.map_ids(self.user_namespace.as_fd())?)
+        Ok(!self.spec.has_user_namespace() || tree.map_ids(self.user_namespace.as_fd())?)
     }
 
     /// Mounts a path, ID-mapped if the file system supports that. Returns whether it did.
-    pub(super) fn writable(&self, host: &Path, container: &Path, access: Access) -> Result<bool, SystemError> {
+    pub(super) fn mount_mapped(&self, host: &Path, container: &Path, access: Access) -> Result<bool, SystemError> {
         let tree = DetachedTree::clone_of(host)?;
         tree.restrict(access)?;
         let mapped = self.map_ids(&tree)?;
@@ -403,7 +403,7 @@ impl Builder<'_> {
 /// Opens a directory without following a symlink, because a task may have replaced it.
 fn open_dir(path: &Path) -> Result<OwnedFd, SystemError> {
     nix::fcntl::open(path, OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty())
-        .doing(|| format!("open directory {}", path.display()))
+        .context(|| format!("open directory {}", path.display()))
 }
 
 /// sysfs shows the devices of the mounter's network namespace, and the shim has already joined the task's. Only the namespace's owner may
@@ -419,27 +419,27 @@ fn mount_cgroup_view(cgroup: &Cgroup) -> Result<(), SystemError> {
     let target = Path::new("/sys/fs/cgroup");
     let root = Root::open(Path::new(ROOTFS))?;
     // Some kernels have no cgroup directory in sysfs.
-    let Ok(place) = root.find(target) else { return Ok(()) };
+    let Ok(mount_point) = root.find(target) else { return Ok(()) };
     match cgroup.layout() {
-        Layout::V2 { root: tree } => {
-            let view = DetachedTree::clone_of(&tree.join(cgroup.path()))?;
+        Layout::V2 { root: hierarchy } => {
+            let view = DetachedTree::clone_of(&hierarchy.join(cgroup.path()))?;
             view.restrict(Access::READ_ONLY)?;
-            view.attach(place.as_fd())
+            view.attach(mount_point.as_fd())
         }
-        Layout::V1 { trees } => {
+        Layout::V1 { hierarchies } => {
             mount_new(
                 "tmpfs",
                 &Path::new(ROOTFS).join("sys/fs/cgroup"),
                 MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC,
                 "mode=0755,size=64k",
             )?;
-            for tree in trees {
-                let own = tree.root.join(cgroup.path());
-                if !tree.controllers.is_empty() && own.is_dir() {
-                    let name = tree.root.file_name().unwrap_or(OsStr::new("cgroup"));
-                    let view = DetachedTree::clone_of(&own)?;
+            for hierarchy in hierarchies {
+                let dir = hierarchy.root.join(cgroup.path());
+                if !hierarchy.controllers.is_empty() && dir.is_dir() {
+                    let name = hierarchy.root.file_name().unwrap_or(OsStr::new("cgroup"));
+                    let view = DetachedTree::clone_of(&dir)?;
                     view.restrict(Access::READ_ONLY)?;
-                    view.attach(root.directory(&target.join(name))?.as_fd())?;
+                    view.attach(root.ensure_dir(&target.join(name))?.as_fd())?;
                 }
             }
             Ok(())

@@ -10,15 +10,15 @@ use std::path::Path;
 use nix::sched::{CloneFlags, setns};
 
 use super::StartError;
-use crate::error::{Doing, SystemError};
-use crate::mount::{Access, DetachedTree, Root, path_of};
+use crate::error::{Context, SystemError};
+use crate::mount::{Access, DetachedTree, Root, fd_path};
 use crate::spec::TaskSpec;
 use crate::volumes::open_volume;
 
 /// Clones the sources. A task that cannot mount needs none, because only host-to-task propagation can affect it.
 pub(super) fn clone_sources(spec: &TaskSpec) -> Result<Vec<(DetachedTree, &Path)>, StartError> {
     let mut trees = Vec::new();
-    let can_mount = spec.is_privileged() || (!spec.has_own_users() && spec.capabilities.iter().any(|name| name == "SYS_ADMIN"));
+    let can_mount = spec.is_privileged() || (!spec.has_user_namespace() && spec.capabilities.iter().any(|name| name == "SYS_ADMIN"));
     for destination in spec.options.shared_mounts.iter().filter(|_| can_mount) {
         let mut others = spec.binds.iter().map(|bind| &bind.destination).chain(spec.volumes.iter().map(|volume| &volume.destination));
         if let Some(inner) = others.find(|other| *other != destination && other.starts_with(destination)) {
@@ -28,21 +28,21 @@ pub(super) fn clone_sources(spec: &TaskSpec) -> Result<Vec<(DetachedTree, &Path)
             )));
         }
         let (source, access) = if let Some(bind) = spec.binds.iter().find(|bind| bind.destination == *destination && bind.below.is_none()) {
-            let what = || format!("find {} to mount it", bind.source.display());
+            let operation = || format!("find {} to mount it", bind.source.display());
             if bind.create && !bind.source.exists() {
-                fs::create_dir_all(&bind.source).doing(what)?;
+                fs::create_dir_all(&bind.source).context(operation)?;
             }
-            (fs::canonicalize(&bind.source).doing(what)?, Access { read_only: bind.read_only, no_exec: bind.no_exec })
+            (fs::canonicalize(&bind.source).context(operation)?, Access { read_only: bind.read_only, no_exec: bind.no_exec })
         } else if let Some(volume) = spec.volumes.iter().find(|volume| volume.destination == *destination) {
             (volume.source.clone(), Access { read_only: volume.read_only, no_exec: false })
         } else {
             return Err(StartError::Exec(format!("the bidirectional mount at {} needs a host path as its source", destination.display())));
         };
-        let held = open_volume(&source)?;
-        if !super::volumes::mount_is(&held, crate::mountinfo::MountInfo::is_shared)? {
+        let fd = open_volume(&source)?;
+        if !super::volumes::mount_is(&fd, crate::mountinfo::MountInfo::is_shared)? {
             return Err(StartError::PrivateVolume(source.display().to_string()));
         }
-        let tree = DetachedTree::clone_of(&path_of(&held))?;
+        let tree = DetachedTree::clone_of(&fd_path(&fd))?;
         tree.restrict(access)?;
         trees.push((tree, destination.as_path()));
     }
@@ -57,10 +57,11 @@ pub(super) fn attach(trees: Vec<(DetachedTree, &Path)>, pid: i32) -> Result<(), 
     if trees.is_empty() {
         return Ok(());
     }
-    let what = || "attach the task's bidirectional mounts";
-    let (own, work_dir) = (File::open("/proc/self/ns/mnt").doing(what)?, File::open(".").doing(what)?);
-    setns(File::open(format!("/proc/{pid}/ns/mnt")).doing(what)?, CloneFlags::CLONE_NEWNS).doing(what)?;
-    let attached = trees.into_iter().try_for_each(|(tree, at)| tree.attach(Root::open(Path::new("/"))?.find(at).doing(what)?.as_fd()));
-    setns(own, CloneFlags::CLONE_NEWNS).and_then(|()| nix::unistd::fchdir(&work_dir)).doing(what)?;
+    let operation = || "attach the task's bidirectional mounts";
+    let (own_namespace, work_dir) = (File::open("/proc/self/ns/mnt").context(operation)?, File::open(".").context(operation)?);
+    setns(File::open(format!("/proc/{pid}/ns/mnt")).context(operation)?, CloneFlags::CLONE_NEWNS).context(operation)?;
+    let attached =
+        trees.into_iter().try_for_each(|(tree, at)| tree.attach(Root::open(Path::new("/"))?.find(at).context(operation)?.as_fd()));
+    setns(own_namespace, CloneFlags::CLONE_NEWNS).and_then(|()| nix::unistd::fchdir(&work_dir)).context(operation)?;
     attached
 }

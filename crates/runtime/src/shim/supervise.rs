@@ -8,14 +8,14 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use super::RunningTask;
 use super::output::Output;
-use crate::cgroup::{Cgroup, Seen};
-use crate::error::{Doing, SystemError};
+use crate::cgroup::{Cgroup, TrackedProcesses};
+use crate::error::{Context, SystemError};
 use crate::process;
 use crate::records::{ExitStatus, now_ns};
 use crate::spec::TaskSpec;
 
 /// Blocks the relevant signals and returns a signalfd for them, so that none of them terminates the shim.
-pub(super) fn take_signals() -> Result<SignalFd, SystemError> {
+pub(super) fn block_signals() -> Result<SignalFd, SystemError> {
     let mut set = SigSet::empty();
     for signal in [
         UnixSignal::SIGCHLD,
@@ -28,8 +28,8 @@ pub(super) fn take_signals() -> Result<SignalFd, SystemError> {
     ] {
         set.add(signal);
     }
-    set.thread_block().doing(|| "block signals")?;
-    SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK).doing(|| "create a signal descriptor")
+    set.thread_block().context(|| "block signals")?;
+    SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK).context(|| "create a signal descriptor")
 }
 
 /// Runs until the task has exited, its remaining processes are killed and its output is stored.
@@ -48,7 +48,7 @@ pub(super) fn supervise(
         }
         while let Ok(Some(signal)) = signals.read_signal() {
             if i32::try_from(signal.ssi_signo).is_ok_and(|number| number == libc::SIGTERM || number == libc::SIGINT) {
-                pass_on(spec, &task);
+                send_kill_signal(spec, &task);
                 was_interrupted = true;
             }
         }
@@ -59,12 +59,12 @@ pub(super) fn supervise(
         }
     };
     let finished_at_ns = now_ns();
-    let mut status = task.outcome.and_then(super::external::outcome).unwrap_or_else(|| decode(wait_status));
+    let mut status = task.exit_pipe.and_then(super::external::read_exit_status).unwrap_or_else(|| decode(wait_status));
     // A clean exit in response to an outside signal does not mean that the work is complete.
     if was_interrupted && status.is_success() {
         status.error = Some("it was terminated from outside of floe, for example by a machine shutdown".to_owned());
     }
-    cgroup.kill_all(Seen::default(), reap_orphans)?;
+    cgroup.kill_all(TrackedProcesses::default(), reap_orphans)?;
     output.drain();
     Ok(ExitStatus { oom_killed: status.oom_killed || cgroup.oom_kills() > 0, finished_at_ns, ..status })
 }
@@ -80,7 +80,7 @@ fn wait_for_event(signals: &SignalFd, output: &Output, task: &RunningTask) -> Re
 }
 
 /// The shim was told to terminate, as at host shutdown: sends the task its kill signal. The shim exits after the task.
-fn pass_on(spec: &TaskSpec, task: &RunningTask) {
+fn send_kill_signal(spec: &TaskSpec, task: &RunningTask) {
     if let Ok(Some(pidfd)) = task.task.open() {
         drop(process::send_signal(pidfd.as_fd(), spec.kill_signal));
     }
@@ -92,11 +92,11 @@ fn reap(child: i32) -> Option<i32> {
     loop {
         let mut status = 0;
         // SAFETY: `status` lives during the call.
-        let ended = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
-        if ended <= 0 {
+        let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
+        if pid <= 0 {
             return found;
         }
-        if ended == child {
+        if pid == child {
             found = Some(status);
         }
     }

@@ -11,8 +11,8 @@ use nix::errno::Errno;
 use nix::mount::MsFlags;
 
 use super::rootfs::Builder;
-use crate::error::{Doing, SystemError};
-use crate::mount::{Access, Root, mount_new, path_of};
+use crate::error::{Context, SystemError};
+use crate::mount::{Access, Root, fd_path, mount_new};
 
 /// Where an `exec` task has its task directory. Single files are symbolic links into it: a template is replaced by a rename, which a
 /// bind mount of the file would not follow.
@@ -25,15 +25,15 @@ const RESERVED: [&str; 8] = ["alloc", "dev", "local", PRIVATE, "proc", "secrets"
 impl Builder<'_> {
     /// Exposes the entries of the task directory in the root of an `exec` task, as Nomad's chroot does.
     pub(super) fn merge_task_dir(&mut self) -> Result<(), SystemError> {
-        let mut own = entries(self.spec.dirs.task())?;
-        own.retain(|(name, _)| !RESERVED.iter().any(|reserved| name == reserved));
-        if own.is_empty() {
+        let mut top_level = entries(self.spec.dirs.task())?;
+        top_level.retain(|(name, _)| !RESERVED.iter().any(|reserved| name == reserved));
+        if top_level.is_empty() {
             return Ok(());
         }
         self.overlays.allow_creating(&self.root, Path::new(MOUNT_POINT))?;
         self.mount_task_dir(Path::new(MOUNT_POINT), Access::READ_WRITE)?;
         let dir = Root::open(self.spec.dirs.task())?;
-        own.into_iter().try_for_each(|(name, kind)| self.merge(&dir, Path::new(&name), kind))
+        top_level.into_iter().try_for_each(|(name, kind)| self.merge(&dir, Path::new(&name), kind))
     }
 
     /// Exposes one entry. A directory that already exists in the root, such as `etc`, is merged.
@@ -44,10 +44,10 @@ impl Builder<'_> {
         if kind.is_symlink() || (kind.is_file() && !exists) {
             return self.link(&inside, &Path::new(MOUNT_POINT).join(relative));
         }
-        let held = dir.find_no_follow(relative).doing(|| format!("open {} in the task directory", relative.display()))?;
-        let source = path_of(&held);
+        let fd = dir.find_no_follow(relative).context(|| format!("open {} in the task directory", relative.display()))?;
+        let source = fd_path(&fd);
         if kind.is_file() {
-            return self.writable(&source, &inside, Access::READ_ONLY).map(drop);
+            return self.mount_mapped(&source, &inside, Access::READ_ONLY).map(drop);
         }
         if exists {
             return entries(&source)?.into_iter().try_for_each(|(name, kind)| self.merge(dir, &relative.join(name), kind));
@@ -59,12 +59,12 @@ impl Builder<'_> {
     pub(super) fn mount_task_dir(&mut self, destination: &Path, access: Access) -> Result<(), SystemError> {
         let spec = self.spec;
         self.make_mount_point(destination, true)?;
-        self.writable(spec.dirs.task(), destination, Access { read_only: true, ..access })?;
+        self.mount_mapped(spec.dirs.task(), destination, Access { read_only: true, ..access })?;
         self.sources.push((destination.to_owned(), None));
         for (name, _) in entries(spec.dirs.task())?.into_iter().filter(|(_, kind)| kind.is_dir()) {
             let (host, inside) = (spec.dirs.task().join(&name), destination.join(&name));
             if name == PRIVATE || spec.image.as_ref().is_some_and(|image| image.scratch == host) {
-                mount_new("tmpfs", &path_of(&self.root.directory(&inside)?), MsFlags::MS_RDONLY, "size=4k,mode=755")?;
+                mount_new("tmpfs", &fd_path(&self.root.ensure_dir(&inside)?), MsFlags::MS_RDONLY, "size=4k,mode=755")?;
             } else {
                 self.mount_subdirectory(&host, inside, Access { no_exec: access.no_exec || host == spec.dirs.secrets, ..access })?;
             }
@@ -73,7 +73,7 @@ impl Builder<'_> {
     }
 
     fn mount_subdirectory(&mut self, host: &Path, inside: PathBuf, access: Access) -> Result<(), SystemError> {
-        self.writable(host, &inside, access)?;
+        self.mount_mapped(host, &inside, access)?;
         self.sources.push((inside, Some(Root::open(host)?)));
         Ok(())
     }
@@ -85,19 +85,19 @@ pub(super) fn open_below(task_dir: &Path, path: &Path) -> Result<OwnedFd, System
     let mut parts = path.iter();
     let (dir, first) = (Root::open(task_dir)?, Path::new(parts.next().unwrap_or_default()));
     let entry = match dir.find_no_follow(first) {
-        Err(Errno::ENOENT) => dir.directory(first)?,
-        found => found.doing(|| format!("open {} in the task directory (it must not be a symbolic link)", first.display()))?,
+        Err(Errno::ENOENT) => dir.ensure_dir(first)?,
+        found => found.context(|| format!("open {} in the task directory (it must not be a symbolic link)", first.display()))?,
     };
-    if parts.as_path().as_os_str().is_empty() { Ok(entry) } else { Root::open(&path_of(&entry))?.directory(parts.as_path()) }
+    if parts.as_path().as_os_str().is_empty() { Ok(entry) } else { Root::open(&fd_path(&entry))?.ensure_dir(parts.as_path()) }
 }
 
 /// The files, directories and symbolic links in a directory.
 fn entries(dir: &Path) -> Result<Vec<(OsString, FileType)>, SystemError> {
-    let what = || "list the task directory";
+    let operation = || "list the task directory";
     let mut found = Vec::new();
-    for entry in fs::read_dir(dir).doing(what)? {
-        let entry = entry.doing(what)?;
-        found.push((entry.file_name(), entry.file_type().doing(what)?));
+    for entry in fs::read_dir(dir).context(operation)? {
+        let entry = entry.context(operation)?;
+        found.push((entry.file_name(), entry.file_type().context(operation)?));
     }
     found.retain(|(_, kind)| kind.is_file() || kind.is_dir() || kind.is_symlink());
     Ok(found)

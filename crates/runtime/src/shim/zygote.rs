@@ -14,7 +14,7 @@ use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, fork};
 
 use crate::enter::receive_descriptor;
-use crate::error::{Doing, SystemError};
+use crate::error::{Context, SystemError};
 use crate::records::{self, SHIM_LOG, TASK};
 use crate::spec::TaskSpec;
 
@@ -23,27 +23,27 @@ const MAX_PATH_BYTES: usize = 4_096;
 
 /// Forks a shim for each directory that the agent sends on standard input, until the agent exits.
 pub(super) fn main() -> Result<ExitCode, SystemError> {
-    let threads = fs::read_dir("/proc/self/task").doing(|| "count the threads")?.count();
+    let threads = fs::read_dir("/proc/self/task").context(|| "count the threads")?.count();
     if threads != 1 {
         return Err(SystemError::new(
             format!("fork shims in a process with {threads} threads"),
             io::Error::other("call shim::main first in main"),
         ));
     }
-    let agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned().doing(|| "take the socket")?);
+    let agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned().context(|| "take the socket")?);
     // Otherwise every shim would inherit the socket.
-    dup2_stdin(File::open("/dev/null").doing(|| "open /dev/null")?).doing(|| "close standard input")?;
+    dup2_stdin(File::open("/dev/null").context(|| "open /dev/null")?).context(|| "close standard input")?;
     // Shims are never waited for; they record their status in files.
     set_child_signal(SigHandler::SigIgn)?;
-    let (mut dir, mut has_left) = ([0; MAX_PATH_BYTES], false);
+    let (mut dir, mut has_left_unit) = ([0; MAX_PATH_BYTES], false);
     loop {
-        let (length, ready) = receive_descriptor(&agent, &mut dir).doing(|| "listen to the agent")?;
+        let (length, ready) = receive_descriptor(&agent, &mut dir).context(|| "listen to the agent")?;
         let Some(ready) = ready else { return Ok(ExitCode::SUCCESS) };
         let path = Path::new(OsStr::from_bytes(dir.get(..length).unwrap_or_default()));
         // Once the zygote has left the agent's unit, new shims start outside it. Each shim reports failures here itself.
-        if !has_left {
+        if !has_left_unit {
             let spec = records::read::<TaskSpec>(&path.join(TASK));
-            has_left = matches!(spec, Ok(Some(spec)) if super::leave_unit(&spec).is_ok());
+            has_left_unit = matches!(spec, Ok(Some(spec)) if super::leave_unit(&spec).is_ok());
         }
         // The agent has timed out or exited, and no longer wants the task.
         if poll(&mut [PollFd::new(ready.as_fd(), PollFlags::empty())], PollTimeout::ZERO).is_ok_and(|gone| gone > 0) {
@@ -54,7 +54,7 @@ pub(super) fn main() -> Result<ExitCode, SystemError> {
             Ok(ForkResult::Parent { .. }) => {}
             Ok(ForkResult::Child) => {
                 drop(agent);
-                return shim(path, ready);
+                return run_shim(path, ready);
             }
             Err(error) => drop(fs::write(path.join(SHIM_LOG), format!("fork the shim: {error}"))),
         }
@@ -62,14 +62,14 @@ pub(super) fn main() -> Result<ExitCode, SystemError> {
 }
 
 /// Runs a shim in the forked child.
-fn shim(dir: &Path, ready: OwnedFd) -> Result<ExitCode, SystemError> {
+fn run_shim(dir: &Path, ready: OwnedFd) -> Result<ExitCode, SystemError> {
     set_child_signal(SigHandler::SigDfl)?;
     let log = dir.join(SHIM_LOG);
-    dup2_stderr(File::create(&log).doing(|| format!("create {}", log.display()))?).doing(|| "write into the log")?;
+    dup2_stderr(File::create(&log).context(|| format!("create {}", log.display()))?).context(|| "write into the log")?;
     Ok(super::run(dir, ready))
 }
 
 fn set_child_signal(handler: SigHandler) -> Result<(), SystemError> {
     // SAFETY: callers pass only SIG_DFL or SIG_IGN, never a handler function.
-    unsafe { signal(Signal::SIGCHLD, handler) }.doing(|| "set the SIGCHLD disposition").map(drop)
+    unsafe { signal(Signal::SIGCHLD, handler) }.context(|| "set the SIGCHLD disposition").map(drop)
 }

@@ -57,13 +57,13 @@ impl TaskSpec {
                 return Err(self.invalid("tmpfs", format!("would hide what is mounted at {}: mount that elsewhere", hidden.display())));
             }
         }
-        let of_node = |name: &&String| !name.starts_with("net.") && self.host_namespaces.ipc;
-        if let Some(name) = image.sysctls.keys().find(of_node) {
+        let affects_host = |name: &&String| !name.starts_with("net.") && self.host_namespaces.ipc;
+        if let Some(name) = image.sysctls.keys().find(affects_host) {
             return Err(
                 self.invalid("sysctl", format!("{name:?} would change the host's setting: the task is in the node's IPC namespace"))
             );
         }
-        match image.sysctls.iter().find(|(name, value)| !is_sysctl(name) || has_nul(value)) {
+        match image.sysctls.iter().find(|(name, value)| !is_namespaced_sysctl(name) || has_nul(value)) {
             Some((name, _)) => Err(self.invalid(
                 "sysctl",
                 format!("{name:?} must be one of a task's own namespaces: net.*, kernel.shm*, kernel.msg*, kernel.sem or fs.mqueue.*"),
@@ -206,7 +206,7 @@ impl TaskSpec {
 
     /// Rejects fields that are not passed to external drivers.
     fn validate_external(&self) -> Result<(), SpecError> {
-        let refused = [
+        let unsupported = [
             ("command", !self.command.is_empty()),
             ("binds", !self.binds.is_empty()),
             ("devices", !self.devices.is_empty()),
@@ -215,12 +215,12 @@ impl TaskSpec {
             ("ulimits", !self.ulimits.is_empty()),
             ("host_namespaces", !self.host_namespaces.is_none()),
         ];
-        let given = refused.into_iter().find(|(_, set)| *set);
+        let given = unsupported.into_iter().find(|(_, set)| *set);
         given.map_or(Ok(()), |(field, _)| Err(self.invalid(field, "is not passed to external drivers: set it in config")))
     }
 
     fn validate_raw_exec(&self) -> Result<(), SpecError> {
-        let refused = [
+        let unsupported = [
             ("hostname", self.hostname.is_some()),
             ("binds", !self.binds.is_empty()),
             ("volumes", !self.volumes.is_empty()),
@@ -234,7 +234,7 @@ impl TaskSpec {
             ("resources.cpu_quota", self.resources.cpu_quota.is_some()),
             ("options", !self.options.is_default()),
         ];
-        match refused.into_iter().find(|(_, set)| *set) {
+        match unsupported.into_iter().find(|(_, set)| *set) {
             Some((field, _)) => Err(SpecError::NotForRawExec { id: self.id.clone(), field }),
             None => Ok(()),
         }
@@ -242,10 +242,12 @@ impl TaskSpec {
 }
 
 /// Whether a sysctl name is well-formed and belongs to the network or IPC namespace.
-fn is_sysctl(name: &str) -> bool {
-    let plain = name.split('.').all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b)));
-    let own = ["net.", "kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|prefix| name.starts_with(prefix)) || name == "kernel.sem";
-    plain && own && name.len() <= MAX_ID_BYTES
+fn is_namespaced_sysctl(name: &str) -> bool {
+    let is_well_formed =
+        name.split('.').all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b)));
+    let is_namespaced =
+        ["net.", "kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|prefix| name.starts_with(prefix)) || name == "kernel.sem";
+    is_well_formed && is_namespaced && name.len() <= MAX_ID_BYTES
 }
 
 fn is_name(text: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Tests of the secrets tmpfs, each in its own mount namespace. Needs root.
 
-use floe_runtime::{give_up_mount, mount_secrets, own_mount, unmount_secrets};
+use floe_runtime::{make_private_mount, mount_secrets, remove_private_mount, unmount_secrets};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use std::fs;
@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// Runs a test on a thread with its own mount namespace, in which mounts are shared as under systemd.
-fn alone(test: impl FnOnce(&Path) + Send) {
+fn in_mount_namespace(test: impl FnOnce(&Path) + Send) {
     std::thread::scope(|scope| {
         let run = || {
             let none: Option<&str> = None;
@@ -24,22 +24,22 @@ fn alone(test: impl FnOnce(&Path) + Send) {
 }
 
 /// The mount points at and below `dir`.
-fn mounts_below(folder: &Path) -> Vec<String> {
+fn mounts_below(dir: &Path) -> Vec<String> {
     let all = fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
     let points = all.lines().map(|line| line.split(' ').nth(4).unwrap().to_owned());
-    points.filter(|point| Path::new(point).starts_with(folder)).collect()
+    points.filter(|point| Path::new(point).starts_with(dir)).collect()
 }
 
 #[test]
-fn secrets_have_a_bound_and_are_gone_with_their_mount() {
-    alone(|dir| {
+fn secrets_are_size_limited_and_vanish_on_unmount() {
+    in_mount_namespace(|dir| {
         let secrets = dir.join("secrets");
         assert!(mount_secrets(&secrets, 1 << 20).unwrap_err().is_not_found());
         unmount_secrets(&secrets).unwrap();
         fs::create_dir(&secrets).unwrap();
         assert!(mount_secrets(&secrets, 1 << 20).unwrap());
         fs::write(secrets.join("key"), "secret").unwrap();
-        assert!(!mount_secrets(&secrets, 1 << 20).unwrap(), "it is there, with what is in it");
+        assert!(!mount_secrets(&secrets, 1 << 20).unwrap(), "the existing mount is kept");
         assert_eq!(fs::read_to_string(secrets.join("key")).unwrap(), "secret");
         assert_eq!(fs::metadata(&secrets).unwrap().permissions().mode() & 0o7777, 0o700);
 
@@ -59,39 +59,39 @@ fn secrets_have_a_bound_and_are_gone_with_their_mount() {
 }
 
 #[test]
-fn what_is_mounted_below_stays_in_its_namespace_and_goes_at_once() {
-    alone(|dir| {
+fn submounts_do_not_propagate_and_unmount_together() {
+    in_mount_namespace(|dir| {
         let allocs = dir.join("with space");
         fs::create_dir_all(allocs.join("a/secrets")).unwrap();
         fs::create_dir_all(allocs.join("b/secrets")).unwrap();
-        give_up_mount(&allocs).unwrap();
-        own_mount(&allocs).unwrap();
-        own_mount(&allocs).unwrap();
-        assert_eq!(mounts_below(dir).len(), 1, "once is enough");
+        remove_private_mount(&allocs).unwrap();
+        make_private_mount(&allocs).unwrap();
+        make_private_mount(&allocs).unwrap();
+        assert_eq!(mounts_below(dir).len(), 1, "the second call adds no mount");
         // An observer whose namespace is a slave of this one.
         std::thread::scope(|scope| {
-            let (ask, asked) = std::sync::mpsc::channel::<()>();
-            let (told, answer) = std::sync::mpsc::channel();
-            let (ready, began) = std::sync::mpsc::channel();
+            let (request_tx, request_rx) = std::sync::mpsc::channel::<()>();
+            let (reply_tx, reply_rx) = std::sync::mpsc::channel();
+            let (ready_tx, ready_rx) = std::sync::mpsc::channel();
             scope.spawn(move || {
                 let none: Option<&str> = None;
                 unshare(CloneFlags::CLONE_NEWNS).unwrap();
                 mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none).unwrap();
-                ready.send(()).unwrap();
-                asked.recv().unwrap();
-                told.send(mounts_below(dir).len()).unwrap();
+                ready_tx.send(()).unwrap();
+                request_rx.recv().unwrap();
+                reply_tx.send(mounts_below(dir).len()).unwrap();
             });
-            began.recv().unwrap();
+            ready_rx.recv().unwrap();
             mount_secrets(&allocs.join("a/secrets"), 1 << 20).unwrap();
             mount_secrets(&allocs.join("b/secrets"), 1 << 20).unwrap();
-            ask.send(()).unwrap();
-            assert_eq!(answer.recv().unwrap(), 1);
+            request_tx.send(()).unwrap();
+            assert_eq!(reply_rx.recv().unwrap(), 1);
         });
         assert_eq!(mounts_below(dir).len(), 3);
         // Directories can be renamed within the mount.
         fs::create_dir(allocs.join("a/local")).unwrap();
         fs::rename(allocs.join("a/local"), allocs.join("b/local")).unwrap();
-        give_up_mount(&allocs).unwrap();
+        remove_private_mount(&allocs).unwrap();
         assert_eq!(mounts_below(dir).len(), 0);
         assert!(allocs.join("b/local").is_dir());
     });
@@ -99,17 +99,17 @@ fn what_is_mounted_below_stays_in_its_namespace_and_goes_at_once() {
 
 #[test]
 fn a_disk_that_an_operator_mounted_there_is_left_alone() {
-    alone(|dir| {
+    in_mount_namespace(|dir| {
         let allocs = dir.join("alloc");
         fs::create_dir(&allocs).unwrap();
         mount(Some("disk"), &allocs, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
-        give_up_mount(&allocs).unwrap();
+        remove_private_mount(&allocs).unwrap();
         assert_eq!(mounts_below(dir).len(), 1);
-        own_mount(&allocs).unwrap();
-        own_mount(&allocs).unwrap();
+        make_private_mount(&allocs).unwrap();
+        make_private_mount(&allocs).unwrap();
         assert_eq!(mounts_below(dir).len(), 2);
-        give_up_mount(&allocs).unwrap();
-        give_up_mount(&allocs).unwrap();
+        remove_private_mount(&allocs).unwrap();
+        remove_private_mount(&allocs).unwrap();
         assert_eq!(mounts_below(dir).len(), 1);
         nix::mount::umount(&allocs).unwrap();
     });

@@ -7,7 +7,7 @@ use crate::support::Fixture;
 use floe_runtime::{DeviceMount, DeviceNode, Driver, Hook, SpawnError};
 
 /// Entries in every container's `/dev`.
-const EVERYWHERE: &[&str] = &[
+const STANDARD_ENTRIES: &[&str] = &[
     "core", "fd", "full", "kcore", "mqueue", "null", "ptmx", "pts", "random", "shm", "stderr", "stdin", "stdout", "tty", "urandom", "zero",
 ];
 
@@ -47,30 +47,31 @@ fn a_task_has_the_devices_it_was_given_and_no_others() {
     assert!(status.is_success(), "{status:?}: {out} {err}");
     let lines: Vec<&str> = out.lines().collect();
     assert_eq!(lines[..3], ["1:5 666 65534", "1:7 640 1000", "1:3 444 65534"], "{out}");
-    let mut others: Vec<&str> = lines[3..lines.len() - 1].iter().copied().filter(|l| !l.is_empty() && !EVERYWHERE.contains(l)).collect();
+    let mut others: Vec<&str> =
+        lines[3..lines.len() - 1].iter().copied().filter(|l| !l.is_empty() && !STANDARD_ENTRIES.contains(l)).collect();
     others.sort_unstable();
     assert_eq!(others, ["/dev/sub:", "/dev:", "given", "only-read", "owned", "sub"], "{out}");
     assert_eq!(lines.last().copied(), Some("1000 44"), "{out}");
 }
 
 #[test]
-fn a_folder_stands_for_the_devices_in_it() {
-    let (fixture, folder) = (Fixture::new("folder"), tempfile::tempdir_in("/dev").unwrap());
+fn directory_expands_to_its_devices() {
+    let (fixture, dir) = (Fixture::new("folder"), tempfile::tempdir_in("/dev").unwrap());
     for (name, minor) in [("card0", 5), ("sub/render", 7)] {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         let (kind, mode) = (nix::sys::stat::SFlag::S_IFCHR, nix::sys::stat::Mode::from_bits_truncate(0o666));
         nix::sys::stat::mknod(&path, kind, mode, nix::sys::stat::makedev(1, minor)).unwrap();
     }
     let mut spec = fixture.exec("stat -c '%n %t:%T' /dev/gpu/card0 /dev/gpu/sub/render");
-    spec.devices.nodes = vec![node("/dev/gpu", folder.path().to_str().unwrap())];
+    spec.devices.nodes = vec![node("/dev/gpu", dir.path().to_str().unwrap())];
     fixture.run(&spec);
     assert_eq!(fixture.stdout(), "/dev/gpu/card0 1:5\n/dev/gpu/sub/render 1:7\n", "{}", fixture.stderr());
 }
 
 /// Containers do not get `/dev/kmsg` by default, so this exercises the device controller rule, on hosts that have that controller.
 #[test]
-fn what_the_device_controller_allows_is_what_was_given() {
+fn device_controller_allows_assigned_devices() {
     let fixture = Fixture::new("rule");
     let script = "if true 2> /dev/null > /dev/log-of-kernel; then echo opened; else echo refused; fi";
     let mut spec = fixture.exec(script);
@@ -85,17 +86,17 @@ fn what_the_device_controller_allows_is_what_was_given() {
 }
 
 #[test]
-fn a_device_that_is_not_there_is_named() {
+fn missing_device_is_reported() {
     let fixture = Fixture::new("nodevice");
     let mut spec = fixture.exec("true");
     spec.devices.nodes = vec![node("/dev/nvidia0", "/dev/floe-has-no-such-device")];
-    let error = fixture.refused(&spec);
-    let SpawnError::Task(words) = &error else { panic!("{error:?}") };
-    assert!(words.contains("stat the device /dev/floe-has-no-such-device (is its driver loaded?)"), "{words}");
+    let error = fixture.spawn_error(&spec);
+    let SpawnError::Task(message) = &error else { panic!("{error:?}") };
+    assert!(message.contains("stat the device /dev/floe-has-no-such-device (is its driver loaded?)"), "{message}");
 }
 
 #[test]
-fn mounts_are_there_even_inside_of_the_hosts_view() {
+fn device_mounts_work_inside_the_host_view() {
     let fixture = Fixture::new("devmounts");
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("tool"), "#!/bin/sh\necho from the driver\n").unwrap();
@@ -113,17 +114,17 @@ fn mounts_are_there_even_inside_of_the_hosts_view() {
     let status = fixture.run(&spec);
     assert!(status.is_success(), "{status:?}: {} {}", fixture.stdout(), fixture.stderr());
     assert_eq!(fixture.stdout(), "from the driver\n#!/bin/sh\n/usr/bin/env\n");
-    assert!(!Path::new("/usr/bin/floe-driver-tool").exists() && !Path::new("/usr/lib/floe-driver").exists(), "the host is as it was");
+    assert!(!Path::new("/usr/bin/floe-driver-tool").exists() && !Path::new("/usr/lib/floe-driver").exists(), "the host is unchanged");
 
     let fixture = Fixture::new("nomount");
     let mut spec = fixture.exec("true");
     spec.devices.mounts = vec![mount(Path::new("/srv/floe-no-such"), "/run/x")];
-    let error = fixture.refused(&spec).to_string();
+    let error = fixture.spawn_error(&spec).to_string();
     assert!(error.contains("find /srv/floe-no-such of a device to mount it at /run/x"), "{error}");
 }
 
 #[test]
-fn hooks_make_the_file_system_before_the_task_starts() {
+fn hooks_modify_the_rootfs_before_the_task_starts() {
     let fixture = Fixture::new("hooks");
     let mut spec = fixture.exec("cat /etc/hooked; cat /etc/second");
     let root = "$(sed 's/.*\"root\":{\"path\":\"\\([^\"]*\\)\".*/\\1/' config.json)";
@@ -142,7 +143,7 @@ fn hooks_make_the_file_system_before_the_task_starts() {
 }
 
 #[test]
-fn hooks_can_do_what_nvidias_do() {
+fn nvidia_style_hooks_work() {
     let fixture = Fixture::new("nvhooks");
     let mut spec =
         fixture.exec("readlink /usr/lib/libfloe.so.0; stat -c %u /dev/dri/by-path /dev/dri/card0; head -c 3 /dev/dri/by-path/card | wc -c");
@@ -178,26 +179,26 @@ fn a_device_without_permissions_exists_but_cannot_be_opened() {
 }
 
 #[test]
-fn a_hook_that_fails_or_does_not_end_is_named_with_what_it_said() {
-    for (script, timeout, want) in [
+fn failed_or_hung_hook_is_reported_with_its_stderr() {
+    for (script, timeout, expected) in [
         ("echo no driver >&2; exit 3", None, "exit status: 3: no driver"),
         ("echo waits >&2; sleep 1000 & wait", Some(1), "it took longer than 1 s: waits"),
     ] {
         let fixture = Fixture::new("badhook");
         let mut spec = fixture.exec("true");
         spec.devices.hooks = vec![hook(script, timeout)];
-        let error = fixture.refused(&spec);
-        let SpawnError::Task(words) = &error else { panic!("{error:?}") };
-        assert!(words.contains("run the device's hook /bin/sh") && words.contains(want), "{words}");
+        let error = fixture.spawn_error(&spec);
+        let SpawnError::Task(message) = &error else { panic!("{error:?}") };
+        assert!(message.contains("run the device's hook /bin/sh") && message.contains(expected), "{message}");
     }
 }
 
 #[test]
-fn plain_processes_get_no_devices() {
+fn raw_exec_rejects_devices() {
     let fixture = Fixture::new("rawdev");
     let mut spec = fixture.exec("true");
     spec.driver = Driver::RawExec;
     spec.devices.groups = vec![44];
-    let error = fixture.refused(&spec).to_string();
+    let error = fixture.spawn_error(&spec).to_string();
     assert!(error.contains("devices is not supported by the raw_exec driver"), "{error}");
 }

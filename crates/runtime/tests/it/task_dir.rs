@@ -23,9 +23,9 @@ fn a_delivered_command_is_made_executable_but_not_through_a_link() {
         assert_eq!(fixture.stdout(), "ran\n".repeat(4));
         write(&fixture, "outside", "#!/bin/sh\n");
         symlink(fixture.path("outside"), fixture.path("web/local/soft")).unwrap();
-        fixture.refused(&fixture.spec(driver, "local/soft", &[]));
+        fixture.spawn_error(&fixture.spec(driver, "local/soft", &[]));
         fs::hard_link(fixture.path("outside"), fixture.path("web/local/hard")).unwrap();
-        fixture.refused(&fixture.spec(driver, "local/hard", &[]));
+        fixture.spawn_error(&fixture.spec(driver, "local/hard", &[]));
         assert_eq!(fixture.path("outside").metadata().unwrap().mode() & 0o111, 0);
     }
 }
@@ -64,5 +64,5 @@ fn a_link_in_a_bind_source_does_not_lead_to_the_task_directory() {
     fixture.run(&spec);
     assert_eq!(fixture.stdout(), "own\nup\n");
     spec.binds = vec![bind("here")];
-    assert!(fixture.refused(&spec).to_string().contains("must not be a symbolic link"));
+    assert!(fixture.spawn_error(&spec).to_string().contains("must not be a symbolic link"));
 }

@@ -8,16 +8,16 @@ use std::os::unix::fs::symlink;
 
 use crate::support::{Fixture, eventually, shim_exe};
 use floe_runtime::{
-    DEFAULT_SHM_BYTES, Driver, EXIT_BYTES, EnterError, EnterRequest, Entered, HostNamespaces, ImageRoot, Streams, TaskProcess, TaskSpec,
-    Ulimit, exit_status, resize,
+    DEFAULT_SHM_BYTES, Driver, EXIT_MESSAGE_BYTES, EnterError, EnterRequest, EnterSession, HostNamespaces, ImageRoot, Streams, TaskProcess,
+    TaskSpec, Ulimit, exit_status, resize,
 };
 
 /// Script that prints a process's own privileges, limits, environment and namespaces.
-const WHAT_I_AM: &str = "grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:)' /proc/self/status; cat /proc/self/limits; pwd; echo \"$FLOE_TEST_MARK $HOME $HOSTNAME\"; \
+const DESCRIBE_SELF: &str = "grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:)' /proc/self/status; cat /proc/self/limits; pwd; echo \"$FLOE_TEST_MARK $HOME $HOSTNAME\"; \
                          for n in cgroup ipc mnt net pid user uts; do readlink /proc/self/ns/$n; done";
 
-fn enter(process: &TaskProcess, words: &[&str], terminal: bool) -> Result<Entered, EnterError> {
-    let command = words.iter().map(|word| (*word).to_owned()).collect();
+fn enter(process: &TaskProcess, args: &[&str], terminal: bool) -> Result<EnterSession, EnterError> {
+    let command = args.iter().map(|arg| (*arg).to_owned()).collect();
     process.enter(&EnterRequest { command, terminal }, shim_exe())
 }
 
@@ -28,21 +28,21 @@ fn text(from: OwnedFd) -> String {
 }
 
 /// Waits for the program and its helper to exit, and returns the exit code.
-fn end(entered: &mut Entered) -> i32 {
-    let mut told = [0; EXIT_BYTES];
-    entered.control.read_exact(&mut told).unwrap();
-    entered.helper.wait().unwrap();
-    exit_status(told).unwrap()
+fn wait_for_exit(session: &mut EnterSession) -> i32 {
+    let mut message = [0; EXIT_MESSAGE_BYTES];
+    session.control.read_exact(&mut message).unwrap();
+    session.helper.wait().unwrap();
+    exit_status(message).unwrap()
 }
 
 /// Runs a program with `input`, and returns its standard output, standard error and exit code.
-fn run(process: &TaskProcess, words: &[&str], input: &str) -> (String, String, i32) {
-    let mut entered = enter(process, words, false).unwrap();
-    let nothing: OwnedFd = File::open("/dev/null").unwrap().into();
-    let Streams::Pipes { stdin, stdout, stderr } = std::mem::replace(&mut entered.streams, Streams::Terminal(nothing)) else { panic!() };
+fn run(process: &TaskProcess, args: &[&str], input: &str) -> (String, String, i32) {
+    let mut session = enter(process, args, false).unwrap();
+    let null: OwnedFd = File::open("/dev/null").unwrap().into();
+    let Streams::Pipes { stdin, stdout, stderr } = std::mem::replace(&mut session.streams, Streams::Terminal(null)) else { panic!() };
     File::from(stdin).write_all(input.as_bytes()).unwrap();
     let output = (text(stdout), text(stderr));
-    (output.0, output.1, end(&mut entered))
+    (output.0, output.1, wait_for_exit(&mut session))
 }
 
 fn image(fixture: &Fixture) -> ImageRoot {
@@ -73,8 +73,8 @@ fn image(fixture: &Fixture) -> ImageRoot {
 }
 
 /// A task that describes itself and then keeps running.
-fn what_it_is(fixture: &Fixture, driver: Driver) -> TaskSpec {
-    let mut spec = fixture.spec(driver, "/bin/sh", &["-c", &format!("{WHAT_I_AM}; echo END; while :; do sleep 1; done")]);
+fn describing_task(fixture: &Fixture, driver: Driver) -> TaskSpec {
+    let mut spec = fixture.spec(driver, "/bin/sh", &["-c", &format!("{DESCRIBE_SELF}; echo END; while :; do sleep 1; done")]);
     if driver == Driver::Image {
         spec.image = Some(image(fixture));
         spec.ulimits.push(Ulimit { name: "nofile".to_owned(), soft: 77, hard: 99 });
@@ -85,13 +85,13 @@ fn what_it_is(fixture: &Fixture, driver: Driver) -> TaskSpec {
     spec
 }
 
-fn same_as_the_task(name: &str, driver: Driver, change: impl FnOnce(&mut TaskSpec)) -> String {
+fn assert_matches_task(name: &str, driver: Driver, change: impl FnOnce(&mut TaskSpec)) -> String {
     let fixture = Fixture::new(name);
-    let mut spec = what_it_is(&fixture, driver);
+    let mut spec = describing_task(&fixture, driver);
     change(&mut spec);
     let (_, process) = fixture.start(&spec);
     fixture.wait_for_output("END");
-    let (output, errors, code) = run(&process, &["/bin/sh", "-c", WHAT_I_AM], "");
+    let (output, errors, code) = run(&process, &["/bin/sh", "-c", DESCRIBE_SELF], "");
     assert_eq!((format!("{output}END\n"), errors, code), (fixture.stdout(), String::new(), 0));
     process.kill_all();
     fixture.finish(process.handle());
@@ -99,37 +99,46 @@ fn same_as_the_task(name: &str, driver: Driver, change: impl FnOnce(&mut TaskSpe
 }
 
 #[test]
-fn it_is_what_a_task_in_a_container_is() {
-    let seen = same_as_the_task("enter-exec", Driver::Exec, |_| ());
-    assert!(seen.contains("CapBnd:\t0000000000000000") && seen.contains("NoNewPrivs:\t1") && seen.contains("Seccomp:\t2"), "{seen}");
-    same_as_the_task("enter-capable", Driver::Exec, |spec| spec.capabilities.push("CAP_NET_BIND_SERVICE".to_owned()));
+fn session_matches_an_exec_task() {
+    let description = assert_matches_task("enter-exec", Driver::Exec, |_| ());
+    assert!(
+        description.contains("CapBnd:\t0000000000000000") && description.contains("NoNewPrivs:\t1") && description.contains("Seccomp:\t2"),
+        "{description}"
+    );
+    assert_matches_task("enter-capable", Driver::Exec, |spec| spec.capabilities.push("CAP_NET_BIND_SERVICE".to_owned()));
 }
 
 #[test]
-fn it_is_what_a_task_on_an_image_is() {
-    let seen = same_as_the_task("enter-image", Driver::Image, |_| ());
-    assert!(seen.contains("Uid:\t101") && seen.contains("Groups:\t103") && seen.contains("77 ") && seen.contains("/srv"), "{seen}");
-    same_as_the_task("enter-root", Driver::Image, |spec| {
+fn session_matches_an_image_task() {
+    let description = assert_matches_task("enter-image", Driver::Image, |_| ());
+    assert!(
+        description.contains("Uid:\t101")
+            && description.contains("Groups:\t103")
+            && description.contains("77 ")
+            && description.contains("/srv"),
+        "{description}"
+    );
+    assert_matches_task("enter-root", Driver::Image, |spec| {
         spec.user = None;
         spec.capabilities.push("CAP_CHOWN".to_owned());
     });
 }
 
 #[test]
-fn it_is_in_the_nodes_namespaces_where_the_task_is() {
+fn session_joins_the_tasks_host_namespaces() {
     let all = HostNamespaces { user: true, pid: true, ipc: true, uts: true };
-    same_as_the_task("enter-node", Driver::Image, |spec| {
+    assert_matches_task("enter-node", Driver::Image, |spec| {
         spec.host_namespaces = all;
         // In the test environment, root may lack the privilege to read other users' limits.
         spec.user = None;
     });
-    same_as_the_task("enter-node-exec", Driver::Exec, |spec| spec.host_namespaces = HostNamespaces { user: false, ..all });
+    assert_matches_task("enter-node-exec", Driver::Exec, |spec| spec.host_namespaces = HostNamespaces { user: false, ..all });
 }
 
 #[test]
-fn it_is_what_a_plain_process_is() {
-    same_as_the_task("enter-raw", Driver::RawExec, |_| ());
-    same_as_the_task("enter-raw-user", Driver::RawExec, |spec| {
+fn session_matches_a_raw_exec_task() {
+    assert_matches_task("enter-raw", Driver::RawExec, |_| ());
+    assert_matches_task("enter-raw-user", Driver::RawExec, |spec| {
         spec.user = Some("4242:4243".to_owned());
         spec.work_dir = Some("/".into());
         spec.no_new_privs = true;
@@ -137,7 +146,7 @@ fn it_is_what_a_plain_process_is() {
 }
 
 #[test]
-fn input_goes_in_and_output_errors_and_ends_come_out() {
+fn streams_and_exit_status_are_forwarded() {
     let fixture = Fixture::new("enter-streams");
     let (_, process) = fixture.start(&fixture.exec("echo on; while :; do sleep 1; done"));
     fixture.wait_for_output("on");
@@ -146,12 +155,12 @@ fn input_goes_in_and_output_errors_and_ends_come_out() {
     assert_eq!(run(&process, &["sh", "-c", "kill -9 $$"], "").2, 137);
     // Background processes are killed with the program and keep no stream open.
     assert_eq!(run(&process, &["sh", "-c", "sleep 1000 & echo done"], "").0, "done\n");
-    for (words, expected) in [
+    for (args, expected) in [
         (&["nothing-of-this-name"][..], "was not found in the task's file system"),
         (&["/etc"], "is a directory"),
         (&[""], "the command is empty"),
     ] {
-        let error = enter(&process, words, false).unwrap_err().to_string();
+        let error = enter(&process, args, false).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
     assert_eq!(fixture.cgroup().processes().len(), 3, "init, the shell and its sleep: {:?}", fixture.processes());
@@ -162,50 +171,50 @@ fn input_goes_in_and_output_errors_and_ends_come_out() {
 }
 
 #[test]
-fn it_ends_with_whoever_wanted_it_and_with_the_task() {
+fn session_ends_on_disconnect_or_task_exit() {
     for driver in [Driver::Exec, Driver::RawExec] {
         let fixture = Fixture::new("enter-ends");
         let (_, process) = fixture.start(&fixture.spec(driver, "/bin/sh", &["-c", "echo on; while :; do sleep 1; done"]));
         fixture.wait_for_output("on");
         let marked = |mark: &str| fixture.processes().iter().filter(|p| p.contains(mark)).count();
         let looped = ["sh", "-c", "trap '' HUP TERM INT; sleep 12345 & while :; do sleep 1; done"];
-        let mut entered = enter(&process, &looped, false).unwrap();
-        eventually("it runs, and something in the background", || marked("(sleep)") >= 2);
+        let mut session = enter(&process, &looped, false).unwrap();
+        eventually("the program and its background process to run", || marked("(sleep)") >= 2);
         let before = fixture.cgroup().processes().len();
-        entered.control.shutdown(std::net::Shutdown::Both).unwrap();
-        entered.helper.wait().unwrap();
+        session.control.shutdown(std::net::Shutdown::Both).unwrap();
+        session.helper.wait().unwrap();
         assert!(fixture.cgroup().processes().len() < before);
-        assert!(process.try_exit().is_none(), "the task runs on");
+        assert!(process.try_exit().is_none(), "the task keeps running");
         // This time the task exits first.
-        let mut entered = enter(&process, &looped, true).unwrap();
+        let mut session = enter(&process, &looped, true).unwrap();
         process.kill_all();
-        assert_eq!(end(&mut entered), 137);
+        assert_eq!(wait_for_exit(&mut session), 137);
         fixture.finish(process.handle());
     }
 }
 
 #[test]
-fn a_terminal_is_the_tasks_own() {
+fn terminal_is_created_inside_the_task() {
     for driver in [Driver::Exec, Driver::Image, Driver::RawExec] {
         let fixture = Fixture::new("enter-terminal");
-        let (_, process) = fixture.start(&what_it_is(&fixture, driver));
+        let (_, process) = fixture.start(&describing_task(&fixture, driver));
         fixture.wait_for_output("END");
         let script =
             "tty; echo $TERM; read -r line; stty size 2>/dev/null || busybox stty size; [ -t 0 ] && [ -t 2 ] && echo \"got $line\"; exit 3";
-        let mut entered = enter(&process, &["sh", "-c", script], true).unwrap();
-        let Streams::Terminal(terminal) = &entered.streams else { panic!("no terminal") };
+        let mut session = enter(&process, &["sh", "-c", script], true).unwrap();
+        let Streams::Terminal(terminal) = &session.streams else { panic!("no terminal") };
         resize(terminal.as_fd(), 33, 99).unwrap();
         let mut file = File::from(terminal.try_clone().unwrap());
         file.write_all(b"hello\n").unwrap();
-        assert_eq!(end(&mut entered), 3);
-        let mut seen = [0; 4096];
-        let mut shown = String::new();
+        assert_eq!(wait_for_exit(&mut session), 3);
+        let mut buffer = [0; 4096];
+        let mut output = String::new();
         // Reading the master returns an error once the slave is closed.
-        while let Ok(read @ 1..) = file.read(&mut seen) {
-            shown.push_str(&String::from_utf8_lossy(&seen[..read]));
+        while let Ok(read @ 1..) = file.read(&mut buffer) {
+            output.push_str(&String::from_utf8_lossy(&buffer[..read]));
         }
-        for words in ["/dev/pts/", "xterm", "33 99", "got hello"] {
-            assert!(shown.contains(words), "{driver:?}: {words:?} is not in {shown:?}");
+        for expected in ["/dev/pts/", "xterm", "33 99", "got hello"] {
+            assert!(output.contains(expected), "{driver:?}: {expected:?} is not in {output:?}");
         }
         process.kill_all();
         fixture.finish(process.handle());

@@ -63,12 +63,12 @@ fn output(name: &str, script: &str, change: impl FnOnce(&mut TaskSpec)) -> Strin
 }
 
 /// Returns the error message of a task that fails to start.
-fn refusal(name: &str, change: impl FnOnce(&Fixture, &mut TaskSpec)) -> String {
+fn start_error(name: &str, change: impl FnOnce(&Fixture, &mut TaskSpec)) -> String {
     let fixture = Fixture::new(name);
     let mut spec = task(&fixture, "true");
     change(&fixture, &mut spec);
     match floe_runtime::spawn(&spec, &fixture.shim_dir(), crate::support::zygote()) {
-        Err(SpawnError::Task(words)) => words,
+        Err(SpawnError::Task(message)) => message,
         other => panic!("{other:?}"),
     }
 }
@@ -82,7 +82,7 @@ fn layers_are_one_file_system() {
 }
 
 #[test]
-fn what_is_written_goes_to_the_scratch_and_is_gone_with_the_next_start() {
+fn writes_go_to_scratch_and_are_discarded_on_restart() {
     let fixture = Fixture::new("scratch");
     let script = "cat /data/base; echo changed >/data/base; echo x >/new; mkdir /dir; chown 101:102 /new; rm /data/top; stat -c '%u %g' /new; ls /data";
     let spec = task(&fixture, script);
@@ -102,39 +102,40 @@ fn what_is_written_goes_to_the_scratch_and_is_gone_with_the_next_start() {
 }
 
 #[test]
-fn users_are_those_of_the_image() {
-    let ask = |user: Option<&str>| output("users", "id -u; id -g; id -G; echo $HOME; echo $HOSTNAME", |s| s.user = user.map(str::to_owned));
-    assert!(ask(None).starts_with("0\n0\n0\n/root\n"), "{}", ask(None));
-    assert!(ask(Some("web")).starts_with("101\n102\n102 103 70000\n/srv\n"), "{}", ask(Some("web")));
-    assert!(ask(Some("9:9")).starts_with("9\n9\n9\n/\n"));
-    let more = |groups: &[&str]| groups.iter().map(|group| (*group).to_owned()).collect::<Vec<_>>();
-    let added = output("groups", "id -G", |spec| spec.image.as_mut().unwrap().groups = more(&["extra", "44"]));
+fn users_come_from_the_image() {
+    let probe =
+        |user: Option<&str>| output("users", "id -u; id -g; id -G; echo $HOME; echo $HOSTNAME", |s| s.user = user.map(str::to_owned));
+    assert!(probe(None).starts_with("0\n0\n0\n/root\n"), "{}", probe(None));
+    assert!(probe(Some("web")).starts_with("101\n102\n102 103 70000\n/srv\n"), "{}", probe(Some("web")));
+    assert!(probe(Some("9:9")).starts_with("9\n9\n9\n/\n"));
+    let names = |groups: &[&str]| groups.iter().map(|group| (*group).to_owned()).collect::<Vec<_>>();
+    let added = output("groups", "id -G", |spec| spec.image.as_mut().unwrap().groups = names(&["extra", "44"]));
     assert_eq!(added, "0 44 103\n");
-    for (group, why) in [("none", "group \"none\" does not exist in the image"), ("2147483647", "2147483647 is above 2147483646")] {
-        let words = refusal("nogroup", |_, spec| spec.image.as_mut().unwrap().groups = more(&[group]));
-        assert!(words.contains(why), "{words}");
+    for (group, expected) in [("none", "group \"none\" does not exist in the image"), ("2147483647", "2147483647 is above 2147483646")] {
+        let message = start_error("nogroup", |_, spec| spec.image.as_mut().unwrap().groups = names(&[group]));
+        assert!(message.contains(expected), "{message}");
     }
-    let words = refusal("nouser", |_, spec| spec.user = Some("nobody-here".to_owned()));
-    assert!(words.contains("does not exist in the image"), "{words}");
+    let message = start_error("nouser", |_, spec| spec.user = Some("nobody-here".to_owned()));
+    assert!(message.contains("does not exist in the image"), "{message}");
 }
 
 #[test]
-fn root_has_the_capabilities_that_it_was_given_and_others_none() {
-    let ask = |user: &str| {
+fn only_root_gets_the_granted_capabilities() {
+    let probe = |user: &str| {
         output("caps", "cat /proc/self/status", |s| {
             s.user = Some(user.to_owned());
             s.capabilities = vec!["CAP_CHOWN".to_owned(), "kill".to_owned()];
         })
     };
-    let root = ask("0");
+    let root = probe("0");
     for line in ["CapEff:\t0000000000000021", "CapBnd:\t0000000000000021", "CapAmb:\t0000000000000000", "NoNewPrivs:\t1", "Seccomp:\t2"] {
         assert!(root.contains(line), "{line}: {root}");
     }
-    assert!(ask("101").contains("CapEff:\t0000000000000000"));
+    assert!(probe("101").contains("CapEff:\t0000000000000000"));
 }
 
 #[test]
-fn a_read_only_root_leaves_the_tasks_own_folders() {
+fn read_only_root_keeps_task_dirs_writable() {
     let script = "touch /x 2>&1; touch /data/x 2>&1; touch /local/x /alloc/data/x /scratch/x && echo fine; touch /etc/hosts 2>&1; true";
     let text = output("readonly", script, |s| {
         let image = s.image.as_mut().unwrap();
@@ -169,7 +170,7 @@ fn files_that_hooks_create_belong_to_the_containers_root() {
 }
 
 #[test]
-fn names_and_limits_are_as_the_job_says() {
+fn names_and_limits_follow_the_spec() {
     let text = output(
         "names",
         "cat /etc/hosts /etc/resolv.conf /etc/hostname; pwd; ulimit -n; df -k /dev/shm; mknod /x c 1 3 2>&1; mount -t tmpfs x /tmp 2>&1; true",
@@ -190,26 +191,27 @@ fn names_and_limits_are_as_the_job_says() {
 }
 
 #[test]
-fn user_ids_can_be_the_nodes_without_more_rights() {
-    let ask = |user| output("own-users", "cat /proc/self/uid_map /proc/self/status; touch /x; ls -n /x", |s| s.host_namespaces.user = user);
-    let (own, of_node) = (ask(false), ask(true));
-    assert!(own.contains(" 100000 ") && of_node.contains(" 4294967295\n"), "{own}{of_node}");
-    for text in [own, of_node] {
+fn host_user_ids_grant_no_extra_privileges() {
+    let probe =
+        |user| output("own-users", "cat /proc/self/uid_map /proc/self/status; touch /x; ls -n /x", |s| s.host_namespaces.user = user);
+    let (remapped, host) = (probe(false), probe(true));
+    assert!(remapped.contains(" 100000 ") && host.contains(" 4294967295\n"), "{remapped}{host}");
+    for text in [remapped, host] {
         assert!(text.contains("CapBnd:\t0000000000000000") && text.contains("NoNewPrivs:\t1") && text.contains("Seccomp:\t2"), "{text}");
         assert!(text.contains(" 0        0 "), "{text}");
     }
 }
 
 #[test]
-fn hostile_images_lead_nowhere() {
+fn image_symlinks_cannot_escape() {
     for name in ["proc", "sys", "dev"] {
-        let words = refusal("oddroot", |fixture, spec| {
+        let message = start_error("oddroot", |fixture, spec| {
             let layer = fixture.path("layers/odd");
             fs::create_dir_all(&layer).unwrap();
             symlink("/etc", layer.join(name)).unwrap();
             spec.image.as_mut().unwrap().layers.push(layer);
         });
-        assert!(words.contains(&format!("/{name} is not a directory")), "{words}");
+        assert!(message.contains(&format!("/{name} is not a directory")), "{message}");
     }
     // Symlinks at the mount destinations must not affect host files.
     let fixture = Fixture::new("links");
@@ -228,16 +230,16 @@ fn hostile_images_lead_nowhere() {
     assert!(status.is_success() && text.starts_with("10.0.0.1 db\n"), "{status:?} {text}");
     assert_eq!(fs::read_to_string(&victim).unwrap(), "untouched");
     // Commands are resolved only in the image.
-    assert!(refusal("host-program", |_, spec| spec.command = "/usr/bin/env".to_owned()).contains("was not found"));
+    assert!(start_error("host-program", |_, spec| spec.command = "/usr/bin/env".to_owned()).contains("was not found"));
 }
 
 #[test]
 fn many_layers_fit() {
     let text = output("many", "cat /deep", |s| {
         let image = s.image.as_mut().unwrap();
-        let folder: PathBuf = image.scratch.parent().unwrap().join("many");
+        let dir: PathBuf = image.scratch.parent().unwrap().join("many");
         while image.layers.len() < floe_runtime::MAX_IMAGE_LAYERS {
-            let layer = folder.join(image.layers.len().to_string());
+            let layer = dir.join(image.layers.len().to_string());
             fs::create_dir_all(&layer).unwrap();
             fs::write(layer.join("deep"), format!("layer {}", image.layers.len())).unwrap();
             image.layers.push(layer);
@@ -247,7 +249,7 @@ fn many_layers_fit() {
 }
 
 #[test]
-fn a_privileged_task_may_do_what_the_nodes_root_may() {
+fn privileged_task_has_host_root_privileges() {
     // Safe for the host: the script writes only to the task's own directories.
     let script = "id -u; cat /proc/self/uid_map; grep -E 'CapEff|NoNewPrivs|Seccomp:' /proc/self/status; touch /sys/kernel/x 2>&1; \
                   mkdir /local/m && mount -t tmpfs none /local/m && touch /local/m/x && stat -c %u /local/m/x; ls /dev; echo own > /new";
@@ -271,14 +273,14 @@ fn a_privileged_task_may_do_what_the_nodes_root_may() {
         }
     }
     let written = fixture.path("web/image/upper/new");
-    assert_eq!(fs::metadata(&written).unwrap().uid(), 0, "its root is the node's");
+    assert_eq!(fs::metadata(&written).unwrap().uid(), 0, "the container's root is host root");
 }
 
 #[test]
-fn nothing_is_mounted_over_the_root_by_a_link() {
-    let words =
-        refusal("overroot", |_, spec| std::os::unix::fs::symlink("/", spec.image.as_ref().unwrap().layers[0].join("local")).unwrap());
-    assert!(words.contains("mount at /local: it leads to the root"), "{words}");
+fn symlink_cannot_redirect_a_mount_onto_the_root() {
+    let message =
+        start_error("overroot", |_, spec| std::os::unix::fs::symlink("/", spec.image.as_ref().unwrap().layers[0].join("local")).unwrap());
+    assert!(message.contains("mount at /local: it leads to the root"), "{message}");
 }
 
 #[test]

@@ -8,16 +8,16 @@ use crate::support::{Fixture, TestMount, eventually};
 use floe_runtime::{Bind, CpuQuota, Driver, HostNamespaces, SpawnError, Ulimit};
 
 /// Runs a script and returns its standard output.
-fn ask(fixture: &Fixture, script: &str) -> String {
+fn run_script(fixture: &Fixture, script: &str) -> String {
     let status = fixture.run(&fixture.exec(script));
     assert!(status.is_success(), "{status:?}: {} {}", fixture.stdout(), fixture.stderr());
     fixture.stdout()
 }
 
 #[test]
-fn no_privilege_is_left() {
+fn task_has_no_privileges() {
     let fixture = Fixture::new("status");
-    let status = ask(&fixture, "cat /proc/self/status; cat /proc/self/uid_map /proc/self/gid_map; id -u; id -g; id -G");
+    let status = run_script(&fixture, "cat /proc/self/status; cat /proc/self/uid_map /proc/self/gid_map; id -u; id -g; id -G");
     let field = |name: &str| {
         status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_else(|| panic!("{name} in {status}")).trim().to_owned()
     };
@@ -33,14 +33,14 @@ fn no_privilege_is_left() {
 }
 
 #[test]
-fn a_link_among_store_paths_shows_nothing_of_the_host() {
+fn store_symlink_does_not_expose_host_files() {
     let fixture = Fixture::new("store");
     // Not below /tmp, which the task's own directory covers.
     let store = tempfile::tempdir_in("/run").unwrap();
     let [package, other, inside, outside] = ["package", "other", "inside", "outside"].map(|name| store.path().join(name));
-    for folder in [&package, &other] {
-        fs::create_dir(folder).unwrap();
-        fs::write(folder.join("file"), "content\n").unwrap();
+    for dir in [&package, &other] {
+        fs::create_dir(dir).unwrap();
+        fs::write(dir.join("file"), "content\n").unwrap();
     }
     fs::write(fixture.path("secret"), "secret\n").unwrap();
     symlink("package/file", &inside).unwrap();
@@ -51,12 +51,12 @@ fn a_link_among_store_paths_shows_nothing_of_the_host() {
     fixture.run(&spec);
     assert_eq!(fixture.stdout(), "inside\noutside\npackage\ncontent\nnothing there\nrefused\n");
     spec.store_paths = vec![store.path().join("missing")];
-    let text = fixture.refused(&spec).to_string();
+    let text = fixture.spawn_error(&spec).to_string();
     assert!(text.contains("missing, which the task needs from the Nix store"), "{text}");
 }
 
 #[test]
-fn on_the_host_the_task_is_nobody_in_its_own_range() {
+fn task_ids_map_into_its_host_range() {
     let fixture = Fixture::new("hostuid");
     let mut spec = fixture.exec("sleep 1000");
     spec.id_range_start = 500_000;
@@ -70,9 +70,9 @@ fn on_the_host_the_task_is_nobody_in_its_own_range() {
 }
 
 #[test]
-fn namespaces_are_its_own_but_the_network() {
+fn all_namespaces_but_network_are_private() {
     let fixture = Fixture::new("ns");
-    let inside = ask(&fixture, "for n in mnt pid ipc uts cgroup user net; do echo $n $(readlink /proc/self/ns/$n); done");
+    let inside = run_script(&fixture, "for n in mnt pid ipc uts cgroup user net; do echo $n $(readlink /proc/self/ns/$n); done");
     for line in inside.lines() {
         let (name, link) = line.split_once(' ').unwrap();
         let host = fs::read_link(format!("/proc/self/ns/{name}")).unwrap();
@@ -99,7 +99,7 @@ impl Drop for NetworkNamespace {
 }
 
 #[test]
-fn namespaces_can_be_the_nodes() {
+fn host_namespaces_can_be_shared() {
     let fixture = Fixture::new("node-namespaces");
     let kinds = ["pid", "ipc", "uts", "user", "mnt"];
     let file = tempfile::NamedTempFile::new_in("/dev/shm").unwrap();
@@ -114,13 +114,13 @@ fn namespaces_can_be_the_nodes() {
     fixture.run(&spec);
     let (text, name) = (fixture.stdout(), nix::unistd::gethostname().unwrap().into_string().unwrap());
     let lines: Vec<&str> = text.lines().collect();
-    let of_node = |kind: &str| fs::read_link(format!("/proc/self/ns/{kind}")).unwrap().display().to_string();
-    let is_shared: Vec<bool> = kinds.iter().zip(&lines).map(|(kind, line)| of_node(kind) == *line).collect();
+    let host_namespace = |kind: &str| fs::read_link(format!("/proc/self/ns/{kind}")).unwrap().display().to_string();
+    let is_shared: Vec<bool> = kinds.iter().zip(&lines).map(|(kind, line)| host_namespace(kind) == *line).collect();
     assert_eq!(is_shared, [true, true, true, false, false], "{text}");
     let comm = fs::read_to_string("/proc/self/comm").unwrap();
-    assert_eq!(lines[5..], [&name, &name, comm.trim(), &shared], "what the kernel keeps to itself stays so: {}", fixture.stderr());
+    assert_eq!(lines[5..], [&name, &name, comm.trim(), &shared], "masked kernel files stay masked: {}", fixture.stderr());
     spec.hostname = Some("other".to_owned());
-    assert!(fixture.refused(&spec).to_string().contains("hostname"));
+    assert!(fixture.spawn_error(&spec).to_string().contains("hostname"));
 }
 
 #[test]
@@ -142,24 +142,24 @@ fn the_network_namespace_is_joined_by_path() {
 
     let mut spec = fixture.exec("true");
     spec.netns = Some("/run/netns/no-such-namespace".into());
-    assert!(fixture.refused(&spec).to_string().contains("no-such-namespace"));
+    assert!(fixture.spawn_error(&spec).to_string().contains("no-such-namespace"));
 }
 
 #[test]
-fn host_processes_are_out_of_sight_and_reach() {
+fn host_processes_are_hidden() {
     let fixture = Fixture::new("procs");
-    let out = ask(
+    let out = run_script(
         &fixture,
         "ls /proc | grep -c '^[0-9]'; cat /proc/1/environ; readlink /proc/1/exe; grep / /proc/1/maps | grep -vc memfd; ls /proc/1/fd | wc -l",
     );
-    let seen: u32 = out.lines().next().unwrap().parse().unwrap();
-    assert!(seen <= 6, "{out}");
+    let visible: u32 = out.lines().next().unwrap().parse().unwrap();
+    assert!(visible <= 6, "{out}");
     // PID 1 has no environment, maps no file of the host, and holds only the standard streams and its socket.
     assert_eq!(out.split_once('\n').unwrap().1, "/memfd:task-init (deleted)\n0\n4\n");
 }
 
 #[test]
-fn the_hostname_is_its_own() {
+fn hostname_is_private() {
     let fixture = Fixture::new("hostname");
     let mut spec = fixture.exec("hostname; cat /etc/hostname; cat /etc/hosts /etc/resolv.conf");
     spec.hostname = Some("web-1".to_owned());
@@ -171,7 +171,7 @@ fn the_hostname_is_its_own() {
 }
 
 #[test]
-fn kernel_interfaces_are_closed_even_for_its_root() {
+fn kernel_interfaces_are_denied_even_to_root() {
     let fixture = Fixture::new("closed");
     let script = "try() { \"$@\" >/dev/null 2>&1 && echo \"OPEN: $*\"; }
         try mount -t tmpfs x /tmp; try mount -o remount,rw /; try mount --bind /tmp /usr; try umount /proc; try umount /usr
@@ -234,9 +234,9 @@ print('ordinary work OK')
 }
 
 #[test]
-fn devices_are_the_usual_ones() {
+fn only_standard_devices_exist() {
     let fixture = Fixture::new("dev");
-    let out = ask(
+    let out = run_script(
         &fixture,
         "ls /dev; head -c 3 /dev/zero | wc -c; echo x > /dev/null; head -c 8 /dev/urandom | wc -c; echo ok > /dev/shm/x; cat /dev/shm/x",
     );
@@ -255,7 +255,7 @@ fn task_directories_belong_to_the_task_and_other_users_of_the_allocation() {
     fs::write(fixture.path("web/local/from-agent"), "x").unwrap();
     let script = "set -e; for d in /alloc /alloc/data /alloc/tmp /local /secrets /tmp /var/tmp; do echo hello > $d/f$(id -u); done
         stat -c '%u %a' /local /secrets /tmp; stat -c %u /local/from-agent /alloc/data/f$(id -u); stat -c %u /usr/bin";
-    assert_eq!(ask(&fixture, script), "65534 755\n65534 755\n65534 755\n0\n65534\n65534\n");
+    assert_eq!(run_script(&fixture, script), "65534 755\n65534 755\n65534 755\n0\n65534\n65534\n");
     // Files are stored with the IDs that the task sees, so volumes can move between nodes and ID ranges.
     assert_eq!(fs::metadata(fixture.path("alloc/data/f65534")).unwrap().uid(), 65_534);
     assert!(fixture.path("web/tmp/f65534").exists());
@@ -269,13 +269,13 @@ fn task_directories_belong_to_the_task_and_other_users_of_the_allocation() {
 }
 
 #[test]
-fn a_file_system_without_id_maps_is_given_to_the_task_instead() {
+fn unmappable_file_system_is_chowned_instead() {
     // ramfs does not support ID-mapped mounts; tmpfs does since Linux 6.3.
     for kind in ["ramfs", "tmpfs"] {
         let fixture = Fixture::new("noidmap");
         let secrets = TestMount::new(kind, "mode=0700", fixture.path("web/secrets"));
         assert_eq!(
-            ask(&fixture, "echo hidden > /secrets/file && cat /secrets/file && stat -c %u /secrets /secrets/file"),
+            run_script(&fixture, "echo hidden > /secrets/file && cat /secrets/file && stat -c %u /secrets /secrets/file"),
             "hidden\n65534\n65534\n"
         );
         let shift = if kind == "ramfs" { floe_runtime::DEFAULT_ID_RANGE_START } else { 0 };
@@ -307,12 +307,12 @@ fn volumes_keep_their_owners_and_read_only_is_read_only() {
     assert_eq!(fs::metadata(fixture.path("rw/new")).unwrap().uid(), 999);
 
     spec.binds = vec![bind("rw", "/usr/no/such/place", false)];
-    match fixture.refused(&spec) {
+    match fixture.spawn_error(&spec) {
         SpawnError::Task(text) => assert!(text.contains("/usr/no/such/place") && text.contains("choose a destination"), "{text}"),
         other => panic!("{other:?}"),
     }
     spec.binds = vec![bind("missing", "/srv/x", false)];
-    let text = fixture.refused(&spec).to_string();
+    let text = fixture.spawn_error(&spec).to_string();
     assert!(text.contains("missing"), "{text}");
 }
 
@@ -329,12 +329,12 @@ fn a_link_planted_by_a_task_cannot_redirect_a_mount() {
     drop(floe_runtime::spawn(&spec, &fixture.shim_dir(), crate::support::zygote()));
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
     if let Ok(Some(handle)) = floe_runtime::TaskHandle::load(&fixture.shim_dir()) {
-        eventually("the end of the task", || !matches!(floe_runtime::reattach(&handle).unwrap(), floe_runtime::Attached::Running(_)));
+        eventually("the task to exit", || !matches!(floe_runtime::reattach(&handle).unwrap(), floe_runtime::Attached::Running(_)));
     }
 }
 
 #[test]
-fn capabilities_are_given_one_by_one() {
+fn capabilities_are_granted_individually() {
     let fixture = Fixture::new("caps");
     let mut spec = fixture.exec("grep CapEff /proc/self/status");
     spec.capabilities = vec!["net_bind_service".to_owned()];
@@ -343,7 +343,7 @@ fn capabilities_are_given_one_by_one() {
 }
 
 #[test]
-fn a_task_that_takes_too_much_memory_is_killed_and_that_is_recorded() {
+fn oom_kill_is_recorded() {
     let fixture = Fixture::new("oom");
     let mut spec = fixture.exec("x=a; while :; do x=$x$x; done");
     spec.resources.memory_bytes = 32 << 20;
@@ -416,7 +416,7 @@ fn a_fork_bomb_is_bounded_and_can_be_killed() {
     spec.resources.pids = 40;
     let (handle, process) = fixture.start(&spec);
     fixture.wait_for_output("ready");
-    eventually("the bound to be reached", || fixture.stderr().contains("fork"));
+    eventually("the PID limit to be reached", || fixture.stderr().contains("fork"));
     assert!(process.stats().pids <= 40);
     process.kill_all();
     fixture.finish(&handle);
@@ -445,7 +445,7 @@ fn usage_is_counted() {
 }
 
 #[test]
-fn a_hard_limit_slows_a_task_down() {
+fn cpu_quota_throttles_the_task() {
     let fixture = Fixture::new("quota");
     let mut spec = fixture.exec("while :; do :; done");
     spec.resources.cpu_quota = Some(CpuQuota { quota_us: 5_000, period_us: 50_000 });
@@ -458,7 +458,10 @@ fn a_hard_limit_slows_a_task_down() {
 #[test]
 fn limits_can_be_read_inside() {
     let fixture = Fixture::new("view");
-    let out = ask(&fixture, "cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max 2>/dev/null; cat /proc/self/cgroup");
+    let out = run_script(
+        &fixture,
+        "cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max 2>/dev/null; cat /proc/self/cgroup",
+    );
     assert_eq!(out.lines().next().unwrap(), (64u64 << 20).to_string());
     assert!(!out.contains(&fixture.id), "{out}");
 }

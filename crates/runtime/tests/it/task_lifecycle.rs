@@ -7,14 +7,14 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use crate::support::{Fixture, PATIENCE, TestMount, eventually, zygote};
+use crate::support::{Fixture, TIMEOUT, TestMount, eventually, zygote};
 use floe_runtime::{Attached, Driver, ProcessId, Signal, SignalError, SpawnError, TaskHandle, destroy, reap_leftovers, reattach, spawn};
 
-const BOTH: [Driver; 2] = [Driver::Exec, Driver::RawExec];
+const DRIVERS: [Driver; 2] = [Driver::Exec, Driver::RawExec];
 
 #[test]
 fn exit_codes_and_both_streams() {
-    for driver in BOTH {
+    for driver in DRIVERS {
         let fixture = Fixture::new("codes");
         let status = fixture.run(&fixture.spec(driver, "/bin/sh", &["-c", "echo out; echo err >&2; exit 42"]));
         assert_eq!((status.exit_code, status.signal, status.oom_killed, status.error.clone()), (42, 0, false, None));
@@ -24,8 +24,8 @@ fn exit_codes_and_both_streams() {
 }
 
 #[test]
-fn a_signal_ends_a_program_that_has_no_handler() {
-    for driver in BOTH {
+fn unhandled_signal_kills_the_program() {
+    for driver in DRIVERS {
         let fixture = Fixture::new("signal");
         let (handle, process) = fixture.start(&fixture.spec(driver, "sleep", &["1000"]));
         process.signal(Signal::TERMINATE).unwrap();
@@ -37,7 +37,7 @@ fn a_signal_ends_a_program_that_has_no_handler() {
 
 #[test]
 fn a_signal_reaches_a_handler() {
-    for driver in BOTH {
+    for driver in DRIVERS {
         let fixture = Fixture::new("handler");
         // dash loses a signal that arrives while it starts a program, so it waits on one that is already running.
         let script = "trap 'echo got it; exit 7' HUP; sleep 1000 & echo ready; wait";
@@ -51,7 +51,7 @@ fn a_signal_reaches_a_handler() {
 
 #[test]
 fn a_tree_that_ignores_signals_is_killed_as_a_whole() {
-    for driver in BOTH {
+    for driver in DRIVERS {
         let fixture = Fixture::new("tree");
         let script = "trap '' TERM INT HUP; for i in 1 2 3; do setsid sh -c 'trap \"\" TERM; sleep 1000 & sleep 1000; sleep 1000' & done; echo ready; sleep 1000; sleep 1000";
         let (handle, process) = fixture.start(&fixture.spec(driver, "/bin/sh", &["-c", script]));
@@ -66,8 +66,8 @@ fn a_tree_that_ignores_signals_is_killed_as_a_whole() {
 }
 
 #[test]
-fn what_the_main_process_leaves_is_killed() {
-    for driver in BOTH {
+fn orphans_are_killed_when_the_main_process_exits() {
+    for driver in DRIVERS {
         let fixture = Fixture::new("orphans");
         let status = fixture.run(&fixture.spec(driver, "/bin/sh", &["-c", "for i in 1 2 3; do setsid sleep 1000 & done; exit 5"]));
         assert_eq!(status.exit_code, 5);
@@ -76,8 +76,8 @@ fn what_the_main_process_leaves_is_killed() {
 }
 
 #[test]
-fn the_task_outlives_the_agent_and_is_found_again() {
-    for driver in BOTH {
+fn task_survives_the_agent_and_can_be_reattached() {
+    for driver in DRIVERS {
         let fixture = Fixture::new("agent");
         // The agent is a separate process that gets killed: this test binary, re-executed to run `play_agent`.
         let spec =
@@ -111,24 +111,24 @@ fn the_task_outlives_the_agent_and_is_found_again() {
 
 /// Not a test: the agent that `task_survives_the_agent_and_can_be_reattached` starts and kills.
 #[test]
-#[ignore = "played by another test in a process of its own"]
+#[ignore = "run by another test in a separate process"]
 fn play_agent() {
     let root = std::path::PathBuf::from(std::env::var("FLOE_TEST_AGENT_DIR").unwrap());
     let spec = serde_json::from_slice(&fs::read(root.join("spec.json")).unwrap()).unwrap();
     let handle = spawn(&spec, &root.join("shim"), zygote()).unwrap();
     fs::write(root.join("handle.new"), serde_json::to_vec(&handle).unwrap()).unwrap();
     fs::rename(root.join("handle.new"), root.join("handle.json")).unwrap();
-    std::thread::sleep(PATIENCE);
+    std::thread::sleep(TIMEOUT);
 }
 
 #[test]
-fn a_killed_shim_takes_its_task_along_and_the_task_is_lost() {
-    for driver in BOTH {
+fn killing_the_shim_kills_and_loses_the_task() {
+    for driver in DRIVERS {
         let fixture = Fixture::new("killed");
         let (handle, process) = fixture.start(&fixture.spec(driver, "/bin/sh", &["-c", "setsid sleep 1000 & echo ready; sleep 1000"]));
         fixture.wait_for_output("ready");
         kill(handle.shim.pid);
-        assert!(process.wait(PATIENCE).unwrap());
+        assert!(process.wait(TIMEOUT).unwrap());
         assert!(process.try_exit().is_none());
         match reattach(&handle).unwrap() {
             Attached::Lost { reason } => assert!(reason.contains("was killed"), "{reason}"),
@@ -144,13 +144,13 @@ fn kill(pid: i32) {
 }
 
 #[test]
-fn a_process_that_only_has_the_same_pid_is_left_alone() {
+fn process_with_a_reused_pid_is_left_alone() {
     let fixture = Fixture::new("reuse");
     let (handle, process) = fixture.start(&fixture.raw("sleep 1000"));
     // Simulates PID reuse: the PID exists but belongs to a different process.
     let impostor = TaskHandle { shim: ProcessId { start_time: handle.shim.start_time - 1, ..handle.shim.clone() }, ..handle.clone() };
     assert!(matches!(reattach(&impostor).unwrap(), Attached::Lost { .. }));
-    assert!(matches!(reattach(&handle).unwrap(), Attached::Running(_)), "the impostor's end must not touch the task of today");
+    assert!(matches!(reattach(&handle).unwrap(), Attached::Running(_)), "cleaning up the stale handle must not affect the current task");
 
     let started = fixture.shim_dir().join("started.json");
     let text = fs::read_to_string(&started).unwrap();
@@ -183,7 +183,7 @@ fn after_a_reboot_the_task_is_lost() {
 
 #[test]
 fn sigterm_to_the_shim_stops_the_task_with_its_own_signal() {
-    for driver in BOTH {
+    for driver in DRIVERS {
         let fixture = Fixture::new("shutdown");
         let mut spec = fixture.spec(driver, "/bin/sh", &["-c", "trap 'exit 3' USR1; sleep 1000 & echo ready; wait"]);
         spec.kill_signal = "SIGUSR1".parse().unwrap();
@@ -196,9 +196,9 @@ fn sigterm_to_the_shim_stops_the_task_with_its_own_signal() {
 
 #[test]
 fn commands_that_cannot_run_are_explained() {
-    for driver in BOTH {
+    for driver in DRIVERS {
         let fixture = Fixture::new("command");
-        let refused = |command: &str| match fixture.refused(&fixture.spec(driver, command, &[])) {
+        let refused = |command: &str| match fixture.spawn_error(&fixture.spec(driver, command, &[])) {
             SpawnError::Task(text) => text,
             other => panic!("{other:?}"),
         };
@@ -221,7 +221,7 @@ fn commands_that_cannot_run_are_explained() {
 
 #[test]
 fn scripts_in_local_run_by_every_kind_of_path() {
-    for driver in BOTH {
+    for driver in DRIVERS {
         let fixture = Fixture::new("script");
         let path = fixture.path("web/local/app.sh");
         fs::write(&path, "#!/bin/sh\necho run as $0\n").unwrap();
@@ -233,8 +233,8 @@ fn scripts_in_local_run_by_every_kind_of_path() {
 }
 
 #[test]
-fn the_environment_is_exact_and_the_working_directory_too() {
-    for driver in BOTH {
+fn environment_and_work_dir_follow_the_spec() {
+    for driver in DRIVERS {
         let fixture = Fixture::new("env");
         let mut spec = fixture.spec(driver, "/usr/bin/env", &[]);
         spec.env.insert("A".to_owned(), "1=2\n3".to_owned());
@@ -247,13 +247,13 @@ fn the_environment_is_exact_and_the_working_directory_too() {
         let mut spec = fixture.spec(driver, "/bin/sh", &["-c", "pwd"]);
         let root = spec.task_root();
         assert!(fixture.run(&spec).is_success());
-        spec.work_dir = Some(spec.seen_dirs().local);
+        spec.work_dir = Some(spec.visible_dirs().local);
         assert!(fixture.run(&spec).is_success());
-        assert_eq!(fixture.stdout(), format!("{}\n{}\n", root.display(), spec.seen_dirs().local.display()));
-        for (dir, words) in [("/no/such/directory", "does not exist"), ("/usr/bin/env", "is not a directory")] {
+        assert_eq!(fixture.stdout(), format!("{}\n{}\n", root.display(), spec.visible_dirs().local.display()));
+        for (dir, message) in [("/no/such/directory", "does not exist"), ("/usr/bin/env", "is not a directory")] {
             spec.work_dir = Some(dir.into());
-            let refused = fixture.refused(&spec).to_string();
-            assert!(refused.contains(dir) && refused.contains(words), "{refused}");
+            let refused = fixture.spawn_error(&spec).to_string();
+            assert!(refused.contains(dir) && refused.contains(message), "{refused}");
         }
     }
 }
@@ -279,7 +279,7 @@ fn output_of_a_restarted_task_continues_and_rotates() {
 
 #[test]
 fn endless_output_neither_fills_the_disk_nor_delays_the_end() {
-    for driver in BOTH {
+    for driver in DRIVERS {
         let fixture = Fixture::new("endless");
         let mut spec = fixture.spec(driver, "/bin/sh", &["-c", "yes & yes >&2 & exec yes"]);
         spec.logs.max_files = 2;
@@ -332,23 +332,23 @@ fn a_full_disk_loses_output_but_not_the_task() {
 }
 
 #[test]
-fn a_second_start_in_the_same_directory_waits_for_the_first_to_end() {
+fn second_spawn_fails_until_the_first_task_exits() {
     let fixture = Fixture::new("twice");
     let spec = fixture.raw("sleep 1000");
     let (handle, process) = fixture.start(&spec);
-    assert!(matches!(fixture.refused(&spec), SpawnError::AlreadyRuns { .. }));
+    assert!(matches!(fixture.spawn_error(&spec), SpawnError::AlreadyRunning { .. }));
     process.kill_all();
     fixture.finish(&handle);
     assert!(fixture.run(&fixture.raw("exit 0")).is_success());
 }
 
 #[test]
-fn destroy_ends_a_running_task_and_may_be_repeated() {
-    for driver in BOTH {
+fn destroy_kills_the_task_and_is_idempotent() {
+    for driver in DRIVERS {
         let fixture = Fixture::new("destroy");
         let (handle, process) = fixture.start(&fixture.spec(driver, "sleep", &["1000"]));
         destroy(&fixture.shim_dir()).unwrap();
-        assert!(process.wait(PATIENCE).unwrap());
+        assert!(process.wait(TIMEOUT).unwrap());
         destroy(&fixture.shim_dir()).unwrap();
         assert!(!fixture.cgroup().exists(), "{driver:?}");
         assert_eq!(fixture.processes(), [""; 0], "{driver:?}");
@@ -387,20 +387,20 @@ fn an_invalid_task_is_refused_before_anything_exists() {
     let fixture = Fixture::new("invalid");
     let mut spec = fixture.raw("true");
     spec.hostname = Some("x".to_owned());
-    assert!(matches!(fixture.refused(&spec), SpawnError::Spec(_)));
+    assert!(matches!(fixture.spawn_error(&spec), SpawnError::Spec(_)));
     assert!(!fixture.shim_dir().exists());
     let mut spec = fixture.exec("true");
     spec.user = Some("no-such-user-here".to_owned());
-    assert!(fixture.refused(&spec).to_string().contains("does not exist on this node"));
+    assert!(fixture.spawn_error(&spec).to_string().contains("does not exist on this node"));
     spec.user = Some("2147483647".to_owned());
-    assert!(fixture.refused(&spec).to_string().contains("above 2147483646"));
+    assert!(fixture.spawn_error(&spec).to_string().contains("above 2147483646"));
     spec.user = None;
     spec.capabilities = vec!["CAP_FLY".to_owned()];
-    assert!(fixture.refused(&spec).to_string().contains("unknown capability"));
+    assert!(fixture.spawn_error(&spec).to_string().contains("unknown capability"));
 }
 
 #[test]
-fn a_shim_that_cannot_work_is_reported_with_its_log() {
+fn broken_shim_is_reported_with_its_log() {
     let fixture = Fixture::new("broken");
     let error = spawn(&fixture.raw("true"), &fixture.shim_dir(), &floe_runtime::Zygote::new("/no/such/exe", "/tests")).unwrap_err();
     assert!(error.to_string().contains("/no/such/exe"));
@@ -423,7 +423,7 @@ fn the_shim_pidfd_can_be_polled() {
 }
 
 #[test]
-fn shims_outlive_what_they_were_forked_from_and_that_is_replaced() {
+fn shims_outlive_the_zygote_which_is_restarted() {
     let fixture = Fixture::new("zygote");
     let zygote = floe_runtime::Zygote::new(crate::support::shim_exe(), fixture.path("shims"));
     let start = || spawn(&fixture.raw("sleep 1000"), &fixture.shim_dir(), &zygote).unwrap();
@@ -432,26 +432,26 @@ fn shims_outlive_what_they_were_forked_from_and_that_is_replaced() {
         stat.rsplit(") ").next().unwrap().split(' ').nth(1).unwrap().parse::<i32>().unwrap()
     };
     let first = start();
-    let from = parent(&first);
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(from), nix::sys::signal::Signal::SIGKILL).unwrap();
-    eventually("the shim has another parent", || parent(&first) != from);
+    let zygote_pid = parent(&first);
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(zygote_pid), nix::sys::signal::Signal::SIGKILL).unwrap();
+    eventually("the shim has another parent", || parent(&first) != zygote_pid);
     assert!(first.shim.is_running());
     destroy(&fixture.shim_dir()).unwrap();
 
     let second = start();
-    let from = parent(&second);
+    let zygote_pid = parent(&second);
     drop(zygote);
-    assert!(!std::path::Path::new(&format!("/proc/{from}")).exists(), "it ends with its owner");
+    assert!(!std::path::Path::new(&format!("/proc/{zygote_pid}")).exists(), "the zygote exits when it is dropped");
     assert!(second.shim.is_running());
     destroy(&fixture.shim_dir()).unwrap();
 }
 
 #[test]
-fn a_task_that_a_shutdown_ends_has_not_succeeded() {
+fn task_stopped_by_shutdown_is_not_successful() {
     let fixture = Fixture::new("shutdown");
     let (handle, _process) = fixture.start(&fixture.exec("trap 'exit 0' INT TERM; echo up; sleep 1000 & wait"));
     fixture.wait_for_output("up");
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(handle.shim.pid), nix::sys::signal::Signal::SIGTERM).unwrap();
     let status = fixture.finish(&handle);
-    assert!(status.exit_code == 0 && status.error.as_ref().is_some_and(|why| why.contains("shutdown")), "{status:?}");
+    assert!(status.exit_code == 0 && status.error.as_ref().is_some_and(|error| error.contains("shutdown")), "{status:?}");
 }

@@ -4,11 +4,11 @@
 //! Shared by the tests of several crates through `#[path]`; each uses only a part.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
-mod answer;
+mod handler;
 mod signature;
 
-use answer::{Asked, Reply, answer};
 use bytes::Bytes;
+use handler::{Reply, S3Request, execute};
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response, body::Incoming, service::service_fn};
 use hyper_util::rt::TokioIo;
@@ -38,19 +38,19 @@ pub const CA_CERT: &str = include_str!("tls/ca.pem");
 const CERTIFICATE: &str = include_str!("tls/server.pem");
 const PRIVATE_KEY: &str = include_str!("tls/server.key");
 /// Maximum number of keys per page, regardless of the request.
-const PAGE: usize = 2;
+const PAGE_SIZE: usize = 2;
 
 /// A fault injected into one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Rejects the call with this status and code.
-    Refuse(u16, &'static str),
+    Reject(u16, &'static str),
     /// Drops the connection before executing the call.
-    CutBefore,
+    DisconnectBefore,
     /// Executes the call, then drops the connection without responding.
-    CutAfter,
+    DisconnectAfter,
     /// Executes the call, but sends only half of the response body.
-    HalfAnswer,
+    PartialResponse,
     /// Stores only half of the data, and reports success.
     Truncate,
     /// Responds with status 200 and an error body.
@@ -66,7 +66,7 @@ pub struct Stored {
 
 /// An incomplete multipart upload.
 #[derive(Clone, Debug, Default)]
-pub struct Begun {
+pub struct MultipartUpload {
     pub key: String,
     pub meta: BTreeMap<String, String>,
     pub parts: BTreeMap<u32, Bytes>,
@@ -76,14 +76,14 @@ pub struct Begun {
 #[derive(Default)]
 pub struct State {
     pub objects: BTreeMap<String, Stored>,
-    pub uploads: BTreeMap<String, Begun>,
-    /// Pending faults, each with the operation that it applies to: see [`Asked::operation`].
+    pub uploads: BTreeMap<String, MultipartUpload>,
+    /// Pending faults, each with the operation that it applies to: see [`S3Request::operation`].
     pub faults: VecDeque<(&'static str, Fault)>,
     /// How many seconds the store's clock is ahead.
     pub clock_ahead: i64,
     /// The requested operations, including those that failed.
     pub log: Vec<&'static str>,
-    uploads_begun: u32,
+    upload_counter: u32,
 }
 
 /// A running fake store. It runs until the test process exits.
@@ -177,27 +177,27 @@ async fn handle(
     let (parts, body) = request.into_parts();
     let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
     let mut state = state.lock().unwrap();
-    let asked = Asked::read(&parts, &body);
-    state.log.push(asked.operation);
-    let place = state.faults.iter().position(|(operation, _)| *operation == "*" || *operation == asked.operation);
-    let fault = place.and_then(|at| state.faults.remove(at)).map(|(_, fault)| fault);
+    let call = S3Request::parse(&parts, &body);
+    state.log.push(call.operation);
+    let position = state.faults.iter().position(|(operation, _)| *operation == "*" || *operation == call.operation);
+    let fault = position.and_then(|at| state.faults.remove(at)).map(|(_, fault)| fault);
     let verified = signature::verify(&parts, &body, state.clock_ahead);
     let is_head = parts.method == hyper::Method::HEAD;
-    let cut = || io::Error::other("the test wants it so");
+    let disconnect = || io::Error::other("the test wants it so");
     let reply = match (verified, fault) {
         (Err(reply), _) => reply,
-        (_, Some(Fault::Refuse(status, code))) => Reply::error(status, code, "a test wants it so"),
-        (_, Some(Fault::CutBefore)) => return Err(cut()),
-        (Ok(()), fault) => answer(&mut state, &asked, fault == Some(Fault::Truncate)),
+        (_, Some(Fault::Reject(status, code))) => Reply::error(status, code, "a test wants it so"),
+        (_, Some(Fault::DisconnectBefore)) => return Err(disconnect()),
+        (Ok(()), fault) => execute(&mut state, &call, fault == Some(Fault::Truncate)),
     };
     let date = signature::date(state.clock_ahead);
     match fault {
-        Some(Fault::CutAfter) => Err(cut()),
+        Some(Fault::DisconnectAfter) => Err(disconnect()),
         // A HEAD response has no body to carry a late error.
-        Some(Fault::LateError) if is_head => Ok(whole(Reply::error(500, "InternalError", "a test wants it so"), &date, true)),
-        Some(Fault::LateError) => Ok(whole(Reply::late_error(), &date, is_head)),
-        Some(Fault::HalfAnswer) if !is_head => Ok(half(reply, &date)),
-        _ => Ok(whole(reply, &date, is_head)),
+        Some(Fault::LateError) if is_head => Ok(full_response(Reply::error(500, "InternalError", "a test wants it so"), &date, true)),
+        Some(Fault::LateError) => Ok(full_response(Reply::late_error(), &date, is_head)),
+        Some(Fault::PartialResponse) if !is_head => Ok(partial_response(reply, &date)),
+        _ => Ok(full_response(reply, &date, is_head)),
     }
 }
 
@@ -209,15 +209,15 @@ fn head(reply: &Reply, date: &str) -> hyper::http::response::Builder {
     head
 }
 
-fn whole(reply: Reply, date: &str, is_head: bool) -> Response<http_body_util::combinators::BoxBody<Bytes, io::Error>> {
+fn full_response(reply: Reply, date: &str, is_head: bool) -> Response<http_body_util::combinators::BoxBody<Bytes, io::Error>> {
     let head = head(&reply, date);
     let body = if is_head { Bytes::new() } else { reply.body };
     head.body(Full::new(body).map_err(|never| match never {}).boxed()).unwrap()
 }
 
 /// Declares the full content length, but sends only half of the body.
-fn half(reply: Reply, date: &str) -> Response<http_body_util::combinators::BoxBody<Bytes, io::Error>> {
+fn partial_response(reply: Reply, date: &str) -> Response<http_body_util::combinators::BoxBody<Bytes, io::Error>> {
     let head = head(&reply, date).header("content-length", reply.body.len().max(2));
-    let half = reply.body.slice(..reply.body.len() / 2);
-    head.body(Full::new(half).map_err(|never| match never {}).boxed()).unwrap()
+    let body = reply.body.slice(..reply.body.len() / 2);
+    head.body(Full::new(body).map_err(|never| match never {}).boxed()).unwrap()
 }

@@ -1,6 +1,6 @@
 //! Constraints and affinities, compiled for evaluation against many nodes.
 
-use super::{facts::Question, target, units, version::Requirement};
+use super::{cache::CheckKey, target, units, version::Requirement};
 use floe_model::{
     Node,
     group::{Affinity, Constraint},
@@ -17,19 +17,19 @@ pub(crate) struct Condition<'a> {
     left: &'a str,
     right: &'a str,
     operand: &'a str,
-    test: Test,
+    operator: Operator,
 }
 
 /// The comparison operator. Regexes and version requirements are compiled once, unless the right side depends on the node.
 #[derive(Debug)]
-enum Test {
+enum Operator {
     Equal,
     NotEqual,
     Order(fn(Ordering) -> bool),
     Regexp(Option<Regex>),
     Version(Option<Requirement>),
     /// The right side is compiled for each node.
-    Late(Late),
+    PerNode(PerNode),
     ContainsAll,
     ContainsAny,
     IsSet,
@@ -39,59 +39,60 @@ enum Test {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Late {
+enum PerNode {
     Regexp,
     Version { strict: bool },
 }
 
 impl<'a> Condition<'a> {
     /// Compiles a constraint; `None` for `distinct_*` constraints, which depend on other allocations and not only on the node.
-    pub(crate) fn of_constraint(c: &'a Constraint) -> Option<Self> {
+    pub(crate) fn from_constraint(c: &'a Constraint) -> Option<Self> {
         (!c.operand.starts_with("distinct_")).then(|| Self::new(&c.l_target, &c.operand, &c.r_target))
     }
 
     /// Compiles an affinity.
-    pub(crate) fn of_affinity(a: &'a Affinity) -> Self {
+    pub(crate) fn from_affinity(a: &'a Affinity) -> Self {
         Self::new(&a.l_target, &a.operand, &a.r_target)
     }
 
     fn new(left: &'a str, operand: &'a str, right: &'a str) -> Self {
-        Self { left, right, operand, test: Test::new(operand, right) }
+        Self { left, right, operand, operator: Operator::new(operand, right) }
     }
 
     /// The condition's key in the feasibility cache.
-    pub(crate) fn question(&self) -> Question {
-        Question::Condition { left: self.left.to_owned(), operand: self.operand.to_owned(), right: self.right.to_owned() }
+    pub(crate) fn cache_key(&self) -> CheckKey {
+        CheckKey::Condition { left: self.left.to_owned(), operand: self.operand.to_owned(), right: self.right.to_owned() }
     }
 
     /// Whether the condition holds on `node`.
     pub(crate) fn holds(&self, node: &Node) -> bool {
-        self.test.holds(target::resolve(self.left, node), target::resolve(self.right, node))
+        self.operator.holds(target::resolve(self.left, node), target::resolve(self.right, node))
     }
 
     /// Whether the condition holds with targets resolved by `resolve`. Values with units are compared as quantities.
-    pub(crate) fn holds_of(&self, resolve: impl Fn(&str) -> Option<String>) -> bool {
+    pub(crate) fn holds_with(&self, resolve: impl Fn(&str) -> Option<String>) -> bool {
         let (left, right) = (resolve(self.left), resolve(self.right));
-        match left.as_deref().zip(right.as_deref()).and_then(|(l, r)| units::comparable(l, r)).filter(|_| self.test.is_comparison()) {
-            Some((left, right)) => self.test.holds(Some(&left), Some(&right)),
-            None => self.test.holds(left.as_deref(), right.as_deref()),
+        match left.as_deref().zip(right.as_deref()).and_then(|(l, r)| units::to_common_unit(l, r)).filter(|_| self.operator.is_comparison())
+        {
+            Some((left, right)) => self.operator.holds(Some(&left), Some(&right)),
+            None => self.operator.holds(left.as_deref(), right.as_deref()),
         }
     }
 
     /// Whether a condition on an ID list allows one instance: its ID is listed or, for other operators, satisfies the condition on its own.
-    pub(crate) fn allows_one(&self, ids: &str, resolve: impl Fn(&str) -> Option<String>) -> bool {
+    pub(crate) fn allows_instance(&self, ids: &str, resolve: impl Fn(&str) -> Option<String>) -> bool {
         let (left, right) = (resolve(self.left), resolve(self.right));
-        match self.test {
-            Test::ContainsAll | Test::ContainsAny | Test::Equal => {
-                let (id, named) = if self.left == ids { (left, right) } else { (right, left) };
-                id.zip(named).is_some_and(|(id, named)| members(&named).any(|m| m == id))
+        match self.operator {
+            Operator::ContainsAll | Operator::ContainsAny | Operator::Equal => {
+                let (id, listed) = if self.left == ids { (left, right) } else { (right, left) };
+                id.zip(listed).is_some_and(|(id, listed)| members(&listed).any(|m| m == id))
             }
-            _ => self.test.holds(left.as_deref(), right.as_deref()),
+            _ => self.operator.holds(left.as_deref(), right.as_deref()),
         }
     }
 
     /// Whether either side is `target`.
-    pub(crate) fn speaks_of(&self, target: &str) -> bool {
+    pub(crate) fn references(&self, target: &str) -> bool {
         self.left == target || self.right == target
     }
 }
@@ -104,64 +105,64 @@ impl std::fmt::Display for Condition<'_> {
         if !self.right.is_empty() {
             write!(f, " {}", self.right)?;
         }
-        match self.test {
-            Test::Regexp(None) => f.write_str(" (not a regular expression)"),
-            Test::Version(None) => f.write_str(" (not a version constraint)"),
-            Test::Unknown => f.write_str(" (unknown operator)"),
+        match self.operator {
+            Operator::Regexp(None) => f.write_str(" (not a regular expression)"),
+            Operator::Version(None) => f.write_str(" (not a version constraint)"),
+            Operator::Unknown => f.write_str(" (unknown operator)"),
             _ => Ok(()),
         }
     }
 }
 
-impl Test {
+impl Operator {
     fn new(operand: &str, right: &str) -> Self {
-        let late = target::is_interpolated(right);
+        let is_per_node = target::is_interpolated(right);
         match operand {
-            "" | "=" | "==" | "is" => Test::Equal,
-            "!=" | "not" => Test::NotEqual,
-            "<" => Test::Order(Ordering::is_lt),
-            "<=" => Test::Order(Ordering::is_le),
-            ">" => Test::Order(Ordering::is_gt),
-            ">=" => Test::Order(Ordering::is_ge),
-            "regexp" if late => Test::Late(Late::Regexp),
-            "regexp" => Test::Regexp(pattern(right)),
-            "version" | "semver" if late => Test::Late(Late::Version { strict: operand == "semver" }),
-            "version" | "semver" => Test::Version(Requirement::parse(right, operand == "semver")),
-            "set_contains" | "set_contains_all" => Test::ContainsAll,
-            "set_contains_any" => Test::ContainsAny,
-            "is_set" => Test::IsSet,
-            "is_not_set" => Test::IsNotSet,
-            _ => Test::Unknown,
+            "" | "=" | "==" | "is" => Operator::Equal,
+            "!=" | "not" => Operator::NotEqual,
+            "<" => Operator::Order(Ordering::is_lt),
+            "<=" => Operator::Order(Ordering::is_le),
+            ">" => Operator::Order(Ordering::is_gt),
+            ">=" => Operator::Order(Ordering::is_ge),
+            "regexp" if is_per_node => Operator::PerNode(PerNode::Regexp),
+            "regexp" => Operator::Regexp(compile_regex(right)),
+            "version" | "semver" if is_per_node => Operator::PerNode(PerNode::Version { strict: operand == "semver" }),
+            "version" | "semver" => Operator::Version(Requirement::parse(right, operand == "semver")),
+            "set_contains" | "set_contains_all" => Operator::ContainsAll,
+            "set_contains_any" => Operator::ContainsAny,
+            "is_set" => Operator::IsSet,
+            "is_not_set" => Operator::IsNotSet,
+            _ => Operator::Unknown,
         }
     }
 
     fn is_comparison(&self) -> bool {
-        matches!(self, Test::Equal | Test::NotEqual | Test::Order(_))
+        matches!(self, Operator::Equal | Operator::NotEqual | Operator::Order(_))
     }
 
     fn holds(&self, left: Option<&str>, right: Option<&str>) -> bool {
         match self {
-            Test::NotEqual => return left != right,
-            Test::IsSet => return left.is_some(),
-            Test::IsNotSet => return left.is_none(),
+            Operator::NotEqual => return left != right,
+            Operator::IsSet => return left.is_some(),
+            Operator::IsNotSet => return left.is_none(),
             _ => {}
         }
         let (Some(left), Some(right)) = (left, right) else { return false };
         match self {
-            Test::Equal => left == right,
-            Test::Order(wanted) => wanted(order(left, right)),
-            Test::Regexp(pattern) => pattern.as_ref().is_some_and(|p| p.is_match(left)),
-            Test::Version(requirement) => requirement.as_ref().is_some_and(|r| r.holds(left)),
-            Test::Late(Late::Regexp) => pattern(right).is_some_and(|p| p.is_match(left)),
-            Test::Late(Late::Version { strict }) => Requirement::parse(right, *strict).is_some_and(|r| r.holds(left)),
-            Test::ContainsAll => members(right).all(|wanted| members(left).any(|m| m == wanted)),
-            Test::ContainsAny => members(right).any(|wanted| members(left).any(|m| m == wanted)),
-            Test::NotEqual | Test::IsSet | Test::IsNotSet | Test::Unknown => false,
+            Operator::Equal => left == right,
+            Operator::Order(expected) => expected(order(left, right)),
+            Operator::Regexp(pattern) => pattern.as_ref().is_some_and(|p| p.is_match(left)),
+            Operator::Version(requirement) => requirement.as_ref().is_some_and(|r| r.holds(left)),
+            Operator::PerNode(PerNode::Regexp) => compile_regex(right).is_some_and(|p| p.is_match(left)),
+            Operator::PerNode(PerNode::Version { strict }) => Requirement::parse(right, *strict).is_some_and(|r| r.holds(left)),
+            Operator::ContainsAll => members(right).all(|expected| members(left).any(|m| m == expected)),
+            Operator::ContainsAny => members(right).any(|expected| members(left).any(|m| m == expected)),
+            Operator::NotEqual | Operator::IsSet | Operator::IsNotSet | Operator::Unknown => false,
         }
     }
 }
 
-fn pattern(text: &str) -> Option<Regex> {
+fn compile_regex(text: &str) -> Option<Regex> {
     RegexBuilder::new(text).size_limit(MAX_PATTERN_BYTES).build().ok()
 }
 
@@ -187,12 +188,12 @@ mod tests {
     use super::*;
 
     fn holds(left: Option<&str>, operand: &str, right: &str) -> bool {
-        Test::new(operand, right).holds(left, Some(right))
+        Operator::new(operand, right).holds(left, Some(right))
     }
 
     #[test]
-    fn each_operator_holds_and_does_not() {
-        for (left, operand, right, wanted) in [
+    fn each_operator_matches_and_rejects() {
+        for (left, operand, right, expected) in [
             (Some("a"), "=", "a", true),
             (Some("a"), "is", "b", false),
             (None, "==", "a", false),
@@ -221,7 +222,7 @@ mod tests {
             (Some("a"), "is_not_set", "", false),
             (Some("a"), "sounds_like", "a", false),
         ] {
-            assert_eq!(holds(left, operand, right), wanted, "{left:?} {operand} {right:?}");
+            assert_eq!(holds(left, operand, right), expected, "{left:?} {operand} {right:?}");
         }
     }
 
@@ -232,18 +233,18 @@ mod tests {
         node.meta.insert("wanted".to_owned(), ">= 1.4".to_owned());
         let mut c =
             Constraint { l_target: "${attr.found}".to_owned(), r_target: "${meta.wanted}".to_owned(), operand: "version".to_owned() };
-        assert!(Condition::of_constraint(&c).is_some_and(|c| c.holds(&node)));
+        assert!(Condition::from_constraint(&c).is_some_and(|c| c.holds(&node)));
         c.operand = "regexp".to_owned();
-        assert!(Condition::of_constraint(&c).is_some_and(|c| !c.holds(&node)));
+        assert!(Condition::from_constraint(&c).is_some_and(|c| !c.holds(&node)));
     }
 
     #[test]
-    fn words_show_what_was_written_and_what_is_wrong() {
-        let words = |l: &str, o: &str, r: &str| Condition::new(l, o, r).to_string();
-        assert_eq!(words("${attr.kernel.name}", "=", "windows"), "${attr.kernel.name} = windows");
-        assert_eq!(words("${meta.x}", "is_set", ""), "${meta.x} is_set");
-        assert_eq!(words("${meta.x}", "regexp", "["), "${meta.x} regexp [ (not a regular expression)");
-        assert_eq!(words("${meta.x}", "version", "y"), "${meta.x} version y (not a version constraint)");
-        assert_eq!(words("a", "like", "b"), "a like b (unknown operator)");
+    fn display_shows_the_source_and_any_error() {
+        let display = |l: &str, o: &str, r: &str| Condition::new(l, o, r).to_string();
+        assert_eq!(display("${attr.kernel.name}", "=", "windows"), "${attr.kernel.name} = windows");
+        assert_eq!(display("${meta.x}", "is_set", ""), "${meta.x} is_set");
+        assert_eq!(display("${meta.x}", "regexp", "["), "${meta.x} regexp [ (not a regular expression)");
+        assert_eq!(display("${meta.x}", "version", "y"), "${meta.x} version y (not a version constraint)");
+        assert_eq!(display("a", "like", "b"), "a like b (unknown operator)");
     }
 }

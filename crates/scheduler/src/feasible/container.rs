@@ -2,7 +2,7 @@
 
 use floe_model::{
     Node, TaskGroup,
-    container::{self, capabilities::Request, needs},
+    container::{self, capabilities::Request, requirements},
     container_network::{BRIDGE_IPV6, CNI_PROBLEM, cni_networks, namespace_mode},
     network::NetworkMode,
     service,
@@ -10,7 +10,7 @@ use floe_model::{
 
 /// One requirement.
 #[derive(Debug)]
-pub(super) enum Need<'a> {
+pub(super) enum NodeRequirement<'a> {
     Feature(&'a str),
     Attribute(&'static str, &'static str),
     Capabilities(&'a str, Request),
@@ -23,45 +23,51 @@ pub(super) enum Need<'a> {
 }
 
 /// The requirements of a group; most groups have none.
-pub(super) fn of(group: &TaskGroup) -> Vec<Need<'_>> {
-    let mut all: Vec<_> = needs::version_13_feature(group).map(Need::Feature).into_iter().collect();
-    all.extend(cni_networks(group).into_iter().map(Need::Cni));
-    all.extend(service::needs::version_13_feature(group).map(Need::ServiceFeature));
-    all.extend((service::needs::uses_ipv6(group) && namespace_mode(group) == NetworkMode::Bridge).then_some(Need::BridgeIpv6));
+pub(super) fn requirements(group: &TaskGroup) -> Vec<NodeRequirement<'_>> {
+    let mut all: Vec<_> = requirements::version_13_feature(group).map(NodeRequirement::Feature).into_iter().collect();
+    all.extend(cni_networks(group).into_iter().map(NodeRequirement::Cni));
+    all.extend(service::requirements::version_13_feature(group).map(NodeRequirement::ServiceFeature));
+    all.extend(
+        (service::requirements::uses_ipv6(group) && namespace_mode(group) == NetworkMode::Bridge).then_some(NodeRequirement::BridgeIpv6),
+    );
     for task in &group.tasks {
-        all.extend(needs::attributes(task).into_iter().map(|(attribute, what)| Need::Attribute(attribute, what)));
-        all.extend(needs::added_capabilities(task).map(|request| Need::Capabilities(&task.driver, request)));
-        all.extend(Some(container::cpuset(task)).filter(|cores| !cores.is_empty()).map(Need::Cores));
-        all.extend(container::setting(task, "arch").map(Need::Architecture));
-        all.extend(container::uses_unreserved_gpus(task).then_some(Need::NvidiaGpu));
+        all.extend(
+            requirements::required_attributes(task)
+                .into_iter()
+                .map(|(attribute, description)| NodeRequirement::Attribute(attribute, description)),
+        );
+        all.extend(requirements::added_capabilities(task).map(|request| NodeRequirement::Capabilities(&task.driver, request)));
+        all.extend(Some(container::cpuset(task)).filter(|cores| !cores.is_empty()).map(NodeRequirement::Cores));
+        all.extend(container::setting(task, "arch").map(NodeRequirement::Architecture));
+        all.extend(container::uses_unreserved_gpus(task).then_some(NodeRequirement::NvidiaGpu));
     }
     all
 }
 
-impl Need<'_> {
+impl NodeRequirement<'_> {
     /// Why the node does not meet the requirement.
-    pub(super) fn obstacle(&self, node: &Node) -> Option<String> {
+    pub(super) fn filter_reason(&self, node: &Node) -> Option<String> {
         let attribute = |name: &str| node.attributes.get(name).map(String::as_str);
         let resources = &node.node_resources;
         match self {
             Self::Feature(name) => {
-                attribute(needs::EXTENDED_CONFIG).is_none().then(|| format!("missing support for {name} (needs a newer floe)"))
+                attribute(requirements::EXTENDED_CONFIG).is_none().then(|| format!("missing support for {name} (needs a newer floe)"))
             }
-            Self::ServiceFeature(name) => {
-                attribute(service::needs::SERVICE_HEALTH).is_none().then(|| format!("missing support for {name} (needs a newer floe)"))
-            }
+            Self::ServiceFeature(name) => attribute(service::requirements::SERVICE_HEALTH)
+                .is_none()
+                .then(|| format!("missing support for {name} (needs a newer floe)")),
             Self::BridgeIpv6 => {
                 attribute(BRIDGE_IPV6).is_none().then(|| "missing IPv6 bridge (client.bridge_network_subnet_ipv6)".to_owned())
             }
-            Self::Attribute(name, what) => (attribute(name) != Some("true")).then(|| format!("missing {what}")),
+            Self::Attribute(name, description) => (attribute(name) != Some("true")).then(|| format!("missing {description}")),
             Self::Capabilities(driver, request) => {
-                let (list, key) = needs::allow_caps(driver);
+                let (list, key) = requirements::allow_caps(driver);
                 request.denied(attribute(list)).map(|name| format!("missing capability {name} ({key})"))
             }
             Self::Cni(name) if resources.networks.iter().any(|network| network.mode.strip_prefix("cni/") == Some(*name)) => None,
             Self::Cni(name) => {
-                let why = attribute(&format!("{CNI_PROBLEM}{name}")).unwrap_or("no file in client.cni_config_dir defines it");
-                Some(format!("missing CNI network {name:?} ({why})"))
+                let reason = attribute(&format!("{CNI_PROBLEM}{name}")).unwrap_or("no file in client.cni_config_dir defines it");
+                Some(format!("missing CNI network {name:?} ({reason})"))
             }
             Self::Cores(cores) => {
                 let missing = cores.iter().find(|core| !resources.cpu.reservable_cpu_cores.contains(core));

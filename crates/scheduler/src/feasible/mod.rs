@@ -3,22 +3,22 @@
 //! The checks run in this order: job constraints, drivers, group and task constraints, network, volumes, devices, cores. The first failure
 //! is the reported reason.
 
+pub(crate) mod cache;
 pub(crate) mod condition;
 mod container;
-pub(crate) mod facts;
 pub(crate) mod target;
 pub(crate) mod units;
 pub(crate) mod version;
 pub(crate) mod volumes;
 
-use crate::{cores::Cores, devices::Asks};
+use crate::{cores::CoreRequests, devices::DeviceRequests};
+use cache::{CacheSlot, CheckKey, FeasibilityCache};
 use condition::Condition;
-use facts::{Facts, Place, Question};
 use floe_model::{
     Job, Node, TaskGroup,
     ids::{ALL_NODE_POOL, DEFAULT_NODE_POOL},
     network::{NetworkMode, NetworkResource},
-    node::{HOST_NAMESPACES, ON_FIRST_RENDER, RUNS_SCRIPTS, allows_host_paths, allows_privileged},
+    node::{CHANGE_SCRIPT_ATTRIBUTE, HOST_NAMESPACES, SCRIPT_ON_FIRST_RENDER, host_paths_attribute, privileged_attribute},
     service::{Service, ServiceCheck},
     task::ChangeMode,
 };
@@ -54,11 +54,11 @@ pub(crate) fn covers_pool(job: &Job, pool: &str) -> bool {
 pub(crate) fn glob(pattern: &str, text: &str) -> bool {
     let Some((head, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut text) = text.strip_prefix(head) else { return false };
-    let mut pieces: Vec<&str> = rest.split('*').collect();
-    let tail = pieces.pop().unwrap_or_default();
-    for piece in pieces {
-        let Some(at) = text.find(piece) else { return false };
-        text = text.get(at + piece.len()..).unwrap_or_default();
+    let mut parts: Vec<&str> = rest.split('*').collect();
+    let tail = parts.pop().unwrap_or_default();
+    for part in parts {
+        let Some(at) = text.find(part) else { return false };
+        text = text.get(at + part.len()..).unwrap_or_default();
     }
     text.ends_with(tail)
 }
@@ -66,12 +66,12 @@ pub(crate) fn glob(pattern: &str, text: &str) -> bool {
 /// The compiled requirements of one group. Cached checks are paired with their slot in the feasibility cache.
 #[derive(Debug)]
 pub(crate) struct Requirements<'a> {
-    job: Vec<(Condition<'a>, Place)>,
-    group: Vec<(Condition<'a>, Place)>,
-    drivers: Vec<(&'a str, Place)>,
-    network: Option<(&'a NetworkResource, Place)>,
-    pub(crate) devices: Asks<'a>,
-    pub(crate) cores: Cores<'a>,
+    job: Vec<(Condition<'a>, CacheSlot)>,
+    group: Vec<(Condition<'a>, CacheSlot)>,
+    drivers: Vec<(&'a str, CacheSlot)>,
+    network: Option<(&'a NetworkResource, CacheSlot)>,
+    pub(crate) devices: DeviceRequests<'a>,
+    pub(crate) cores: CoreRequests<'a>,
     /// The minimum script support that the node must advertise, if a template runs a change script.
     scripts: Option<&'static str>,
     /// The driver of a privileged task.
@@ -81,40 +81,40 @@ pub(crate) struct Requirements<'a> {
     /// Whether a task uses a host namespace.
     host_namespaces: bool,
     /// Whether the group uses a feature that clients ignore if they predate the host namespaces attribute.
-    newer: bool,
+    needs_newer_client: bool,
     is_child: bool,
-    container: Vec<container::Need<'a>>,
+    container: Vec<container::NodeRequirement<'a>>,
     spec: &'a TaskGroup,
 }
 
 impl<'a> Requirements<'a> {
-    pub(crate) fn new(job: &'a Job, group: &'a TaskGroup, facts: &mut Facts) -> Self {
+    pub(crate) fn new(job: &'a Job, group: &'a TaskGroup, cache: &mut FeasibilityCache) -> Self {
         let mut conditions = |list: &'a [_]| -> Vec<_> {
-            let compiled = list.iter().filter_map(Condition::of_constraint);
-            compiled.map(|c| (facts.place(c.question()), c)).map(|(place, c)| (c, place)).collect()
+            let compiled = list.iter().filter_map(Condition::from_constraint);
+            compiled.map(|c| (cache.slot(c.cache_key()), c)).map(|(slot, c)| (c, slot)).collect()
         };
-        let of_job = conditions(&job.constraints);
-        let mut of_group = conditions(&group.constraints);
+        let job_conditions = conditions(&job.constraints);
+        let mut group_conditions = conditions(&group.constraints);
         let mut drivers: Vec<&str> = Vec::new();
         for task in &group.tasks {
-            of_group.extend(conditions(&task.constraints));
+            group_conditions.extend(conditions(&task.constraints));
             if !drivers.contains(&task.driver.as_str()) {
                 drivers.push(&task.driver);
             }
         }
-        let drivers = drivers.into_iter().map(|d| (d, facts.place(Question::Driver(d.to_owned())))).collect();
-        let network = group.network().map(|n| (n, facts.place(Question::Network(n.mode.clone()))));
+        let drivers = drivers.into_iter().map(|d| (d, cache.slot(CheckKey::Driver(d.to_owned())))).collect();
+        let network = group.network().map(|n| (n, cache.slot(CheckKey::Network(n.mode.clone()))));
         let with_script = group.tasks.iter().flat_map(|t| &t.templates).filter(|t| t.change_mode == Some(ChangeMode::Script));
-        let scripts = with_script.map(|t| if t.script_at_start().is_some() { ON_FIRST_RENDER } else { "1" }).max();
+        let scripts = with_script.map(|t| if t.script_at_start().is_some() { SCRIPT_ON_FIRST_RENDER } else { "1" }).max();
         let privileged = group.tasks.iter().find(|t| t.is_privileged()).map(|t| t.driver.as_str());
         let host_paths = group.tasks.iter().find(|t| t.wants_host_paths()).map(|t| t.driver.as_str());
         let host_namespaces = group.tasks.iter().any(|t| t.wants_host_namespaces());
-        let more_secrets = group.tasks.iter().any(|t| t.resources().secrets_mb.is_some_and(|mb| mb > 0));
-        let newer = more_secrets || group.services.iter().any(restarts_all);
-        let (devices, cores) = (Asks::new(group), Cores::new(group));
+        let sets_secrets_size = group.tasks.iter().any(|t| t.resources().secrets_mb.is_some_and(|mb| mb > 0));
+        let needs_newer_client = sets_secrets_size || group.services.iter().any(restarts_all);
+        let (devices, cores) = (DeviceRequests::new(group), CoreRequests::new(group));
         Self {
-            job: of_job,
-            group: of_group,
+            job: job_conditions,
+            group: group_conditions,
             drivers,
             network,
             devices,
@@ -123,64 +123,72 @@ impl<'a> Requirements<'a> {
             privileged,
             host_paths,
             host_namespaces,
-            newer,
+            needs_newer_client,
             is_child: !job.parent_id.is_empty(),
-            container: container::of(group),
+            container: container::requirements(group),
             spec: group,
         }
     }
 
     /// Why the group cannot run on `node`; `None` if it can. `node_index` is the node's index in the feasibility cache.
-    pub(crate) fn obstacle(&self, node: &Node, seat: Option<usize>, facts: &mut Facts) -> Option<String> {
-        if let Some(why) = failing(&self.job, node, seat, facts) {
-            return Some(why);
+    pub(crate) fn filter_reason(&self, node: &Node, node_index: Option<usize>, cache: &mut FeasibilityCache) -> Option<String> {
+        if let Some(reason) = first_failed_condition(&self.job, node, node_index, cache) {
+            return Some(reason);
         }
-        if !self.drivers.iter().all(|(d, place)| facts.ask(*place, seat, || has_driver(node, d))) {
+        if !self.drivers.iter().all(|(d, slot)| cache.check(*slot, node_index, || has_driver(node, d))) {
             return Some("missing drivers".to_owned());
         }
-        if let Some(why) = failing(&self.group, node, seat, facts) {
-            return Some(why);
+        if let Some(reason) = first_failed_condition(&self.group, node, node_index, cache) {
+            return Some(reason);
         }
-        if let Some(why) = self.container.iter().find_map(|need| need.obstacle(node)) {
-            return Some(why);
+        if let Some(reason) = self.container.iter().find_map(|need| need.filter_reason(node)) {
+            return Some(reason);
         }
-        if let Some((network, _)) = self.network.filter(|(n, place)| !facts.ask(*place, seat, || offers_network(n, node))) {
+        if let Some((network, _)) = self.network.filter(|(n, slot)| !cache.check(*slot, node_index, || offers_network(n, node))) {
             return Some(format!("missing network mode {:?}", network.mode));
         }
-        if self.scripts.is_some_and(|wanted| node.attributes.get(RUNS_SCRIPTS).is_none_or(|has| has.as_str() < wanted)) {
+        if self
+            .scripts
+            .is_some_and(|required| node.attributes.get(CHANGE_SCRIPT_ATTRIBUTE).is_none_or(|supported| supported.as_str() < required))
+        {
             return Some("missing change_script support (needs a newer floe)".to_owned());
         }
-        if let Some(driver) = self.privileged.filter(|d| !node.attributes.get(&allows_privileged(d)).is_some_and(|v| is_true(v))) {
+        if let Some(driver) = self.privileged.filter(|d| !node.attributes.get(&privileged_attribute(d)).is_some_and(|v| is_true(v))) {
             return Some(format!("missing privileged containers of driver {driver:?} (client.images.privileged)"));
         }
         if self.host_namespaces && !node.attributes.get(HOST_NAMESPACES).is_some_and(|v| is_true(v)) {
             return Some("missing host namespace access (client.host_namespaces)".to_owned());
         }
-        if self.newer && !node.attributes.contains_key(HOST_NAMESPACES) {
+        if self.needs_newer_client && !node.attributes.contains_key(HOST_NAMESPACES) {
             return Some("missing support for resources.secrets or group-level check_restart (needs a newer floe)".to_owned());
         }
         if self.is_child && !node.attributes.contains_key(floe_model::child_job::CHILD_JOBS_ATTRIBUTE) {
             return Some("missing support for periodic and dispatched jobs (needs a newer floe)".to_owned());
         }
         // Older clients do not set this attribute.
-        if let Some(driver) = self.host_paths.filter(|d| node.attributes.get(&allows_host_paths(d)).is_some_and(|v| !is_true(v))) {
+        if let Some(driver) = self.host_paths.filter(|d| node.attributes.get(&host_paths_attribute(d)).is_some_and(|v| !is_true(v))) {
             return Some(format!("missing host path access for driver {driver:?} (client.images.host_paths)"));
         }
-        let host_network = crate::host_networks::obstacle(self.spec, node);
-        let devices = || self.devices.obstacle(node).or_else(|| self.cores.obstacle(node));
-        host_network.or_else(|| volumes::obstacle(self.spec, node)).or_else(devices).or_else(|| unsupported(self.spec))
+        let host_network = crate::host_networks::filter_reason(self.spec, node);
+        let devices = || self.devices.filter_reason(node).or_else(|| self.cores.filter_reason(node));
+        host_network.or_else(|| volumes::filter_reason(self.spec, node)).or_else(devices).or_else(|| unsupported(self.spec))
     }
 }
 
 /// Whether a check of the service restarts all main tasks of its group.
 fn restarts_all(service: &Service) -> bool {
-    let names_none = |check: &ServiceCheck| check.task_name.is_empty() && service.task_name.is_empty();
-    service.checks.iter().any(|check| names_none(check) && check.check_restart.as_ref().is_some_and(|restart| restart.limit > 0))
+    let has_no_task = |check: &ServiceCheck| check.task_name.is_empty() && service.task_name.is_empty();
+    service.checks.iter().any(|check| has_no_task(check) && check.check_restart.as_ref().is_some_and(|restart| restart.limit > 0))
 }
 
 /// Describes the first condition that does not hold.
-fn failing(list: &[(Condition<'_>, Place)], node: &Node, seat: Option<usize>, facts: &mut Facts) -> Option<String> {
-    list.iter().find(|(c, place)| !facts.ask(*place, seat, || c.holds(node))).map(|(c, _)| c.to_string())
+fn first_failed_condition(
+    list: &[(Condition<'_>, CacheSlot)],
+    node: &Node,
+    node_index: Option<usize>,
+    cache: &mut FeasibilityCache,
+) -> Option<String> {
+    list.iter().find(|(c, slot)| !cache.check(*slot, node_index, || c.holds(node))).map(|(c, _)| c.to_string())
 }
 
 /// Whether the driver is detected and healthy on the node.
@@ -191,8 +199,8 @@ fn has_driver(node: &Node, driver: &str) -> bool {
     }
 }
 
-fn is_true(word: &str) -> bool {
-    matches!(word, "1" | "true")
+fn is_true(value: &str) -> bool {
+    matches!(value, "1" | "true")
 }
 
 fn offers_network(network: &NetworkResource, node: &Node) -> bool {
@@ -237,12 +245,12 @@ mod tests {
         Job { task_groups: vec![group], ..Job::default() }
     }
 
-    fn obstacle(job: &Job, node: &Node) -> Option<String> {
-        let mut facts = Facts::new(1);
-        let requirements = Requirements::new(job, &job.task_groups[0], &mut facts);
-        let looked_up = requirements.obstacle(node, Some(0), &mut facts);
-        assert_eq!(requirements.obstacle(node, Some(0), &mut facts), looked_up, "what is remembered is what was looked up");
-        looked_up
+    fn filter_reason(job: &Job, node: &Node) -> Option<String> {
+        let mut cache = FeasibilityCache::new(1);
+        let requirements = Requirements::new(job, &job.task_groups[0], &mut cache);
+        let uncached = requirements.filter_reason(node, Some(0), &mut cache);
+        assert_eq!(requirements.filter_reason(node, Some(0), &mut cache), uncached, "the cached result matches the computed one");
+        uncached
     }
 
     fn constraint(l: &str, r: &str) -> Constraint {
@@ -251,7 +259,7 @@ mod tests {
 
     #[test]
     fn globs_match_whole_names() {
-        for (pattern, text, wanted) in [
+        for (pattern, text, expected) in [
             ("*", "", true),
             ("*", "dc1", true),
             ("dc1", "dc1", true),
@@ -264,91 +272,91 @@ mod tests {
             ("a*a", "a", false),
             ("**", "x", true),
         ] {
-            assert_eq!(glob(pattern, text), wanted, "{pattern} {text}");
+            assert_eq!(glob(pattern, text), expected, "{pattern} {text}");
         }
     }
 
     #[test]
-    fn the_first_failing_check_is_named() {
+    fn first_failing_check_is_reported() {
         let mut j = job();
-        assert_eq!(obstacle(&j, &node()), None);
+        assert_eq!(filter_reason(&j, &node()), None);
         j.task_groups[0].tasks[0].constraints.push(constraint("${meta.a}", "1"));
-        assert_eq!(obstacle(&j, &node()).unwrap(), "${meta.a} = 1");
+        assert_eq!(filter_reason(&j, &node()).unwrap(), "${meta.a} = 1");
         j.task_groups[0].tasks[0].driver = "docker".to_owned();
-        assert_eq!(obstacle(&j, &node()).unwrap(), "missing drivers");
+        assert_eq!(filter_reason(&j, &node()).unwrap(), "missing drivers");
         j.constraints.push(constraint("${attr.kernel.name}", "windows"));
-        assert_eq!(obstacle(&j, &node()).unwrap(), "${attr.kernel.name} = windows");
+        assert_eq!(filter_reason(&j, &node()).unwrap(), "${attr.kernel.name} = windows");
     }
 
     #[test]
-    fn a_client_that_would_pass_over_a_script_gets_no_task_with_one() {
+    fn change_script_requires_client_support() {
         let mut j = job();
         j.task_groups[0].tasks[0].templates = vec![Template { change_mode: Some(ChangeMode::Script), ..Template::default() }];
         let mut n = node();
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing change_script support (needs a newer floe)");
-        n.attributes.insert(RUNS_SCRIPTS.to_owned(), "1".to_owned());
-        assert_eq!(obstacle(&j, &n), None);
-        let at_start = ChangeScript { run_on_first_render: Some(true), ..ChangeScript::default() };
-        j.task_groups[0].tasks[0].templates[0].change_script = Some(at_start);
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing change_script support (needs a newer floe)");
-        n.attributes.insert(RUNS_SCRIPTS.to_owned(), ON_FIRST_RENDER.to_owned());
-        assert_eq!(obstacle(&j, &n), None);
+        assert_eq!(filter_reason(&j, &n).unwrap(), "missing change_script support (needs a newer floe)");
+        n.attributes.insert(CHANGE_SCRIPT_ATTRIBUTE.to_owned(), "1".to_owned());
+        assert_eq!(filter_reason(&j, &n), None);
+        let on_first_render = ChangeScript { run_on_first_render: Some(true), ..ChangeScript::default() };
+        j.task_groups[0].tasks[0].templates[0].change_script = Some(on_first_render);
+        assert_eq!(filter_reason(&j, &n).unwrap(), "missing change_script support (needs a newer floe)");
+        n.attributes.insert(CHANGE_SCRIPT_ATTRIBUTE.to_owned(), SCRIPT_ON_FIRST_RENDER.to_owned());
+        assert_eq!(filter_reason(&j, &n), None);
     }
 
     #[test]
-    fn privileged_containers_are_for_nodes_that_allow_them() {
+    fn privileged_containers_require_a_node_that_allows_them() {
         let (mut j, mut n) = (job(), node());
         j.task_groups[0].tasks[0].driver = "docker".to_owned();
         j.task_groups[0].tasks[0].config.insert("privileged".to_owned(), true.into());
         n.attributes.insert("driver.docker".to_owned(), "1".to_owned());
-        let why = "missing privileged containers of driver \"docker\" (client.images.privileged)";
-        assert_eq!(obstacle(&j, &n).unwrap(), why);
+        let reason = "missing privileged containers of driver \"docker\" (client.images.privileged)";
+        assert_eq!(filter_reason(&j, &n).unwrap(), reason);
         n.attributes.insert("driver.docker.privileged.enabled".to_owned(), "false".to_owned());
-        assert_eq!(obstacle(&j, &n).unwrap(), why);
+        assert_eq!(filter_reason(&j, &n).unwrap(), reason);
         n.attributes.insert("driver.docker.privileged.enabled".to_owned(), "true".to_owned());
-        assert_eq!(obstacle(&j, &n), None);
+        assert_eq!(filter_reason(&j, &n), None);
         j.task_groups[0].tasks[0].config.insert("volumes".to_owned(), vec!["local/a:/a", "/srv:/b"].into());
-        assert_eq!(obstacle(&j, &n), None, "a client that does not say it");
+        assert_eq!(filter_reason(&j, &n), None, "an older client without the attribute");
         n.attributes.insert("driver.docker.volumes.enabled".to_owned(), "false".to_owned());
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing host path access for driver \"docker\" (client.images.host_paths)");
+        assert_eq!(filter_reason(&j, &n).unwrap(), "missing host path access for driver \"docker\" (client.images.host_paths)");
     }
 
     #[test]
-    fn tasks_share_namespaces_only_with_nodes_that_allow_it() {
+    fn host_namespaces_require_a_node_that_allows_them() {
         let (mut j, mut n) = (job(), node());
         j.task_groups[0].tasks[0].config.insert("pid_mode".to_owned(), "private".into());
-        assert_eq!(obstacle(&j, &n), None);
+        assert_eq!(filter_reason(&j, &n), None);
         j.task_groups[0].tasks[0].config.insert("pid_mode".to_owned(), "host".into());
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing host namespace access (client.host_namespaces)");
+        assert_eq!(filter_reason(&j, &n).unwrap(), "missing host namespace access (client.host_namespaces)");
         n.attributes.insert(HOST_NAMESPACES.to_owned(), "true".to_owned());
-        assert_eq!(obstacle(&j, &n), None);
+        assert_eq!(filter_reason(&j, &n), None);
     }
 
     #[test]
-    fn a_driver_counts_when_it_works_and_an_attribute_stands_in_for_it() {
+    fn driver_must_be_healthy_or_set_as_an_attribute() {
         let mut n = node();
         n.drivers.get_mut("exec").unwrap().healthy = false;
-        assert_eq!(obstacle(&job(), &n).unwrap(), "missing drivers");
+        assert_eq!(filter_reason(&job(), &n).unwrap(), "missing drivers");
         n.drivers.clear();
-        assert_eq!(obstacle(&job(), &n).unwrap(), "missing drivers");
+        assert_eq!(filter_reason(&job(), &n).unwrap(), "missing drivers");
         n.attributes.insert("driver.exec".to_owned(), "1".to_owned());
-        assert_eq!(obstacle(&job(), &n), None);
+        assert_eq!(filter_reason(&job(), &n), None);
     }
 
     #[test]
-    fn a_network_mode_must_be_there() {
+    fn node_must_offer_the_network_mode() {
         let mut j = job();
         let mut n = node();
-        for (mode, wanted) in [("host", None), ("none", None), ("", None), ("bridge", Some("missing network mode \"bridge\""))] {
+        for (mode, expected) in [("host", None), ("none", None), ("", None), ("bridge", Some("missing network mode \"bridge\""))] {
             j.task_groups[0].networks = vec![NetworkResource { mode: mode.to_owned(), ..NetworkResource::default() }];
-            assert_eq!(obstacle(&j, &n).as_deref(), wanted, "{mode}");
+            assert_eq!(filter_reason(&j, &n).as_deref(), expected, "{mode}");
         }
         n.attributes.insert(BRIDGE_ATTRIBUTE.to_owned(), "1".to_owned());
-        assert_eq!(obstacle(&j, &n), None);
+        assert_eq!(filter_reason(&j, &n), None);
         j.task_groups[0].networks[0].mode = "cni/mesh".to_owned();
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing CNI network \"mesh\" (no file in client.cni_config_dir defines it)");
+        assert_eq!(filter_reason(&j, &n).unwrap(), "missing CNI network \"mesh\" (no file in client.cni_config_dir defines it)");
         n.node_resources.networks.push(NetworkResource { mode: "cni/mesh".to_owned(), ..NetworkResource::default() });
-        assert_eq!(obstacle(&j, &n), None);
+        assert_eq!(filter_reason(&j, &n), None);
     }
 
     #[test]
@@ -357,32 +365,32 @@ mod tests {
         let port = Port { label: "p".to_owned(), host_network: "public".to_owned(), ..Port::default() };
         j.task_groups[0].networks = vec![NetworkResource { dynamic_ports: vec![port], ..NetworkResource::default() }];
         let mut n = node();
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing host network \"public\" for port \"p\"");
+        assert_eq!(filter_reason(&j, &n).unwrap(), "missing host network \"public\" for port \"p\"");
         let info = HostNetworkInfo { name: "public".to_owned(), interface: "eth1".to_owned(), ..HostNetworkInfo::default() };
         n.host_networks.insert("public".to_owned(), info);
-        assert!(obstacle(&j, &n).is_some());
+        assert!(filter_reason(&j, &n).is_some());
         n.attributes.insert(floe_model::host_network::address_attribute("public"), "203.0.113.1".to_owned());
-        assert_eq!(obstacle(&j, &n), None);
+        assert_eq!(filter_reason(&j, &n), None);
     }
 
     #[test]
-    fn a_host_volume_must_be_there_and_writable_where_it_is_written() {
+    fn host_volume_must_exist_and_allow_requested_writes() {
         let mut j = job();
         let mut n = node();
         let request = VolumeRequest { volume_type: "host".to_owned(), source: "data".to_owned(), ..VolumeRequest::default() };
         j.task_groups[0].volumes.insert("v".to_owned(), request);
-        assert_eq!(obstacle(&j, &n).unwrap(), "missing host volume \"data\"");
+        assert_eq!(filter_reason(&j, &n).unwrap(), "missing host volume \"data\"");
         n.host_volumes.insert("data".to_owned(), HostVolumeInfo { read_only: true, ..HostVolumeInfo::default() });
-        assert!(obstacle(&j, &n).is_some());
+        assert!(filter_reason(&j, &n).is_some());
         j.task_groups[0].volumes.get_mut("v").unwrap().read_only = true;
-        assert_eq!(obstacle(&j, &n), None);
+        assert_eq!(filter_reason(&j, &n), None);
     }
 
     #[test]
-    fn what_is_not_placed_yet_is_said() {
+    fn unsupported_volume_type_is_reported() {
         let mut j = job();
         let request = VolumeRequest { volume_type: "other".to_owned(), ..VolumeRequest::default() };
         j.task_groups[0].volumes.insert("v".to_owned(), request);
-        assert_eq!(obstacle(&j, &node()).unwrap(), "not supported yet: volumes other than host and CSI volumes");
+        assert_eq!(filter_reason(&j, &node()).unwrap(), "not supported yet: volumes other than host and CSI volumes");
     }
 }

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stand_for_what_the_node_has() {
+    fn targets_resolve_to_node_properties() {
         let mut node = Node { id: "n1".into(), name: "alpha".to_owned(), datacenter: "dc1".to_owned(), ..Node::default() };
         node.attributes.insert("kernel.name".to_owned(), "linux".to_owned());
         node.meta.insert("rack".to_owned(), "r1".to_owned());

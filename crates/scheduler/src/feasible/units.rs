@@ -37,12 +37,12 @@ enum Dimension {
 }
 
 /// Converts both quantities to plain numbers in the same unit; `None` if either has no known unit or their dimensions differ.
-pub(crate) fn comparable(left: &str, right: &str) -> Option<(String, String)> {
-    let ((left, of_left), (right, of_right)) = (amount(left)?, amount(right)?);
-    (of_left == of_right).then(|| (left.to_string(), right.to_string()))
+pub(crate) fn to_common_unit(left: &str, right: &str) -> Option<(String, String)> {
+    let ((left, left_dimension), (right, right_dimension)) = (parse_quantity(left)?, parse_quantity(right)?);
+    (left_dimension == right_dimension).then(|| (left.to_string(), right.to_string()))
 }
 
-fn amount(text: &str) -> Option<(f64, Dimension)> {
+fn parse_quantity(text: &str) -> Option<(f64, Dimension)> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && !matches!(c, '.' | '-' | '+'))?;
     let (number, unit) = text.split_at_checked(end)?;
@@ -64,16 +64,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_of_one_dimension_are_compared_in_one_unit() {
+    fn quantities_of_one_dimension_convert_to_a_common_unit() {
         for (left, right) in [("1 GiB", "1024MiB"), ("2 GHz", "2000 MHz"), ("0.3 kW", "300 W"), ("1 GB/s", "1000 MB/s"), ("1 kB", "1000 B")]
         {
-            let both = comparable(left, right);
+            let both = to_common_unit(left, right);
             assert!(both.as_ref().is_some_and(|(l, r)| l == r), "{left} {right}: {both:?}");
         }
         for (left, right) in
             [("1 GiB", "1 GHz"), ("1 GB/s", "1 GB"), ("1", "2"), ("80", "80 GiB"), ("x GiB", "1 GiB"), ("1 W/s", "1 W/s"), ("", "1 W")]
         {
-            assert_eq!(comparable(left, right), None, "{left} {right}");
+            assert_eq!(to_common_unit(left, right), None, "{left} {right}");
         }
     }
 }

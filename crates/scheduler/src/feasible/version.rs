@@ -24,8 +24,8 @@ impl Version {
         let numbers: Option<Vec<u64>> = numbers.trim_end_matches('.').split('.').map(|n| n.parse().ok()).collect();
         let pre = pre.strip_prefix('-').unwrap_or(pre);
         let pre_parts: Vec<String> = if pre.is_empty() { Vec::new() } else { pre.split('.').map(str::to_owned).collect() };
-        let is_word = |p: &String| !p.is_empty() && p.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'~'));
-        Some(Self { numbers: numbers?, pre: pre_parts }).filter(|v| v.pre.iter().all(is_word))
+        let is_identifier = |p: &String| !p.is_empty() && p.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'~'));
+        Some(Self { numbers: numbers?, pre: pre_parts }).filter(|v| v.pre.iter().all(is_identifier))
     }
 
     /// Parses a semantic version.
@@ -112,13 +112,13 @@ impl Requirement {
     /// Whether the version in `text` meets all conditions. An invalid version never does.
     pub(crate) fn holds(&self, text: &str) -> bool {
         let version = if self.strict { Version::strict(text) } else { Version::lenient(text) };
-        version.is_some_and(|v| self.parts.iter().all(|(relation, wanted)| relation.holds(&v, wanted, self.strict)))
+        version.is_some_and(|v| self.parts.iter().all(|(relation, bound)| relation.holds(&v, bound, self.strict)))
     }
 }
 
 fn parse_part(part: &str, strict: bool) -> Option<(Relation, Version)> {
-    let found = RELATIONS.iter().find_map(|(word, r)| part.strip_prefix(word).map(|rest| (*r, rest)));
-    let (relation, rest) = found.unwrap_or((Relation::Equal, part));
+    let prefix = RELATIONS.iter().find_map(|(symbol, r)| part.strip_prefix(symbol).map(|rest| (*r, rest)));
+    let (relation, rest) = prefix.unwrap_or((Relation::Equal, part));
     if strict && relation == Relation::Pessimistic {
         return None;
     }
@@ -127,31 +127,31 @@ fn parse_part(part: &str, strict: bool) -> Option<(Relation, Version)> {
 }
 
 impl Relation {
-    fn holds(self, found: &Version, wanted: &Version, strict: bool) -> bool {
+    fn holds(self, version: &Version, bound: &Version, strict: bool) -> bool {
         match self {
-            Relation::Equal => found == wanted || found.cmp(wanted).is_eq(),
-            Relation::NotEqual => found.cmp(wanted).is_ne(),
-            _ if !strict && !pre_release_allowed(found, wanted) => false,
-            Relation::Greater => found > wanted,
-            Relation::GreaterOrEqual => found >= wanted,
-            Relation::Less => found < wanted,
-            Relation::LessOrEqual => found <= wanted,
-            Relation::Pessimistic => pessimistic(found, wanted),
+            Relation::Equal => version == bound || version.cmp(bound).is_eq(),
+            Relation::NotEqual => version.cmp(bound).is_ne(),
+            _ if !strict && !pre_release_allowed(version, bound) => false,
+            Relation::Greater => version > bound,
+            Relation::GreaterOrEqual => version >= bound,
+            Relation::Less => version < bound,
+            Relation::LessOrEqual => version <= bound,
+            Relation::Pessimistic => pessimistic(version, bound),
         }
     }
 }
 
 /// A pre-release meets a condition only when the condition names a pre-release of the same numbers.
-fn pre_release_allowed(found: &Version, wanted: &Version) -> bool {
-    found.pre.is_empty() || (!wanted.pre.is_empty() && found.compare_numbers(wanted).is_eq())
+fn pre_release_allowed(version: &Version, bound: &Version) -> bool {
+    version.pre.is_empty() || (!bound.pre.is_empty() && version.compare_numbers(bound).is_eq())
 }
 
 /// `~> 1.2.3` is `>= 1.2.3, < 1.3`: all written numbers but the last must be equal.
-fn pessimistic(found: &Version, wanted: &Version) -> bool {
-    if !wanted.pre.is_empty() && found.pre.is_empty() {
+fn pessimistic(version: &Version, bound: &Version) -> bool {
+    if !bound.pre.is_empty() && version.pre.is_empty() {
         return false;
     }
-    found >= wanted && (0..wanted.numbers.len().saturating_sub(1)).all(|i| found.number(i) == wanted.number(i))
+    version >= bound && (0..bound.numbers.len().saturating_sub(1)).all(|i| version.number(i) == bound.number(i))
 }
 
 #[cfg(test)]
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     fn check(condition: &str, strict: bool, good: &[&str], bad: &[&str]) {
-        let requirement = Requirement::parse(condition, strict).unwrap_or_else(|| panic!("{condition:?} is no condition"));
+        let requirement = Requirement::parse(condition, strict).unwrap_or_else(|| panic!("{condition:?} is not a valid condition"));
         for version in good {
             assert!(requirement.holds(version), "{version} should meet {condition}");
         }
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn lenient_conditions_keep_pre_releases_out() {
+    fn lenient_conditions_exclude_pre_releases() {
         check(">= 1.2", false, &["1.3"], &["1.3-beta", "2.0-rc1"]);
         check(">= 1.3-alpha", false, &["1.3-beta", "1.3", "1.4"], &["1.4-beta", "1.2"]);
         check("< 2.0", false, &["1.9"], &["2.0-beta"]);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_no_condition() {
+    fn invalid_conditions_are_rejected() {
         for bad in ["", ">=", "banana", "1.2,,3", ">> 1", "1..2", "99999999999999999999999"] {
             assert!(Requirement::parse(bad, false).is_none(), "{bad}");
         }

@@ -9,27 +9,27 @@ use floe_model::{
 };
 
 /// Why `node` cannot provide the volumes that all allocations of the group share.
-pub(super) fn obstacle(group: &TaskGroup, node: &Node) -> Option<String> {
-    group.volumes.values().filter(|v| !v.per_alloc).find_map(|v| missing(v, &v.source, node))
+pub(super) fn filter_reason(group: &TaskGroup, node: &Node) -> Option<String> {
+    group.volumes.values().filter(|v| !v.per_alloc).find_map(|v| missing_volume(v, &v.source, node))
 }
 
 /// Why `node` cannot provide the `per_alloc` volumes of the allocation with this name.
-pub(crate) fn own_obstacle(group: &TaskGroup, alloc: &str, node: &Node) -> Option<String> {
-    group.volumes.values().filter(|v| v.per_alloc).find_map(|v| missing(v, &v.source_of(alloc_index(alloc)), node))
+pub(crate) fn per_alloc_filter_reason(group: &TaskGroup, alloc: &str, node: &Node) -> Option<String> {
+    group.volumes.values().filter(|v| v.per_alloc).find_map(|v| missing_volume(v, &v.source_of(alloc_index(alloc)), node))
 }
 
 /// Whether a node that is infeasible for one allocation of the group may be feasible for another.
-pub(crate) fn are_own(group: &TaskGroup) -> bool {
+pub(crate) fn vary_per_alloc(group: &TaskGroup) -> bool {
     group.volumes.values().any(|v| v.per_alloc || v.sticky) || group.has_csi_volumes()
 }
 
-fn missing(request: &VolumeRequest, source: &str, node: &Node) -> Option<String> {
+fn missing_volume(request: &VolumeRequest, source: &str, node: &Node) -> Option<String> {
     if request.volume_type != HOST_VOLUME {
         return None;
     }
     match node.host_volumes.get(source) {
         None => Some(format!("missing host volume {source:?}")),
-        Some(found) if found.read_only && !request.read_only => Some(format!("missing host volume {source:?} with write access")),
+        Some(volume) if volume.read_only && !request.read_only => Some(format!("missing host volume {source:?} with write access")),
         Some(_) => None,
     }
 }
@@ -39,33 +39,33 @@ mod tests {
     use super::*;
     use floe_model::node::HostVolumeInfo;
 
-    fn asking(per_alloc: bool) -> TaskGroup {
+    fn group_with_volume(per_alloc: bool) -> TaskGroup {
         let request =
             VolumeRequest { volume_type: HOST_VOLUME.to_owned(), source: "data".to_owned(), per_alloc, ..VolumeRequest::default() };
         TaskGroup { volumes: [("v".to_owned(), request)].into(), ..TaskGroup::default() }
     }
 
-    fn having(names: &[&str]) -> Node {
+    fn node_with_volumes(names: &[&str]) -> Node {
         let volumes = names.iter().map(|n| ((*n).to_owned(), HostVolumeInfo::default()));
         Node { host_volumes: volumes.collect(), ..Node::default() }
     }
 
     #[test]
-    fn an_allocation_finds_the_volume_of_its_index_and_no_other() {
-        let (own, node) = (asking(true), having(&["data", "data[1]"]));
-        assert_eq!(obstacle(&own, &node), None);
-        assert_eq!(own_obstacle(&own, "web.front[1]", &node), None);
-        assert_eq!(own_obstacle(&own, "web.front[0]", &node).as_deref(), Some("missing host volume \"data[0]\""));
-        assert!(are_own(&own) && !are_own(&asking(false)));
-        assert_eq!(own_obstacle(&asking(false), "web.front[0]", &having(&[])), None);
+    fn per_alloc_volume_is_matched_by_index() {
+        let (per_alloc, node) = (group_with_volume(true), node_with_volumes(&["data", "data[1]"]));
+        assert_eq!(filter_reason(&per_alloc, &node), None);
+        assert_eq!(per_alloc_filter_reason(&per_alloc, "web.front[1]", &node), None);
+        assert_eq!(per_alloc_filter_reason(&per_alloc, "web.front[0]", &node).as_deref(), Some("missing host volume \"data[0]\""));
+        assert!(vary_per_alloc(&per_alloc) && !vary_per_alloc(&group_with_volume(false)));
+        assert_eq!(per_alloc_filter_reason(&group_with_volume(false), "web.front[0]", &node_with_volumes(&[])), None);
     }
 
     #[test]
-    fn a_volume_that_is_there_and_read_only_is_said_to_be_so() {
-        let (mut group, mut node) = (asking(false), having(&["data"]));
+    fn read_only_volume_is_reported_as_not_writable() {
+        let (mut group, mut node) = (group_with_volume(false), node_with_volumes(&["data"]));
         node.host_volumes.values_mut().for_each(|v| v.read_only = true);
-        assert_eq!(obstacle(&group, &node).as_deref(), Some("missing host volume \"data\" with write access"));
+        assert_eq!(filter_reason(&group, &node).as_deref(), Some("missing host volume \"data\" with write access"));
         group.volumes.values_mut().for_each(|v| v.read_only = true);
-        assert_eq!(obstacle(&group, &node), None);
+        assert_eq!(filter_reason(&group, &node), None);
     }
 }

@@ -1,50 +1,50 @@
 //! Placement of an allocation whose predecessor left data on a node.
 
-use super::{Placer, Seen, Want, score_meta};
+use super::{PlacementRequest, Placer, SearchStats, score_meta};
 use floe_model::{Node, alloc::AllocationMetric, ids::short};
-use floe_state::{host_volumes::Seeker, volume_claims::DataLocation};
+use floe_state::{host_volumes::PendingAlloc, volume_claims::DataLocation};
 
 impl<'a> Placer<'a> {
-    pub(super) fn data_locations(&self, want: &Want) -> Vec<DataLocation<'a>> {
-        let job = want.version.as_deref().unwrap_or(self.job);
-        let who = self.rules.get(want.group).map(|rules| Seeker { job, group: rules.spec, name: &want.name });
-        who.map(|who| self.view.data_locations(who)).unwrap_or_default()
+    pub(super) fn data_locations(&self, request: &PlacementRequest) -> Vec<DataLocation<'a>> {
+        let job = request.version.as_deref().unwrap_or(self.job);
+        let requester = self.rules.get(request.group).map(|rules| PendingAlloc { job, group: rules.spec, name: &request.name });
+        requester.map(|requester| self.view.data_locations(requester)).unwrap_or_default()
     }
 
     /// Places `request` on the node of `first`, or not at all. `all` are its binding claims.
     pub(super) fn place_with_data(
         &mut self,
-        want: &Want,
+        request: &PlacementRequest,
         first: &DataLocation<'_>,
         all: &[&DataLocation<'_>],
     ) -> Result<(), Box<AllocationMetric>> {
         let node = self.view.node(first.node);
         let unmet = all.iter().copied().find(|data| data.node != first.node || node.is_some_and(|node| is_replaced(data, node)));
-        let mut seen = Seen::default();
+        let mut stats = SearchStats::default();
         if let Some(position) = self.candidates.position(first.node).filter(|_| unmet.is_none()) {
-            if let Some(offer) = self.candidates.get(position).and_then(|node| self.offer(position, node, want, &mut seen)) {
-                let mut metric = self.metric(want.group, seen);
-                metric.score_meta_data = score_meta(&offer, &[]);
-                self.commit(want, &offer, metric);
+            if let Some(ranked) = self.candidates.get(position).and_then(|node| self.rank_node(position, node, request, &mut stats)) {
+                let mut metric = self.metric(request.group, stats);
+                metric.score_meta_data = score_meta(&ranked, &[]);
+                self.commit(request, &ranked, metric);
                 return Ok(());
             }
-            if !want.is_optional && self.preempt(position..position + 1, want) {
+            if !request.is_optional && self.preempt(position..position + 1, request) {
                 return Ok(());
             }
         }
-        let others = (self.candidates.len as u64).saturating_sub(seen.evaluated);
+        let others = (self.candidates.len as u64).saturating_sub(stats.evaluated);
         if others > 0 {
-            seen.evaluated += others;
-            seen.own.insert(self.describe(unmet.unwrap_or(first)).into(), others);
+            stats.evaluated += others;
+            stats.alloc_filtered.insert(self.describe(unmet.unwrap_or(first)).into(), others);
         }
-        Err(Box::new(self.metric(want.group, seen)))
+        Err(Box::new(self.metric(request.group, stats)))
     }
 
     /// The description of an allocation that starts on `node` while its data is elsewhere; otherwise empty.
-    pub(super) fn describe_missing_data(&self, want: &Want, node: &Node) -> String {
-        let left = self.data_locations(want).into_iter().filter(|data| *data.node != node.id || is_replaced(data, node));
-        let left: Vec<_> = left.map(|data| format!("{} on node {}", data.volume, data.claim.node_name)).collect();
-        if left.is_empty() { String::new() } else { format!("started without the data in {}", left.join(" and ")) }
+    pub(super) fn describe_missing_data(&self, request: &PlacementRequest, node: &Node) -> String {
+        let missing = self.data_locations(request).into_iter().filter(|data| *data.node != node.id || is_replaced(data, node));
+        let missing: Vec<_> = missing.map(|data| format!("{} on node {}", data.volume, data.claim.node_name)).collect();
+        if missing.is_empty() { String::new() } else { format!("started without the data in {}", missing.join(" and ")) }
     }
 
     fn describe(&self, data: &DataLocation<'_>) -> String {

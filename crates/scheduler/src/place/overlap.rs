@@ -1,16 +1,16 @@
 //! Placement during an update: beside an allocation that is about to stop, and with an earlier job version.
 
 use super::Placer;
-use crate::rules::{Motion, Rules};
+use crate::rules::{GroupRules, TallyChange};
 use floe_model::{Allocation, Job};
 
 impl<'a> Placer<'a> {
     /// Adds a group of an earlier job version, and returns its position for [`super::Want::group`]. Call it before any stop or placement.
     pub(crate) fn add_group(&mut self, job: &'a Job, name: &str) -> Option<usize> {
-        let mut rules = Rules::new(job, job.group(name)?, &mut self.candidates);
+        let mut rules = GroupRules::new(job, job.group(name)?, &mut self.candidates);
         for alloc in self.view.allocs_of_job(&job.key()).filter(|alloc| !alloc.is_terminal()) {
             if let Some(node) = self.view.node(&alloc.node_id) {
-                rules.note(Motion::Come, alloc, node);
+                rules.update_tallies(TallyChange::Add, alloc, node);
             }
         }
         self.rules.push(rules);
@@ -22,17 +22,17 @@ impl<'a> Placer<'a> {
     pub(crate) fn discount(&mut self, alloc: &Allocation) {
         let mut constraints = self.job.constraints.iter().chain(self.rules.iter().flat_map(|rules| &rules.spec.constraints));
         let must_count = constraints.any(|constraint| constraint.operand.starts_with("distinct_"));
-        if !must_count && !self.board.is_stopped(&alloc.id) && self.discounted.insert(alloc.id.clone()) {
-            self.note(Motion::Leave, alloc);
-            self.board.count_sibling(alloc, false);
+        if !must_count && !self.proposed.is_stopped(&alloc.id) && self.discounted.insert(alloc.id.clone()) {
+            self.update_tallies(TallyChange::Remove, alloc);
+            self.proposed.count_sibling(alloc, false);
         }
     }
 
     /// Reverts [`Placer::discount`].
     pub(super) fn recount(&mut self, alloc: &Allocation) {
         if self.discounted.remove(&alloc.id) {
-            self.note(Motion::Come, alloc);
-            self.board.count_sibling(alloc, true);
+            self.update_tallies(TallyChange::Add, alloc);
+            self.proposed.count_sibling(alloc, true);
         }
     }
 }

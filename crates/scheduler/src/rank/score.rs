@@ -25,8 +25,8 @@ pub(crate) struct Scores {
 impl Scores {
     /// The mean of the components that apply.
     pub(crate) fn mean(&self) -> f64 {
-        let said = [Some(self.binpack), self.anti_affinity, self.reschedule_penalty, self.affinity, self.devices, self.spread];
-        let (sum, n) = said.into_iter().flatten().fold((0.0, 0.0), |(sum, n), s| (sum + s, n + 1.0));
+        let components = [Some(self.binpack), self.anti_affinity, self.reschedule_penalty, self.affinity, self.devices, self.spread];
+        let (sum, n) = components.into_iter().flatten().fold((0.0, 0.0), |(sum, n), s| (sum + s, n + 1.0));
         sum / n
     }
 
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_said_counts_into_the_mean() {
+    fn mean_ignores_absent_components() {
         let mut s = Scores { binpack: 0.5, ..Scores::default() };
         assert!((s.mean() - 0.5).abs() < 1e-9);
         s.reschedule_penalty = Some(-1.0);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn collisions_weigh_by_the_wanted_count() {
+    fn anti_affinity_is_relative_to_the_group_count() {
         assert_eq!(anti_affinity(0, 4), None);
         assert_eq!(anti_affinity(1, 4), Some(-0.5));
         assert_eq!(anti_affinity(3, 4), Some(-1.0));

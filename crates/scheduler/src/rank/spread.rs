@@ -9,7 +9,7 @@ use floe_model::{
 /// The weight of a spread that sets none.
 const DEFAULT_WEIGHT: i8 = 50;
 /// The score of a value that should get no allocations.
-const WORST: f64 = -1.0;
+const WORST_SCORE: f64 = -1.0;
 
 /// One `spread` block of a group (or of its job).
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl<'a> Spreads<'a> {
         };
         let rules: Vec<_> = group.spreads.iter().chain(&job.spreads).map(rule).collect();
         let total_weight = rules.iter().map(|r| r.weight).sum();
-        Self { rules, total_weight, count: f64::from(group.count()), lowest: WORST }
+        Self { rules, total_weight, count: f64::from(group.count()), lowest: WORST_SCORE }
     }
 
     /// The score for one more allocation on `node`; `None` if it is zero.
@@ -47,10 +47,10 @@ impl<'a> Spreads<'a> {
         let mut sum = 0.0;
         for rule in &self.rules {
             sum += match rule.tally.value(node) {
-                None => WORST,
-                Some(value) if rule.targets.is_empty() => rule.even(value),
+                None => WORST_SCORE,
+                Some(value) if rule.targets.is_empty() => rule.even_score(value),
                 Some(value) => match rule.desired(value, count) {
-                    None => WORST,
+                    None => WORST_SCORE,
                     Some(desired) if desired <= 0.0 => self.lowest,
                     Some(desired) => {
                         let boost = (desired - as_f64(rule.tally.count(value) + 1)) / desired * (rule.weight / total_weight);
@@ -71,25 +71,25 @@ impl SpreadRule<'_> {
         if let Some(target) = self.targets.iter().find(|t| t.value == value) {
             return Some(share(target.percent));
         }
-        let named: f64 = self.targets.iter().map(|t| share(t.percent)).sum();
-        (named < count).then_some(count - named)
+        let targeted: f64 = self.targets.iter().map(|t| share(t.percent)).sum();
+        (targeted < count).then_some(count - targeted)
     }
 
     /// Scores an even spread, favouring the least used value.
-    fn even(&self, value: &str) -> f64 {
-        let Some((least, most)) = self.tally.extremes() else { return 0.0 };
+    fn even_score(&self, value: &str) -> f64 {
+        let Some((min, max)) = self.tally.min_max() else { return 0.0 };
         let current = self.tally.count(value);
         if current == 0 {
             // Unused values are not in the tally, so this one is below the minimum.
             return 1.0;
         }
-        let (least_f, most_f) = (as_f64(least), as_f64(most));
-        if current != least {
-            (least_f - as_f64(current)) / least_f
-        } else if least == most {
-            WORST
+        let (min_f, max_f) = (as_f64(min), as_f64(max));
+        if current != min {
+            (min_f - as_f64(current)) / min_f
+        } else if min == max {
+            WORST_SCORE
         } else {
-            (most_f - least_f) / least_f
+            (max_f - min_f) / min_f
         }
     }
 }
@@ -114,32 +114,32 @@ mod tests {
         TaskGroup { name: "g".to_owned(), count: Some(count), spreads: vec![spread], ..TaskGroup::default() }
     }
 
-    fn scores(group: &TaskGroup, there: &[&str], nodes: &[&str]) -> Vec<f64> {
+    fn scores(group: &TaskGroup, existing: &[&str], nodes: &[&str]) -> Vec<f64> {
         let job = Job::default();
         let mut spreads = Spreads::new(&job, group);
-        for dc in there {
+        for dc in existing {
             spreads.rules[0].tally.add("g", &node(dc));
         }
         nodes.iter().map(|dc| spreads.score(&node(dc)).unwrap_or(0.0)).collect()
     }
 
     #[test]
-    fn targets_draw_until_they_are_met() {
+    fn targets_score_positive_until_met() {
         let g = group(10, &[("dc1", 60), ("dc2", 40)]);
-        assert_eq!(scores(&g, &[], &["dc1", "dc2", "dc3"]), [(6.0 - 1.0) / 6.0, (4.0 - 1.0) / 4.0, WORST]);
+        assert_eq!(scores(&g, &[], &["dc1", "dc2", "dc3"]), [(6.0 - 1.0) / 6.0, (4.0 - 1.0) / 4.0, WORST_SCORE]);
         let dc1_full = ["dc1"; 6];
         assert_eq!(scores(&g, &dc1_full, &["dc1"]), [(6.0 - 7.0) / 6.0]);
     }
 
     #[test]
-    fn what_no_target_names_shares_the_remainder() {
+    fn untargeted_values_share_the_remainder() {
         let g = group(10, &[("dc1", 80)]);
         assert_eq!(scores(&g, &[], &["dc9"]), [(2.0 - 1.0) / 2.0]);
     }
 
     #[test]
-    fn a_target_of_nothing_gets_the_lowest_score() {
-        assert_eq!(scores(&group(10, &[("dc1", 100), ("dc2", 0)]), &[], &["dc2"]), [WORST]);
+    fn zero_percent_target_gets_the_lowest_score() {
+        assert_eq!(scores(&group(10, &[("dc1", 100), ("dc2", 0)]), &[], &["dc2"]), [WORST_SCORE]);
     }
 
     #[test]
@@ -148,10 +148,10 @@ mod tests {
         assert_eq!(scores(&g, &[], &["dc1"]), [0.0]);
         assert_eq!(scores(&g, &["dc1"], &["dc1", "dc2"]), [-1.0, 1.0]);
         assert_eq!(scores(&g, &["dc1", "dc1", "dc2"], &["dc1", "dc2", "dc3"]), [-1.0, 1.0, 1.0]);
-        let nowhere = group(10, &[]);
-        let mut odd = nowhere.clone();
-        odd.spreads[0].attribute = "${meta.rack}".to_owned();
-        assert_eq!(scores(&odd, &[], &["dc1"]), [WORST]);
+        let base = group(10, &[]);
+        let mut unresolvable = base.clone();
+        unresolvable.spreads[0].attribute = "${meta.rack}".to_owned();
+        assert_eq!(scores(&unresolvable, &[], &["dc1"]), [WORST_SCORE]);
     }
 
     #[test]

@@ -32,14 +32,14 @@ impl<'a> Tally<'a> {
     }
 
     /// The minimum and maximum of the non-zero counts.
-    pub(crate) fn extremes(&self) -> Option<(u64, u64)> {
-        let least = self.counts.values().min()?;
-        self.counts.values().max().map(|most| (*least, *most))
+    pub(crate) fn min_max(&self) -> Option<(u64, u64)> {
+        let min = self.counts.values().min()?;
+        self.counts.values().max().map(|max| (*min, *max))
     }
 
     /// Counts an allocation of `group` on `node`.
     pub(crate) fn add(&mut self, group: &str, node: &Node) {
-        if let Some(value) = self.counted(group, node) {
+        if let Some(value) = self.counted_value(group, node) {
             match self.counts.get_mut(value) {
                 Some(n) => *n += 1,
                 None => _ = self.counts.insert(value.to_owned(), 1),
@@ -49,7 +49,7 @@ impl<'a> Tally<'a> {
 
     /// Reverts [`Tally::add`].
     pub(crate) fn remove(&mut self, group: &str, node: &Node) {
-        if let Some(value) = self.counted(group, node)
+        if let Some(value) = self.counted_value(group, node)
             && let Some(n) = self.counts.get_mut(value)
         {
             *n -= 1;
@@ -59,7 +59,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    fn counted<'n>(&self, group: &str, node: &'n Node) -> Option<&'n str>
+    fn counted_value<'n>(&self, group: &str, node: &'n Node) -> Option<&'n str>
     where
         'a: 'n,
     {

@@ -1,11 +1,11 @@
 //! Canaries of a service job. They hold no index until they are promoted, and the rest of the group stays on its previous version.
 
 use super::{
-    Inputs, Needs, Slots,
-    class::{Class, classify},
+    Inputs, ReconcileResult, Slots,
+    class::{AllocClass, classify},
     fallback::earlier_version,
     is_current,
-    rollout::Standing,
+    rollout::CurrentDeployment,
     updates,
 };
 use floe_model::{Allocation, Nanos};
@@ -20,21 +20,21 @@ pub(crate) enum Canary<'a> {
     /// A new canary with its index, and the allocation that it replaces after promotion.
     New(u32, Option<&'a Allocation>),
     /// Reschedules a failed canary, with the delay to record.
-    Retry(&'a Allocation, Nanos),
+    Reschedule(&'a Allocation, Nanos),
 }
 
 /// How many canaries the group needs before its update continues. A first version and an in-place update need none.
-pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], stays: &mut dyn FnMut(&Allocation) -> Option<String>) -> usize {
+pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], blocker: &mut dyn FnMut(&Allocation) -> Option<String>) -> usize {
     let count = inputs.group.canaries();
     if count == 0 || inputs.group.count() == 0 {
         return 0;
     }
-    let is_needed = match inputs.standing {
-        Standing::Active(d) | Standing::Paused(d) | Standing::Failed(d) => {
+    let is_needed = match inputs.deployment {
+        CurrentDeployment::Active(d) | CurrentDeployment::Paused(d) | CurrentDeployment::Failed(d) => {
             d.task_groups.get(&inputs.group.name).is_some_and(|g| g.needs_promotion())
         }
-        Standing::None => {
-            let mut known = BTreeMap::new();
+        CurrentDeployment::None => {
+            let mut cache = BTreeMap::new();
             // A deployment succeeds just before its last old allocations stop.
             let updated: BTreeSet<_> = allocs.iter().filter(|a| a.is_available() && is_current(a, inputs.job)).map(|a| &a.name).collect();
             // A replacement that has not become healthy is abandoned in favour of the allocation beside it.
@@ -44,45 +44,46 @@ pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], stays: &
             let mut outdated = live.filter(|a| earlier_version(a, inputs.job).is_some() && !updated.contains(&a.name));
             // Once the group is complete, the rest is only left over from a higher count.
             updated.len() < inputs.group.count() as usize
-                && outdated.any(|alloc| updates::change(inputs, alloc, &mut known).or_else(|| stays(alloc)).is_some())
+                && outdated.any(|alloc| updates::destructive_reason(inputs, alloc, &mut cache).or_else(|| blocker(alloc)).is_some())
         }
     };
     if is_needed { count } else { 0 }
 }
 
 /// Stops the canaries of other and failed deployments, and finds those to place.
-pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], slots: &mut Slots<'a>, needs: &mut Needs<'a>) {
-    let deployment = inputs.standing.active().filter(|_| needs.desired_canaries > 0);
+pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], slots: &mut Slots<'a>, result: &mut ReconcileResult<'a>) {
+    let deployment = inputs.deployment.active().filter(|_| result.desired_canaries > 0);
     let mut taken = BTreeSet::new();
     for &alloc in canaries {
         let is_wanted = deployment.is_some_and(|d| d.id == alloc.deployment_id);
         match classify(inputs, alloc) {
-            Class::Gone | Class::Done => continue,
-            Class::Lost(why) => {
-                needs.lost.push((alloc, why));
+            AllocClass::Gone | AllocClass::Done => continue,
+            AllocClass::Lost(reason) => {
+                result.lost.push((alloc, reason));
                 continue;
             }
-            class if !is_wanted || matches!(class, Class::Moving | Class::Disconnected) => {
-                needs.surplus.extend((!alloc.is_server_terminal()).then_some(&**alloc));
+            class if !is_wanted || matches!(class, AllocClass::Migrating | AllocClass::Disconnected) => {
+                result.surplus.extend((!alloc.is_server_terminal()).then_some(&**alloc));
                 continue;
             }
-            Class::FailedNow(delay) => needs.canaries.push(Canary::Retry(alloc, delay)),
-            Class::FailedLater(at) => slots.failed_later.push((alloc, at)),
-            Class::LostLater(at) => slots.lost_later.push((alloc, at)),
-            _ => needs.ignored += 1,
+            AllocClass::RescheduleNow(delay) => result.canaries.push(Canary::Reschedule(alloc, delay)),
+            AllocClass::RescheduleLater(at) => slots.reschedule_later.push((alloc, at)),
+            AllocClass::LostLater(at) => slots.lost_later.push((alloc, at)),
+            _ => result.ignored += 1,
         }
         taken.extend(alloc.index());
     }
-    let missing = needs.desired_canaries.saturating_sub(taken.len());
-    if missing == 0 || !inputs.standing.may_go_on() || inputs.waits_for_dependency {
+    let missing = result.desired_canaries.saturating_sub(taken.len());
+    if missing == 0 || !inputs.deployment.may_proceed() || inputs.waits_for_dependency {
         return;
     }
     let outdated: BTreeMap<_, _> =
         slots.live.iter().filter(|a| !is_current(a, inputs.job)).filter_map(|a| Some((a.index()?, *a))).collect();
     // Allocations that can be updated in place come last, because a promoted canary replaces the allocation with the same name.
-    let mut known = BTreeMap::new();
-    let mut order: Vec<_> = outdated.iter().map(|(index, a)| (updates::change(inputs, a, &mut known).is_none(), *index)).collect();
+    let mut cache = BTreeMap::new();
+    let mut order: Vec<_> =
+        outdated.iter().map(|(index, a)| (updates::destructive_reason(inputs, a, &mut cache).is_none(), *index)).collect();
     order.sort_unstable();
     let indexes = order.into_iter().map(|(_, index)| index).chain(0..u32::MAX).filter(|index| taken.insert(*index)).take(missing);
-    needs.canaries.extend(indexes.map(|index| Canary::New(index, outdated.get(&index).copied())));
+    result.canaries.extend(indexes.map(|index| Canary::New(index, outdated.get(&index).copied())));
 }

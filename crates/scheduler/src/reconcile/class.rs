@@ -2,9 +2,9 @@
 
 use super::{
     Inputs, is_current,
-    retry::{Retry, retry},
+    reschedule::{Reschedule, decide},
 };
-use crate::words;
+use crate::descriptions;
 use floe_model::{
     AllocClientStatus, Allocation, JobType, Nanos, NodeStatus, Timestamp,
     alloc::BatchOutcome,
@@ -13,37 +13,37 @@ use floe_model::{
 
 /// See the table in the parent module.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Class {
+pub(super) enum AllocClass {
     Gone,
     Done,
     Live,
-    Moving,
+    Migrating,
     Lost(&'static str),
     /// The node is down, and will have stopped the allocation by this time.
     LostLater(Timestamp),
     Disconnected,
-    Awaited,
-    FailedNow(Nanos),
-    FailedLater(Timestamp),
+    AwaitingReconnect,
+    RescheduleNow(Nanos),
+    RescheduleLater(Timestamp),
     FailedKept,
 }
 
-pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
+pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {
     let is_batch = inputs.job.job_type == JobType::Batch;
     let current = is_current(alloc, inputs.job);
     // A finished batch allocation is not run again unless the job has changed.
     if alloc.is_terminal() && (!alloc.next_allocation.is_empty() || (is_batch && !current)) {
-        return Class::Gone;
+        return AllocClass::Gone;
     }
     // A newer version does not wait for the old version's pending reschedule, unless it may not place anything itself.
-    let waits = !alloc.followup_eval_id.is_empty() && (current || !inputs.may_update() && !was_restarted(inputs, alloc));
+    let awaits_reschedule = !alloc.followup_eval_id.is_empty() && (current || !inputs.may_update() && !was_restarted(inputs, alloc));
     match alloc.client_status {
-        _ if alloc.desired_status == floe_model::AllocDesiredStatus::Evict => Class::Gone,
-        AllocClientStatus::Complete if is_batch && alloc.batch_outcome() != Some(BatchOutcome::Interrupted) => Class::Done,
-        AllocClientStatus::Complete | AllocClientStatus::Lost => Class::Gone,
-        AllocClientStatus::Failed if alloc.is_server_terminal() && !waits => Class::Gone,
+        _ if alloc.desired_status == floe_model::AllocDesiredStatus::Evict => AllocClass::Gone,
+        AllocClientStatus::Complete if is_batch && alloc.batch_outcome() != Some(BatchOutcome::Interrupted) => AllocClass::Done,
+        AllocClientStatus::Complete | AllocClientStatus::Lost => AllocClass::Gone,
+        AllocClientStatus::Failed if alloc.is_server_terminal() && !awaits_reschedule => AllocClass::Gone,
         AllocClientStatus::Failed => classify_failed(inputs, alloc),
-        _ if alloc.is_server_terminal() => Class::Gone,
+        _ if alloc.is_server_terminal() => AllocClass::Gone,
         _ => classify_running(inputs, alloc),
     }
 }
@@ -54,65 +54,65 @@ fn was_restarted(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
     inputs.is_held && followup().is_none_or(|eval| eval.is_terminal() && eval.modify_index < inputs.job.job_modify_index)
 }
 
-fn classify_running(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
-    match lost(inputs.view, alloc) {
-        Some(why) => match ended_by_node(inputs.view, alloc).filter(|at| *at > inputs.now) {
-            Some(at) => Class::LostLater(at),
-            None => Class::Lost(why),
+fn classify_running(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {
+    match lost_reason(inputs.view, alloc) {
+        Some(reason) => match stopped_on_client_at(inputs.view, alloc).filter(|at| *at > inputs.now) {
+            Some(at) => AllocClass::LostLater(at),
+            None => AllocClass::Lost(reason),
         },
-        None if alloc.client_status == AllocClientStatus::Unknown && !alloc.next_allocation.is_empty() => Class::Gone,
+        None if alloc.client_status == AllocClientStatus::Unknown && !alloc.next_allocation.is_empty() => AllocClass::Gone,
         None if inputs.view.is_unreachable(&alloc.node_id) => match Policy::of(alloc).replace {
-            Replace::Immediately => Class::Disconnected,
-            Replace::WhenLost | Replace::Never => Class::Awaited,
+            Replace::Immediately => AllocClass::Disconnected,
+            Replace::WhenLost | Replace::Never => AllocClass::AwaitingReconnect,
         },
-        None if alloc.desired_transition.migrate == Some(true) => Class::Moving,
-        None => Class::Live,
+        None if alloc.desired_transition.migrate == Some(true) => AllocClass::Migrating,
+        None => AllocClass::Live,
     }
 }
 
 /// Why the allocation is lost; `None` if its node is reachable, or it is kept as `unknown` and no operator stopped it.
-pub(crate) fn lost(view: &floe_state::State, alloc: &Allocation) -> Option<&'static str> {
+pub(crate) fn lost_reason(view: &floe_state::State, alloc: &Allocation) -> Option<&'static str> {
     match view.node(&alloc.node_id).map(|n| n.status) {
-        None => Some(words::NODE_GONE),
+        None => Some(descriptions::NODE_GONE),
         Some(_) if alloc.client_status == AllocClientStatus::Unknown && alloc.desired_transition.migrate != Some(true) => None,
-        Some(NodeStatus::Down | NodeStatus::Disconnected) => Some(words::NODE_DOWN),
+        Some(NodeStatus::Down | NodeStatus::Disconnected) => Some(descriptions::NODE_DOWN),
         Some(NodeStatus::Ready | NodeStatus::Initializing) => None,
     }
 }
 
 /// The time by which a disconnected node has stopped the allocation itself; `None` without `stop_on_client_after`. The node counts from the
 /// end of its lease, and is marked down only after that.
-fn ended_by_node(view: &floe_state::State, alloc: &Allocation) -> Option<Timestamp> {
+fn stopped_on_client_at(view: &floe_state::State, alloc: &Allocation) -> Option<Timestamp> {
     let group = alloc.job.as_deref()?.group(&alloc.task_group)?;
-    let span = group.stop_on_client_after()?;
+    let timeout = group.stop_on_client_after()?;
     let node = view.node(&alloc.node_id)?;
     // The timestamp is stored in whole seconds, rounded down.
-    let down = Timestamp(node.status_updated_at.saturating_add(1).saturating_mul(1_000_000_000));
-    Some(down.plus(span).plus(group.longest_stop()))
+    let down_at = Timestamp(node.status_updated_at.saturating_add(1).saturating_mul(1_000_000_000));
+    Some(down_at.plus(timeout).plus(group.max_stop_duration()))
 }
 
-fn classify_failed(inputs: &Inputs<'_>, alloc: &Allocation) -> Class {
+fn classify_failed(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {
     // A newer version replaces the old version's failed allocations as part of the update.
     if !is_current(alloc, inputs.job) && inputs.may_update() {
-        return Class::FailedKept;
+        return AllocClass::FailedKept;
     }
     // Failed allocations of a failed deployment are kept for inspection.
-    if inputs.standing.failed().is_some_and(|d| d.id == alloc.deployment_id) {
-        return Class::FailedKept;
+    if inputs.deployment.failed().is_some_and(|d| d.id == alloc.deployment_id) {
+        return AllocClass::FailedKept;
     }
     let is_due = !alloc.followup_eval_id.is_empty() && alloc.followup_eval_id == inputs.eval.id;
-    match retry(alloc, inputs.group.reschedule_policy.as_ref(), inputs.now, is_due) {
-        Retry::Never => Class::FailedKept,
-        Retry::Now(delay) => Class::FailedNow(delay),
-        Retry::At(at) => {
+    match decide(alloc, inputs.group.reschedule_policy.as_ref(), inputs.now, is_due) {
+        Reschedule::Never => AllocClass::FailedKept,
+        Reschedule::Now(delay) => AllocClass::RescheduleNow(delay),
+        Reschedule::At(at) => {
             let pending = inputs.view.eval(&alloc.followup_eval_id).is_some_and(|e| !e.is_terminal());
-            if pending { Class::FailedKept } else { Class::FailedLater(at) }
+            if pending { AllocClass::FailedKept } else { AllocClass::RescheduleLater(at) }
         }
     }
 }
 
 /// Order of removal when a group shrinks: the lowest value goes first.
-pub(super) fn worth(alloc: &Allocation) -> u8 {
+pub(super) fn keep_priority(alloc: &Allocation) -> u8 {
     match alloc.client_status {
         AllocClientStatus::Failed => 0,
         _ if alloc.desired_transition.migrate == Some(true) => 1,

@@ -11,13 +11,13 @@ pub(super) fn earlier_version<'a>(alloc: &'a Allocation, job: &Job) -> Option<&'
 
 /// The version that replaces failed, lost and drained allocations of earlier versions.
 pub(super) fn version<'a>(inputs: &Inputs<'a>, allocs: &[&'a Arc<Allocation>]) -> Option<&'a Arc<Job>> {
-    if !inputs.is_held && inputs.standing.failed().is_none() {
+    if !inputs.is_held && inputs.deployment.failed().is_none() {
         return None;
     }
     let awaits_replacement = |a: &Allocation| !a.followup_eval_id.is_empty() || is_displaced(a);
     let is_stable = |job: &Job| inputs.view.job_version(&job.key(), job.version).is_some_and(|stored| stored.stable);
-    let open = allocs.iter().copied().filter(|a| a.next_allocation.is_empty() && (!a.is_server_terminal() || awaits_replacement(a)));
-    let versions = open.filter_map(|alloc| Some((alloc, earlier_version(alloc, inputs.job)?)));
+    let unreplaced = allocs.iter().copied().filter(|a| a.next_allocation.is_empty() && (!a.is_server_terminal() || awaits_replacement(a)));
+    let versions = unreplaced.filter_map(|alloc| Some((alloc, earlier_version(alloc, inputs.job)?)));
     let (_, job) = versions.max_by_key(|(alloc, job)| (!alloc.is_unhealthy(), !alloc.is_terminal(), is_stable(job), job.version))?;
     Some(job)
 }

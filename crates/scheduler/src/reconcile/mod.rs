@@ -17,17 +17,17 @@ mod class;
 mod fallback;
 mod names;
 mod overlap;
-pub(crate) mod retry;
+pub(crate) mod reschedule;
 pub(crate) mod rollout;
 mod updates;
 
 pub(crate) use canary::Canary;
-pub(crate) use class::lost;
-use class::{Class, classify};
+pub(crate) use class::lost_reason;
+use class::{AllocClass, classify};
 use floe_model::{AllocId, Allocation, Evaluation, Job, JobType, Nanos, TaskGroup, Timestamp};
 use floe_state::State;
-use names::Names;
-use rollout::Standing;
+use names::NameIndex;
+use rollout::CurrentDeployment;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -40,7 +40,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) group: &'a TaskGroup,
     pub(crate) eval: &'a Evaluation,
     pub(crate) now: Timestamp,
-    pub(crate) standing: Standing<'a>,
+    pub(crate) deployment: CurrentDeployment<'a>,
     /// The group's `depends_on` is unmet.
     pub(crate) waits_for_dependency: bool,
     /// The group stays on its previous version, for that reason or until its canaries are promoted.
@@ -49,7 +49,7 @@ pub(crate) struct Inputs<'a> {
 
 impl Inputs<'_> {
     fn may_update(&self) -> bool {
-        self.standing.may_go_on() && !self.is_held
+        self.deployment.may_proceed() && !self.is_held
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn has_rollouts(view: &State, job: &Job) -> bool {
 
 /// The changes that a group needs.
 #[derive(Debug, Default)]
-pub(crate) struct Needs<'a> {
+pub(crate) struct ReconcileResult<'a> {
     /// To stop unconditionally.
     pub(crate) surplus: Vec<&'a Allocation>,
     /// To stop as lost, with the reason.
@@ -68,15 +68,15 @@ pub(crate) struct Needs<'a> {
     /// To re-evaluate at the given time; until then their nodes may still run them.
     pub(crate) lost_later: Vec<(&'a Allocation, Timestamp)>,
     /// To stop and place again.
-    pub(crate) moving: Vec<&'a Allocation>,
+    pub(crate) migrating: Vec<&'a Allocation>,
     /// To update in place.
     pub(crate) in_place: Vec<&'a Allocation>,
     /// To stop if and only if a replacement is placed, with the reason.
-    pub(crate) replace: Vec<(&'a Allocation, String)>,
+    pub(crate) destructive: Vec<(&'a Allocation, String)>,
     /// Failed allocations to reschedule now, with the delay to record.
-    pub(crate) failed_now: Vec<(&'a Allocation, Nanos)>,
+    pub(crate) reschedule_now: Vec<(&'a Allocation, Nanos)>,
     /// Failed allocations to reschedule at the given time.
-    pub(crate) failed_later: Vec<(&'a Allocation, Timestamp)>,
+    pub(crate) reschedule_later: Vec<(&'a Allocation, Timestamp)>,
     /// New allocations: the index and the predecessor, if any.
     pub(crate) place: Vec<(u32, Option<&'a Allocation>)>,
     /// To be stopped in favour of an allocation with the same name.
@@ -102,35 +102,42 @@ pub(crate) struct Needs<'a> {
 struct Slots<'a> {
     live: Vec<&'a Allocation>,
     done: Vec<&'a Allocation>,
-    awaited: Vec<&'a Allocation>,
-    moving: Vec<&'a Allocation>,
+    awaiting_reconnect: Vec<&'a Allocation>,
+    migrating: Vec<&'a Allocation>,
     lost_later: Vec<(&'a Allocation, Timestamp)>,
-    failed_now: Vec<(&'a Allocation, Nanos)>,
-    failed_later: Vec<(&'a Allocation, Timestamp)>,
+    reschedule_now: Vec<(&'a Allocation, Nanos)>,
+    reschedule_later: Vec<(&'a Allocation, Timestamp)>,
     /// Failed and either not rescheduled, or left to a pending evaluation.
     failed_kept: Vec<&'a Allocation>,
 }
 
 impl<'a> Slots<'a> {
     fn len(&self) -> usize {
-        let failed = self.failed_now.len() + self.failed_later.len() + self.failed_kept.len();
-        self.live.len() + self.done.len() + self.awaited.len() + self.moving.len() + self.lost_later.len() + failed
+        let failed = self.reschedule_now.len() + self.reschedule_later.len() + self.failed_kept.len();
+        self.live.len() + self.done.len() + self.awaiting_reconnect.len() + self.migrating.len() + self.lost_later.len() + failed
     }
 
     fn iter(&self) -> impl Iterator<Item = &'a Allocation> {
-        let failed = self.failed_now.iter().map(|(a, _)| *a).chain(self.failed_later.iter().map(|(a, _)| *a));
+        let failed = self.reschedule_now.iter().map(|(a, _)| *a).chain(self.reschedule_later.iter().map(|(a, _)| *a));
         let failed = failed.chain(self.lost_later.iter().map(|(a, _)| *a));
-        self.live.iter().chain(&self.done).chain(&self.awaited).chain(&self.moving).chain(&self.failed_kept).copied().chain(failed)
+        self.live
+            .iter()
+            .chain(&self.done)
+            .chain(&self.awaiting_reconnect)
+            .chain(&self.migrating)
+            .chain(&self.failed_kept)
+            .copied()
+            .chain(failed)
     }
 
-    fn remove(&mut self, gone: &BTreeSet<&AllocId>) {
-        self.live.retain(|a| !gone.contains(&a.id));
-        self.awaited.retain(|a| !gone.contains(&a.id));
-        self.moving.retain(|a| !gone.contains(&a.id));
-        self.lost_later.retain(|(a, _)| !gone.contains(&a.id));
-        self.failed_kept.retain(|a| !gone.contains(&a.id));
-        self.failed_now.retain(|(a, _)| !gone.contains(&a.id));
-        self.failed_later.retain(|(a, _)| !gone.contains(&a.id));
+    fn remove(&mut self, removed: &BTreeSet<&AllocId>) {
+        self.live.retain(|a| !removed.contains(&a.id));
+        self.awaiting_reconnect.retain(|a| !removed.contains(&a.id));
+        self.migrating.retain(|a| !removed.contains(&a.id));
+        self.lost_later.retain(|(a, _)| !removed.contains(&a.id));
+        self.failed_kept.retain(|a| !removed.contains(&a.id));
+        self.reschedule_now.retain(|(a, _)| !removed.contains(&a.id));
+        self.reschedule_later.retain(|(a, _)| !removed.contains(&a.id));
     }
 }
 
@@ -139,15 +146,15 @@ impl<'a> Slots<'a> {
 pub(crate) fn reconcile<'a>(
     inputs: &Inputs<'a>,
     allocs: &[&'a Arc<Allocation>],
-    stays: &mut dyn FnMut(&Allocation) -> Option<String>,
-) -> Needs<'a> {
-    let mut needs = Needs { had_current: allocs.iter().any(|a| is_current(a, inputs.job)), ..Needs::default() };
+    blocker: &mut dyn FnMut(&Allocation) -> Option<String>,
+) -> ReconcileResult<'a> {
+    let mut result = ReconcileResult { had_current: allocs.iter().any(|a| is_current(a, inputs.job)), ..ReconcileResult::default() };
     let (canaries, allocs): (Vec<&Arc<Allocation>>, Vec<_>) = allocs.iter().copied().partition(|alloc| alloc.is_canary());
     let has_rollouts = has_rollouts(inputs.view, inputs.job);
-    needs.desired_canaries = if has_rollouts { canary::desired(inputs, &allocs, stays) } else { 0 };
-    let inputs = &Inputs { is_held: inputs.is_held || needs.desired_canaries > 0, ..*inputs };
-    needs.fallback = fallback::version(inputs, &allocs).filter(|_| has_rollouts);
-    let count = fallback::count(inputs, needs.fallback);
+    result.desired_canaries = if has_rollouts { canary::desired(inputs, &allocs, blocker) } else { 0 };
+    let inputs = &Inputs { is_held: inputs.is_held || result.desired_canaries > 0, ..*inputs };
+    result.fallback = fallback::version(inputs, &allocs).filter(|_| has_rollouts);
+    let count = fallback::count(inputs, result.fallback);
     let mut orphans: BTreeMap<u32, &Allocation> = BTreeMap::new();
     let mut slots = Slots::default();
     let mut vacant: Vec<&Allocation> = Vec::new();
@@ -157,37 +164,37 @@ pub(crate) fn reconcile<'a>(
             continue;
         }
         match classify(inputs, alloc) {
-            Class::Gone => note_orphan(&mut orphans, alloc, inputs.job),
-            Class::Done => slots.done.push(alloc),
-            Class::Live => slots.live.push(alloc),
-            Class::Moving => slots.moving.push(alloc),
-            Class::Lost(why) => needs.lost.push((alloc, why)),
-            Class::LostLater(at) => slots.lost_later.push((alloc, at)),
-            Class::Disconnected => vacant.push(alloc),
-            Class::Awaited => slots.awaited.push(alloc),
-            Class::FailedNow(delay) => slots.failed_now.push((alloc, delay)),
-            Class::FailedLater(at) => slots.failed_later.push((alloc, at)),
-            Class::FailedKept => slots.failed_kept.push(alloc),
+            AllocClass::Gone => record_orphan(&mut orphans, alloc, inputs.job),
+            AllocClass::Done => slots.done.push(alloc),
+            AllocClass::Live => slots.live.push(alloc),
+            AllocClass::Migrating => slots.migrating.push(alloc),
+            AllocClass::Lost(reason) => result.lost.push((alloc, reason)),
+            AllocClass::LostLater(at) => slots.lost_later.push((alloc, at)),
+            AllocClass::Disconnected => vacant.push(alloc),
+            AllocClass::AwaitingReconnect => slots.awaiting_reconnect.push(alloc),
+            AllocClass::RescheduleNow(delay) => slots.reschedule_now.push((alloc, delay)),
+            AllocClass::RescheduleLater(at) => slots.reschedule_later.push((alloc, at)),
+            AllocClass::FailedKept => slots.failed_kept.push(alloc),
         }
     }
     if has_rollouts {
-        overlap::resolve(inputs, &mut slots, &mut needs);
+        overlap::resolve(inputs, &mut slots, &mut result);
     }
-    remove_surplus(inputs, count, &mut slots, &mut needs);
-    overlap::trim(&slots, &mut needs);
-    needs.lost.sort_by_key(|(a, _)| (a.index(), a.id.clone()));
-    vacant.extend(needs.lost.iter().map(|(a, _)| *a).filter(|a| a.next_allocation.is_empty()));
+    remove_surplus(inputs, count, &mut slots, &mut result);
+    overlap::trim(&slots, &mut result);
+    result.lost.sort_by_key(|(a, _)| (a.index(), a.id.clone()));
+    vacant.extend(result.lost.iter().map(|(a, _)| *a).filter(|a| a.next_allocation.is_empty()));
     vacant.sort_by_key(|a| (a.index(), a.id.clone()));
-    fill(inputs, count, &slots, (&vacant, orphans), &mut needs);
-    canary::plan(inputs, &canaries, &mut slots, &mut needs);
-    updates::plan(inputs, slots, stays, &mut needs);
-    if inputs.is_held && needs.fallback.is_none() && (inputs.waits_for_dependency || !inputs.standing.may_go_on()) {
+    place_missing(inputs, count, &slots, (&vacant, orphans), &mut result);
+    canary::plan(inputs, &canaries, &mut slots, &mut result);
+    updates::plan(inputs, slots, blocker, &mut result);
+    if inputs.is_held && result.fallback.is_none() && (inputs.waits_for_dependency || !inputs.deployment.may_proceed()) {
         // There is no version that may run.
-        needs.place.clear();
-        needs.failed_now.clear();
-        needs.surplus.append(&mut needs.moving);
+        result.place.clear();
+        result.reschedule_now.clear();
+        result.surplus.append(&mut result.migrating);
     }
-    needs
+    result
 }
 
 /// Whether the allocation runs the job's current version, and not that of a purged job with the same ID.
@@ -216,13 +223,13 @@ fn superseded<'a>(allocs: &[&'a Arc<Allocation>]) -> BTreeSet<&'a AllocId> {
 fn is_displaced(alloc: &Allocation) -> bool {
     alloc.client_status == floe_model::AllocClientStatus::Lost
         || !alloc.preempted_by_allocation.is_empty()
-        || (alloc.is_server_terminal() && alloc.desired_description == crate::words::MOVED)
+        || (alloc.is_server_terminal() && alloc.desired_description == crate::descriptions::MIGRATED)
 }
 
 /// Records a displaced allocation that has no replacement yet, so that its eventual replacement inherits its history.
-fn note_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Allocation, job: &Job) {
-    let of_job = alloc.job.as_ref().is_some_and(|j| j.create_index == job.create_index);
-    if let Some(index) = alloc.index().filter(|_| is_displaced(alloc) && of_job && alloc.next_allocation.is_empty()) {
+fn record_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Allocation, job: &Job) {
+    let is_same_job = alloc.job.as_ref().is_some_and(|j| j.create_index == job.create_index);
+    if let Some(index) = alloc.index().filter(|_| is_displaced(alloc) && is_same_job && alloc.next_allocation.is_empty()) {
         let newest = orphans.entry(index).or_insert(alloc);
         if alloc.create_index > newest.create_index {
             *newest = alloc;
@@ -231,44 +238,44 @@ fn note_orphan<'a>(orphans: &mut BTreeMap<u32, &'a Allocation>, alloc: &'a Alloc
 }
 
 /// Removes allocations beyond `count`: those not running first, then older versions, then the highest indexes.
-fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, slots: &mut Slots<'a>, needs: &mut Needs<'a>) {
+fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, slots: &mut Slots<'a>, result: &mut ReconcileResult<'a>) {
     let surplus = slots.len().saturating_sub(count as usize);
     if surplus == 0 {
         return;
     }
     let is_done = |a: &Allocation| inputs.job.job_type == JobType::Batch && a.ran_successfully();
     let mut order: Vec<&Allocation> = slots.iter().filter(|a| !is_done(a)).collect();
-    order.sort_by_key(|a| (class::worth(a), is_current(a, inputs.job), std::cmp::Reverse(a.index()), a.id.clone()));
+    order.sort_by_key(|a| (class::keep_priority(a), is_current(a, inputs.job), std::cmp::Reverse(a.index()), a.id.clone()));
     order.truncate(surplus);
     slots.remove(&order.iter().map(|a| &a.id).collect());
     // An allocation that awaits rescheduling is already stopped.
-    needs.surplus = order.into_iter().filter(|a| !a.is_server_terminal()).collect();
+    result.surplus = order.into_iter().filter(|a| !a.is_server_terminal()).collect();
 }
 
 /// Assigns indexes to missing allocations: first replacements for lost and disconnected ones (`vacant`), then new ones.
-fn fill<'a>(
+fn place_missing<'a>(
     inputs: &Inputs<'a>,
     count: u32,
     slots: &Slots<'a>,
     (vacant, mut orphans): (&[&'a Allocation], BTreeMap<u32, &'a Allocation>),
-    needs: &mut Needs<'a>,
+    result: &mut ReconcileResult<'a>,
 ) {
     let mut missing = (count as usize).saturating_sub(slots.len());
-    let mut names = Names::new(slots.iter().filter_map(Allocation::index));
+    let mut names = NameIndex::new(slots.iter().filter_map(Allocation::index));
     let may_grow =
-        (inputs.standing.may_go_on() || (needs.fallback.is_some() && fallback::may_fill(inputs))) && !inputs.waits_for_dependency;
+        (inputs.deployment.may_proceed() || (result.fallback.is_some() && fallback::may_fill(inputs))) && !inputs.waits_for_dependency;
     for alloc in vacant.iter().take(missing) {
-        needs.place.push((names.take(alloc.index(), count), Some(alloc)));
+        result.place.push((names.take(alloc.index(), count), Some(alloc)));
     }
-    missing -= needs.place.len();
+    missing -= result.place.len();
     for _ in 0..missing {
         let index = names.next();
         // One that was lost before the job was stopped must not start ahead of the group's dependencies.
         let orphan = orphans.remove(&index).filter(|a| !inputs.waits_for_dependency || a.modify_index > inputs.job.job_modify_index);
         if may_grow || orphan.is_some() {
-            needs.place.push((index, orphan));
+            result.place.push((index, orphan));
         } else {
-            needs.held_back += 1;
+            result.held_back += 1;
         }
     }
 }

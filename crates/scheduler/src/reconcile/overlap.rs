@@ -3,8 +3,8 @@
 //! Nothing links the pair but its name. The replacement holds the index, so it is rescheduled and counted like any other allocation.
 //! The old one stops when the replacement is healthy, and gets the index back if the update or drain is abandoned.
 
-use super::{Inputs, Needs, Slots};
-use crate::words;
+use super::{Inputs, ReconcileResult, Slots};
+use crate::descriptions;
 use floe_model::{AllocClientStatus, Allocation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Handover<'a> {
     pub(crate) from: &'a Allocation,
     pub(crate) to: &'a Allocation,
-    pub(crate) why: &'static str,
+    pub(crate) reason: &'static str,
 }
 
 /// Leaves one allocation per index in `slots`.
-pub(super) fn resolve<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, needs: &mut Needs<'a>) {
+pub(super) fn resolve<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, result: &mut ReconcileResult<'a>) {
     let mut by_name: BTreeMap<&str, Vec<&Allocation>> = BTreeMap::new();
     slots.iter().for_each(|alloc| by_name.entry(&alloc.name).or_default().push(alloc));
     for mut allocs in by_name.into_values().filter(|allocs| allocs.len() > 1) {
@@ -28,34 +28,34 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, needs: &mu
         // A drain replaces with the fallback version, which may be the earlier of the two.
         let is_downgrade = new.desired_transition.migrate == Some(true) && old.create_index > new.create_index;
         let (old, new) = if is_downgrade { (new, old) } else { (old, new) };
-        needs.handovers.extend(allocs.into_iter().map(|from| Handover { from, to: new, why: words::NOT_NEEDED }));
+        result.handovers.extend(allocs.into_iter().map(|from| Handover { from, to: new, reason: descriptions::NOT_NEEDED }));
         match decide(inputs, old, new) {
-            Some(handover) => needs.handovers.push(handover),
-            None => _ = needs.outgoing.insert(&old.name, old),
+            Some(handover) => result.handovers.push(handover),
+            None => _ = result.outgoing.insert(&old.name, old),
         }
     }
-    slots.remove(&needs.handovers.iter().map(|handover| &handover.from.id).chain(needs.outgoing.values().map(|old| &old.id)).collect());
+    slots.remove(&result.handovers.iter().map(|handover| &handover.from.id).chain(result.outgoing.values().map(|old| &old.id)).collect());
 }
 
 /// `None` while both keep running.
 fn decide<'a>(inputs: &Inputs<'a>, old: &'a Allocation, new: &'a Allocation) -> Option<Handover<'a>> {
-    let is_moving = old.desired_transition.migrate == Some(true);
-    let is_wanted = inputs.standing.active().is_some_and(|d| d.id == new.deployment_id) || (is_moving && new.deployment_id.is_empty());
+    let is_migrating = old.desired_transition.migrate == Some(true);
+    let is_wanted = inputs.deployment.active().is_some_and(|d| d.id == new.deployment_id) || (is_migrating && new.deployment_id.is_empty());
     let is_ready = new.is_available() && !inputs.view.is_unreachable(&new.node_id);
     if !is_ready && !is_wanted {
-        return Some(Handover { from: new, to: old, why: words::ABANDONED });
+        return Some(Handover { from: new, to: old, reason: descriptions::ABANDONED });
     }
-    let must_leave = is_moving && !floe_state::drain::may_wait(inputs.view, old, inputs.now);
-    let why = if is_moving { words::MOVED } else { words::REPLACED };
-    (is_ready || must_leave || old.client_status != AllocClientStatus::Running).then_some(Handover { from: old, to: new, why })
+    let must_leave = is_migrating && !floe_state::drain::may_wait(inputs.view, old, inputs.now);
+    let reason = if is_migrating { descriptions::MIGRATED } else { descriptions::REPLACED };
+    (is_ready || must_leave || old.client_status != AllocClientStatus::Running).then_some(Handover { from: old, to: new, reason })
 }
 
 /// Stops the old allocations whose index a smaller count has removed.
-pub(super) fn trim<'a>(slots: &Slots<'a>, needs: &mut Needs<'a>) {
-    if needs.outgoing.is_empty() {
+pub(super) fn trim<'a>(slots: &Slots<'a>, result: &mut ReconcileResult<'a>) {
+    if result.outgoing.is_empty() {
         return;
     }
     let held: BTreeSet<&str> = slots.iter().map(|alloc| alloc.name.as_str()).collect();
-    needs.surplus.extend(needs.outgoing.values().filter(|old| !held.contains(old.name.as_str())));
-    needs.outgoing.retain(|name, _| held.contains(name));
+    result.surplus.extend(result.outgoing.values().filter(|old| !held.contains(old.name.as_str())));
+    result.outgoing.retain(|name, _| held.contains(name));
 }

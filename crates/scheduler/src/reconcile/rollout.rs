@@ -1,6 +1,6 @@
 //! Deployments: the progress of a new version, and how many allocations may be updated now.
 
-use crate::words;
+use crate::descriptions;
 use floe_model::{
     Allocation, Deployment, DeploymentId, Job, JobType, TaskGroup, Timestamp,
     deployment::{DeploymentState, DeploymentStatus},
@@ -9,7 +9,7 @@ use floe_state::{State, plan::DeploymentUpdate};
 
 /// The deployment of the job's current version.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Standing<'a> {
+pub(crate) enum CurrentDeployment<'a> {
     /// There is no deployment, or it succeeded or was cancelled.
     None,
     Active(&'a Deployment),
@@ -17,41 +17,41 @@ pub(crate) enum Standing<'a> {
     Failed(&'a Deployment),
 }
 
-impl<'a> Standing<'a> {
+impl<'a> CurrentDeployment<'a> {
     /// Finds the newest deployment of the job's current version.
     pub(crate) fn of(view: &'a State, job: &Job) -> Self {
-        let newest = view.deployments_of_job(&job.key()).filter(|d| is_of(d, job)).max_by_key(|d| d.create_index);
+        let newest = view.deployments_of_job(&job.key()).filter(|d| is_for_version(d, job)).max_by_key(|d| d.create_index);
         match newest {
-            None => Standing::None,
+            None => CurrentDeployment::None,
             Some(d) => match d.status {
-                DeploymentStatus::Failed => Standing::Failed(d),
-                DeploymentStatus::Successful | DeploymentStatus::Cancelled => Standing::None,
-                DeploymentStatus::Paused | DeploymentStatus::Pending | DeploymentStatus::Blocked => Standing::Paused(d),
-                DeploymentStatus::Running | DeploymentStatus::Initializing | DeploymentStatus::Unblocking => Standing::Active(d),
+                DeploymentStatus::Failed => CurrentDeployment::Failed(d),
+                DeploymentStatus::Successful | DeploymentStatus::Cancelled => CurrentDeployment::None,
+                DeploymentStatus::Paused | DeploymentStatus::Pending | DeploymentStatus::Blocked => CurrentDeployment::Paused(d),
+                DeploymentStatus::Running | DeploymentStatus::Initializing | DeploymentStatus::Unblocking => CurrentDeployment::Active(d),
             },
         }
     }
 
     /// True unless the deployment failed or is paused.
-    pub(crate) fn may_go_on(&self) -> bool {
-        matches!(self, Standing::None | Standing::Active(_))
+    pub(crate) fn may_proceed(&self) -> bool {
+        matches!(self, CurrentDeployment::None | CurrentDeployment::Active(_))
     }
 
     /// The deployment, if it failed.
     pub(crate) fn failed(&self) -> Option<&'a Deployment> {
-        if let Standing::Failed(d) = self { Some(d) } else { None }
+        if let CurrentDeployment::Failed(d) = self { Some(d) } else { None }
     }
 
     /// The running or paused deployment, which new placements belong to.
     pub(crate) fn active(&self) -> Option<&'a Deployment> {
         match self {
-            Standing::Active(d) | Standing::Paused(d) => Some(d),
-            Standing::None | Standing::Failed(_) => None,
+            CurrentDeployment::Active(d) | CurrentDeployment::Paused(d) => Some(d),
+            CurrentDeployment::None | CurrentDeployment::Failed(_) => None,
         }
     }
 }
 
-fn is_of(deployment: &Deployment, job: &Job) -> bool {
+fn is_for_version(deployment: &Deployment, job: &Job) -> bool {
     deployment.job_version == job.version && deployment.job_create_index == job.create_index
 }
 
@@ -65,32 +65,36 @@ pub(crate) fn max_parallel(job: &Job, group: &TaskGroup) -> Option<usize> {
 }
 
 /// How many more allocations may be replaced now. An unhealthy allocation halts the update until it is dealt with.
-pub(crate) fn room<'b>(standing: &Standing<'_>, max_parallel: usize, running: impl Iterator<Item = &'b Allocation>) -> usize {
-    let deployment = match standing {
-        Standing::None => return max_parallel,
-        Standing::Paused(_) | Standing::Failed(_) => return 0,
-        Standing::Active(d) => d,
+pub(crate) fn update_budget<'b>(
+    current: &CurrentDeployment<'_>,
+    max_parallel: usize,
+    running: impl Iterator<Item = &'b Allocation>,
+) -> usize {
+    let deployment = match current {
+        CurrentDeployment::None => return max_parallel,
+        CurrentDeployment::Paused(_) | CurrentDeployment::Failed(_) => return 0,
+        CurrentDeployment::Active(d) => d,
     };
-    let mut unsettled = 0;
+    let mut in_progress = 0;
     for alloc in running.filter(|a| a.deployment_id == deployment.id && !a.is_healthy()) {
         if alloc.is_unhealthy() {
             return 0;
         }
-        unsettled += 1;
+        in_progress += 1;
     }
-    max_parallel.saturating_sub(unsettled)
+    max_parallel.saturating_sub(in_progress)
 }
 
 /// Cancels the deployments of other versions, or all deployments if the job is stopped.
-pub(crate) fn outdated(view: &State, key: &floe_model::JobKey, job: Option<&Job>) -> Vec<DeploymentUpdate> {
+pub(crate) fn cancel_outdated(view: &State, key: &floe_model::JobKey, job: Option<&Job>) -> Vec<DeploymentUpdate> {
     let running = job.filter(|j| !j.stop);
-    let over = view.deployments_of_job(key).filter(|d| d.is_active() && running.is_none_or(|j| !is_of(d, j)));
-    let why = if running.is_some() { words::DEPLOYMENT_OUTDATED } else { words::DEPLOYMENT_STOPPED };
-    over.map(|d| DeploymentUpdate { id: d.id.clone(), status: DeploymentStatus::Cancelled, description: why.to_owned() }).collect()
+    let outdated = view.deployments_of_job(key).filter(|d| d.is_active() && running.is_none_or(|j| !is_for_version(d, j)));
+    let reason = if running.is_some() { descriptions::DEPLOYMENT_OUTDATED } else { descriptions::DEPLOYMENT_STOPPED };
+    outdated.map(|d| DeploymentUpdate { id: d.id.clone(), status: DeploymentStatus::Cancelled, description: reason.to_owned() }).collect()
 }
 
 /// Creates a deployment of the job's current version, without groups.
-pub(crate) fn begin(id: DeploymentId, job: &Job, eval_priority: i64) -> Deployment {
+pub(crate) fn new_deployment(id: DeploymentId, job: &Job, eval_priority: i64) -> Deployment {
     Deployment {
         id,
         namespace: job.namespace.clone(),
@@ -100,14 +104,14 @@ pub(crate) fn begin(id: DeploymentId, job: &Job, eval_priority: i64) -> Deployme
         job_spec_modify_index: job.job_modify_index,
         job_create_index: job.create_index,
         status: DeploymentStatus::Running,
-        status_description: words::DEPLOYMENT_RUNS.to_owned(),
+        status_description: descriptions::DEPLOYMENT_RUNNING.to_owned(),
         eval_priority,
         ..Deployment::default()
     }
 }
 
 /// A group's initial deployment state.
-pub(crate) fn group_state(group: &TaskGroup, canaries: usize) -> DeploymentState {
+pub(crate) fn initial_group_state(group: &TaskGroup, canaries: usize) -> DeploymentState {
     DeploymentState {
         auto_revert: group.update.as_ref().is_some_and(|u| u.auto_revert == Some(true)),
         auto_promote: group.update.as_ref().is_some_and(|u| u.auto_promote == Some(true)),

@@ -1,29 +1,30 @@
 //! Limits on a system job's next batch besides `max_parallel`: canaries and `stagger`.
 
-use super::{Run, rollout::counts};
-use crate::{draft, words};
+use super::{SystemScheduler, rollout::counts_for_deployment};
+use crate::{descriptions, draft};
 use floe_model::{Allocation, Deployment, EvalTrigger, Evaluation, Nanos, TaskGroup, Timestamp, canonical::default_update};
 use std::sync::Arc;
 
-impl Run<'_, '_> {
+impl SystemScheduler<'_, '_> {
     /// Lowers the number of `outdated` allocations that may be replaced now. `started` others got the new version in this evaluation.
     pub(super) fn pace(&mut self, group: &TaskGroup, allocs: &[&Arc<Allocation>], outdated: usize, started: usize) {
         let Some(rollout) = &mut self.rollout else { return };
         let deployment = rollout.active();
-        let is_member = |a: &&Allocation| deployment.is_some_and(|d| d.id == a.deployment_id) && !self.placer.board.is_stopped(&a.id);
-        let members: Vec<&Allocation> = allocs.iter().map(|alloc| &***alloc).filter(is_member).filter(|alloc| counts(alloc)).collect();
-        let present = members.iter().filter(|alloc| alloc.is_canary()).count() + started;
+        let is_member = |a: &&Allocation| deployment.is_some_and(|d| d.id == a.deployment_id) && !self.placer.proposed.is_stopped(&a.id);
+        let members: Vec<&Allocation> =
+            allocs.iter().map(|alloc| &***alloc).filter(is_member).filter(|alloc| counts_for_deployment(alloc)).collect();
+        let canary_count = members.iter().filter(|alloc| alloc.is_canary()).count() + started;
         if let Some(desired) = desired_canaries(deployment, group, outdated) {
             // Nodes may have left since the deployment began.
-            let desired = desired.min(present + outdated);
+            let desired = desired.min(canary_count + outdated);
             rollout.canaries.insert(group.name.clone(), desired);
-            self.room = self.room.min(desired.saturating_sub(present));
+            self.budget = self.budget.min(desired.saturating_sub(canary_count));
         }
         let created = members.iter().map(|alloc| Timestamp(alloc.create_time));
         let last_batch = created.filter(|time| !floe_state::clock::is_future(*time, self.request.now)).max();
         let next_batch = last_batch.zip(stagger(group)).map(|(last, stagger)| last.plus(stagger));
-        if let Some(at) = next_batch.filter(|at| *at > self.request.now && outdated > 0 && self.room > 0) {
-            self.room = 0;
+        if let Some(at) = next_batch.filter(|at| *at > self.request.now && outdated > 0 && self.budget > 0) {
+            self.budget = 0;
             self.continue_at(at);
         }
     }
@@ -36,7 +37,7 @@ impl Run<'_, '_> {
                 eval,
                 self.ids.next_uuid().into(),
                 EvalTrigger::RollingUpdate,
-                words::NEXT_BATCH,
+                descriptions::NEXT_BATCH,
                 at,
             ));
         }

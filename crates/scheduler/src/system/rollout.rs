@@ -6,7 +6,7 @@
 use crate::{
     Request,
     draft::Draft,
-    reconcile::rollout::{self, Standing},
+    reconcile::rollout::{self, CurrentDeployment},
 };
 use floe_model::{AllocClientStatus, Allocation, Deployment, EvalTrigger, Job, JobType, TaskGroup, deployment::DeploymentStatus};
 use floe_state::{
@@ -22,7 +22,7 @@ const UNHEALTHY: &str = "Failed due to unhealthy allocations";
 pub(super) struct Rollout<'a> {
     view: &'a State,
     job: &'a Job,
-    standing: Standing<'a>,
+    current: CurrentDeployment<'a>,
     /// The job was registered again after its deployment failed, so all its allocations join a new one.
     pub(super) is_retry: bool,
     /// By group: the outdated allocations that this evaluation could not replace.
@@ -41,20 +41,20 @@ impl<'a> Rollout<'a> {
         let mut rollout = Rollout {
             view,
             job,
-            standing: Standing::of(view, job),
+            current: CurrentDeployment::of(view, job),
             is_retry: false,
             remaining: BTreeMap::new(),
             canaries: BTreeMap::new(),
         };
         let is_broken = |alloc: &Allocation| alloc.is_unhealthy() || alloc.client_status == AllocClientStatus::Failed;
-        match rollout.standing {
-            Standing::Active(deployment) if rollout.members(deployment).into_iter().any(is_broken) => {
-                rollout.standing = Standing::Failed(deployment);
+        match rollout.current {
+            CurrentDeployment::Active(deployment) if rollout.members(deployment).into_iter().any(is_broken) => {
+                rollout.current = CurrentDeployment::Failed(deployment);
             }
-            Standing::Failed(deployment)
+            CurrentDeployment::Failed(deployment)
                 if eval.triggered_by == EvalTrigger::JobRegister && eval.create_index > deployment.modify_index =>
             {
-                (rollout.standing, rollout.is_retry) = (Standing::None, true);
+                (rollout.current, rollout.is_retry) = (CurrentDeployment::None, true);
             }
             _ => {}
         }
@@ -63,7 +63,7 @@ impl<'a> Rollout<'a> {
 
     /// The running or paused deployment.
     pub(super) fn active(&self) -> Option<&'a Deployment> {
-        self.standing.active()
+        self.current.active()
     }
 
     /// The allocations of a deployment that the servers have not stopped.
@@ -74,7 +74,8 @@ impl<'a> Rollout<'a> {
 
     /// How many of a group's allocations may be replaced now.
     pub(super) fn batch_size<'b>(&self, group: &TaskGroup, allocs: impl Iterator<Item = &'b Allocation>) -> usize {
-        max_parallel(group).map_or(usize::MAX, |most| rollout::room(&self.standing, most, allocs.filter(|a| counts(a))))
+        max_parallel(group)
+            .map_or(usize::MAX, |max| rollout::update_budget(&self.current, max, allocs.filter(|a| counts_for_deployment(a))))
     }
 
     /// Records an outdated allocation that the deployment still has to replace.
@@ -84,20 +85,22 @@ impl<'a> Rollout<'a> {
 
     /// Creates, resizes or fails the deployment, and adds the plan's placements to it.
     pub(super) fn finish(self, draft: &mut Draft, eval_priority: i64, ids: &mut IdSource) {
-        draft.deployment_updates = rollout::outdated(self.view, &self.job.key(), Some(self.job));
-        let mut deployment = match self.standing {
-            Standing::Active(deployment) | Standing::Paused(deployment) => deployment.clone(),
-            Standing::None if self.begins(draft) => rollout::begin(ids.next_uuid().into(), self.job, eval_priority),
-            Standing::Failed(deployment) if deployment.is_active() => {
+        draft.deployment_updates = rollout::cancel_outdated(self.view, &self.job.key(), Some(self.job));
+        let mut deployment = match self.current {
+            CurrentDeployment::Active(deployment) | CurrentDeployment::Paused(deployment) => deployment.clone(),
+            CurrentDeployment::None if self.needs_deployment(draft) => {
+                rollout::new_deployment(ids.next_uuid().into(), self.job, eval_priority)
+            }
+            CurrentDeployment::Failed(deployment) if deployment.is_active() => {
                 let (id, description) = (deployment.id.clone(), UNHEALTHY.to_owned());
                 draft.deployment_updates.push(DeploymentUpdate { id, status: DeploymentStatus::Failed, description });
                 return;
             }
-            Standing::None | Standing::Failed(_) => return,
+            CurrentDeployment::None | CurrentDeployment::Failed(_) => return,
         };
         let changed: BTreeSet<_> = draft.stops.iter().map(|s| &s.id).chain(draft.placements.iter().map(|p| &p.id)).collect();
         let mut members = self.members(&deployment);
-        members.retain(|alloc| counts(alloc) && !changed.contains(&alloc.id));
+        members.retain(|alloc| counts_for_deployment(alloc) && !changed.contains(&alloc.id));
         for group in self.job.task_groups.iter().filter(|group| max_parallel(group).is_some()) {
             let mut total = members.iter().filter(|a| a.task_group == group.name).count() + self.remaining.get(&group.name).unwrap_or(&0);
             let canaries = self.canaries.get(&group.name).copied();
@@ -108,7 +111,7 @@ impl<'a> Rollout<'a> {
                 }
                 total += 1;
             }
-            let state = deployment.task_groups.entry(group.name.clone()).or_insert_with(|| rollout::group_state(group, 0));
+            let state = deployment.task_groups.entry(group.name.clone()).or_insert_with(|| rollout::initial_group_state(group, 0));
             state.desired_canaries = canaries.and_then(|n| i64::try_from(n).ok()).unwrap_or(state.desired_canaries);
             state.desired_total = i64::try_from(total).unwrap_or(i64::MAX);
         }
@@ -116,11 +119,11 @@ impl<'a> Rollout<'a> {
             deployment.running_description().clone_into(&mut deployment.status_description);
         }
         draft.deployment_id = deployment.id.clone();
-        draft.deployment = Some(deployment).filter(|deployment| self.standing.active() != Some(deployment));
+        draft.deployment = Some(deployment).filter(|deployment| self.current.active() != Some(deployment));
     }
 
     /// A version's first placement and each update need a deployment; a node that joins an up-to-date job does not.
-    fn begins(&self, draft: &Draft) -> bool {
+    fn needs_deployment(&self, draft: &Draft) -> bool {
         let is_current = |alloc: &Allocation| crate::reconcile::is_current(alloc, self.job);
         let is_first = self.is_retry || !self.view.allocs_of_job(&self.job.key()).any(|alloc| is_current(alloc));
         let is_outdated = |id| self.view.alloc(id).is_some_and(|old| !old.is_terminal() && !is_current(old));
@@ -130,13 +133,13 @@ impl<'a> Rollout<'a> {
 }
 
 /// Whether an allocation is healthy or can still become so. One on a disconnected node must not hold up the others.
-pub(super) fn counts(alloc: &Allocation) -> bool {
+pub(super) fn counts_for_deployment(alloc: &Allocation) -> bool {
     !alloc.is_terminal() && alloc.client_status != AllocClientStatus::Unknown
 }
 
 /// `None` when the group is updated all at once, without a deployment.
 pub(super) fn max_parallel(group: &TaskGroup) -> Option<usize> {
-    usize::try_from(group.update.as_ref()?.max_parallel?).ok().filter(|most| *most > 0)
+    usize::try_from(group.update.as_ref()?.max_parallel?).ok().filter(|max| *max > 0)
 }
 
 /// Whether an allocation may be out of service: its deployment never found it healthy, or it does not run.

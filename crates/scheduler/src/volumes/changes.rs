@@ -5,15 +5,15 @@ use floe_model::{
     data_volume::{DataVolume, Mobility, is_local},
     ids::alloc_name,
 };
-use floe_state::{State, host_volumes::Seeker};
+use floe_state::{State, host_volumes::PendingAlloc};
 
 /// How many allocations the warnings list by name.
 const MAX_NAMED: usize = 5;
 
 /// One line for each volume that registering the canonical `job` would leave behind. It may run the scheduler.
 pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64)) -> Vec<String> {
-    let mut lines: Vec<String> = job.task_groups.iter().flat_map(|group| other_source(view, job, group)).collect();
-    lines.extend(job.task_groups.iter().flat_map(|group| fails_over(view, job, group)));
+    let mut lines: Vec<String> = job.task_groups.iter().flat_map(|group| changed_source_warning(view, job, group)).collect();
+    lines.extend(job.task_groups.iter().flat_map(|group| failover_warning(view, job, group)));
     if !job.task_groups.iter().any(|group| may_move(view, job, group)) {
         return lines;
     }
@@ -25,7 +25,7 @@ pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64
     let mut moves = Vec::new();
     for alloc in &placed {
         let Some(group) = job.group(&alloc.task_group) else { continue };
-        for data in view.data_locations(Seeker { job, group, name: &alloc.name }).iter().filter(|data| *data.node != alloc.node_id) {
+        for data in view.data_locations(PendingAlloc { job, group, name: &alloc.name }).iter().filter(|data| *data.node != alloc.node_id) {
             let from = node_name(view, data.node).unwrap_or(&data.claim.node_name);
             moves.push(format!("{} leaves node {from} without the data in {}, which stays there", alloc.name, data.volume));
         }
@@ -42,11 +42,11 @@ fn node_name<'a>(view: &'a State, id: &NodeId) -> Option<&'a str> {
 
 fn may_move(view: &State, job: &Job, group: &TaskGroup) -> bool {
     let mut names = (0..group.count()).map(|index| alloc_name(&job.id, &group.name, index));
-    names.any(|name| view.data_locations(Seeker { job, group, name: &name }).iter().any(|data| !data.is_binding))
+    names.any(|name| view.data_locations(PendingAlloc { job, group, name: &name }).iter().any(|data| !data.is_binding))
 }
 
 /// Warns if the group's `disconnect` block replaces it on another node although its data is local.
-fn fails_over(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
+fn failover_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let is_shared = |volume: &DataVolume| {
         let reports: Vec<bool> = view.nodes().filter_map(|node| is_local(node, &volume.name)).collect();
         !volume.is_named && !reports.is_empty() && !reports.contains(&true)
@@ -61,7 +61,7 @@ fn fails_over(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
 }
 
 /// Warns if the group writes to a new volume in place of one that it wrote before.
-fn other_source(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
+fn changed_source_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let (stored, name) = (view.job(&job.key())?, alloc_name(&job.id, &group.name, 0));
     let (old, new) = (DataVolume::all(stored, stored.group(&group.name)?, &name), DataVolume::all(job, group, &name));
     let only_in = |one: &[DataVolume], other: &[DataVolume]| {

@@ -1,7 +1,7 @@
 //! Batch allocations that are interrupted or time out.
 
 use crate::{
-    dependencies::stages,
+    dependencies::with_first_stage,
     failed_updates::{at_version, force_drain},
     rollouts::{submit, tick},
     support::{World, job, key},
@@ -28,36 +28,36 @@ fn complete(w: &mut World, alloc: &Allocation, description: &str) {
     tick(w);
 }
 
-fn enable(w: &mut World) {
+fn make_eligible(w: &mut World) {
     w.run(Command::Drain(Box::new(DrainChange::SetEligible { node: "n1".into(), eligible: true })));
-    w.wake();
+    w.unblock();
     tick(w);
 }
 
 #[test]
 fn drained_work_waits_for_a_node() {
     for job_type in [JobType::Batch, JobType::Sysbatch] {
-        let mut w = World::with_nodes(1).of_today();
+        let mut w = World::with_nodes(1).upgraded();
         submit(&mut w, &job("web", job_type, 1));
         let first = w.find("web.g[0]");
         force_drain(&mut w, "n1");
-        w.wake();
+        w.unblock();
         assert!(w.live("web").is_empty());
-        enable(&mut w);
+        make_eligible(&mut w);
         assert_eq!(w.find("web.g[0]").previous_allocation, first.id);
     }
 }
 
 #[test]
 fn work_that_ended_before_the_stop_reached_it_does_not_run_again() {
-    let mut w = World::with_nodes(1).of_today();
-    submit(&mut w, &stages(&job("web", JobType::Batch, 1)));
+    let mut w = World::with_nodes(1).upgraded();
+    submit(&mut w, &with_first_stage(&job("web", JobType::Batch, 1)));
     let first = w.find("web.first[0]");
     w.run(Command::Drain(Box::new(DrainChange::SetEligible { node: "n1".into(), eligible: false })));
     w.run(Command::StopAlloc { id: first.id.clone(), no_shutdown_delay: false });
     w.settle();
     complete(&mut w, &first, "All tasks have completed");
-    enable(&mut w);
+    make_eligible(&mut w);
     assert_eq!(w.live("web").iter().map(|a| a.name.as_str()).collect::<Vec<_>>(), ["web.g[0]"]);
 }
 
@@ -69,7 +69,7 @@ fn unfinished_stages_hold_a_pipeline_from_cluster_version_14() {
         (13, TIMED_OUT, Some("web.g[0]"), JobStatus::Running),
     ] {
         let mut w = at_version(1, cluster);
-        submit(&mut w, &stages(&job("web", JobType::Batch, 1)));
+        submit(&mut w, &with_first_stage(&job("web", JobType::Batch, 1)));
         let first = w.find("web.first[0]");
         complete(&mut w, &first, description);
         assert_eq!(w.live("web").iter().map(|a| a.name.as_str()).collect::<Vec<_>>(), Vec::from_iter(live), "{description}");

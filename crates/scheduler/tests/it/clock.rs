@@ -13,8 +13,8 @@ use floe_model::{
 use floe_state::{
     Command, Outcome,
     clock::TOLERANCE,
-    disconnect::absence,
-    drain::{DrainChange, is_due},
+    disconnect::downtime,
+    drain::{DrainChange, is_past_deadline},
     keyring::{Activation, KeyringChange, NewKey},
     locks::{Lock, LockChange},
 };
@@ -22,7 +22,7 @@ use floe_state::{
 const HOUR: i64 = 3600;
 
 /// Steps the clock, and applies the leader's timer adjustment.
-fn step(w: &mut World, seconds: i64) {
+fn step_clock(w: &mut World, seconds: i64) {
     let mut watch = ClockWatch::default();
     watch.tick(&w.state, w.now, Nanos::ZERO);
     w.wait(seconds);
@@ -40,7 +40,7 @@ fn root_key(w: &mut World) -> KeyId {
 }
 
 fn periodic(cron: &str) -> World {
-    let mut w = World::default().of_today();
+    let mut w = World::default().upgraded();
     let periodic = Some(PeriodicConfig { enabled: Some(true), spec: cron.to_owned(), ..PeriodicConfig::default() });
     w.register(&Job { periodic, ..job("cron", JobType::Batch, 1) });
     w
@@ -53,19 +53,19 @@ fn launches(w: &mut World, seconds: i64) -> bool {
     due.into_iter().any(|command| matches!(w.run(command), Outcome::Child { .. }))
 }
 
-fn next(w: &World) -> Timestamp {
+fn next_launch_time(w: &World) -> Timestamp {
     next_launch(&w.state, w.state.job(&key("cron")).unwrap(), w.now).unwrap()
 }
 
 #[test]
 fn a_schedule_resumes_when_the_clock_is_corrected() {
     let mut w = periodic("*/5 * * * * * *");
-    step(&mut w, HOUR);
+    step_clock(&mut w, HOUR);
     assert!((0..10).all(|_| launches(&mut w, 5)));
-    step(&mut w, -30);
+    step_clock(&mut w, -30);
     assert!(launches(&mut w, 5), "although a child has the name of this time");
-    step(&mut w, -HOUR);
-    assert!(next(&w) <= w.now.plus(Nanos::from_secs(5)));
+    step_clock(&mut w, -HOUR);
+    assert!(next_launch_time(&w) <= w.now.plus(Nanos::from_secs(5)));
     assert!(launches(&mut w, 5) && !launches(&mut w, 0) && launches(&mut w, 5));
 }
 
@@ -76,9 +76,9 @@ fn a_clock_that_was_behind_launches_nothing_twice() {
         assert!(!has_launched || launches(&mut w, 24 * HOUR));
         let children: Vec<_> = w.state.jobs().filter(|job| !job.parent_id.is_empty()).map(|job| job.id.to_string()).collect();
         children.iter().for_each(|id| w.deregister(id, true));
-        step(&mut w, -1000 * HOUR);
+        step_clock(&mut w, -1000 * HOUR);
         assert!(!launches(&mut w, 1));
-        step(&mut w, 1000 * HOUR);
+        step_clock(&mut w, 1000 * HOUR);
         assert!(!launches(&mut w, 0) && launches(&mut w, 24 * HOUR));
     }
 }
@@ -86,33 +86,33 @@ fn a_clock_that_was_behind_launches_nothing_twice() {
 #[test]
 fn a_time_that_was_launched_early_is_skipped_and_not_announced() {
     let mut w = periodic("@daily");
-    let early = next(&w);
-    step(&mut w, 24 * HOUR);
+    let early = next_launch_time(&w);
+    step_clock(&mut w, 24 * HOUR);
     assert!(launches(&mut w, 0));
-    step(&mut w, -24 * HOUR);
-    assert_eq!(next(&w), early.plus(Nanos::from_hours(24)));
+    step_clock(&mut w, -24 * HOUR);
+    assert_eq!(next_launch_time(&w), early.plus(Nanos::from_hours(24)));
     assert!(!launches(&mut w, 24 * HOUR) && launches(&mut w, 24 * HOUR));
 }
 
 #[test]
 fn timers_neither_expire_early_nor_outlast_their_duration() {
     for steps in [&[HOUR][..], &[-HOUR], &[HOUR, -HOUR], &[-HOUR, HOUR]] {
-        let mut w = World::with_nodes(3).of_today();
+        let mut w = World::with_nodes(3).upgraded();
         w.register(&service(1));
         w.settle();
-        w.node_status("n2", NodeStatus::Down);
+        w.set_node_status("n2", NodeStatus::Down);
         let (ttl, meta) = (Nanos::from_secs(10), floe_model::StringMap::new());
         w.run(Command::Drain(DrainChange::Begin { node: "n3".into(), deadline: ttl, ignore_system_jobs: false, meta }.into()));
         let variable = VariableKey { namespace: "default".into(), path: "a".to_owned() };
         let lock = Lock { key: variable.clone(), id: "l".to_owned(), ttl, delay: Nanos::ZERO, expires: Timestamp::NEVER };
         let items = Sealed { key: root_key(&mut w), nonce: vec![1; 24], bytes: vec![1] };
         w.run(Command::Lock(LockChange::Acquire { lock, items, keeps_items: false }.into()));
-        steps.iter().for_each(|seconds| step(&mut w, *seconds));
+        steps.iter().for_each(|seconds| step_clock(&mut w, *seconds));
         let expired = |seconds| {
             let (now, node) = (w.now.plus(Nanos::from_secs(seconds)), |id: &str| w.state.node(&id.into()).unwrap());
             let drain = node("n3").drain_strategy.as_ref().unwrap();
-            let is_lost = absence(node("n2"), now) >= Nanos::from_secs(9);
-            [w.state.lock(&variable, now).is_none(), is_due(drain, now), is_lost, !deadline::expired(&w.state, now).is_empty()]
+            let is_lost = downtime(node("n2"), now) >= Nanos::from_secs(9);
+            [w.state.lock(&variable, now).is_none(), is_past_deadline(drain, now), is_lost, !deadline::expired(&w.state, now).is_empty()]
         };
         assert_eq!([8, 10, 601].map(expired), [[false; 4], [true, true, true, false], [true; 4]], "{steps:?}");
     }
@@ -120,7 +120,7 @@ fn timers_neither_expire_early_nor_outlast_their_duration() {
 
 #[test]
 fn a_reschedule_delay_ends_by_the_corrected_clock() {
-    let mut w = World::with_nodes(2).of_today();
+    let mut w = World::with_nodes(2).upgraded();
     w.register(&service(1));
     w.settle();
     w.report("web.g[0]", AllocClientStatus::Failed);
@@ -128,8 +128,8 @@ fn a_reschedule_delay_ends_by_the_corrected_clock() {
     let delayed = |w: &World| w.state.evals().find(|eval| !eval.is_terminal() && !eval.wait_until.is_never()).unwrap().clone();
     let mut broker = Broker::default();
     broker.enqueue(delayed(&w), w.now);
-    step(&mut w, -HOUR);
-    broker.forget_if_moved(&delayed(&w));
+    step_clock(&mut w, -HOUR);
+    broker.remove_if_rescheduled(&delayed(&w));
     broker.enqueue(delayed(&w), w.now);
     w.wait(31);
     broker.tick(w.now, w.now);
@@ -139,10 +139,10 @@ fn a_reschedule_delay_ends_by_the_corrected_clock() {
 }
 
 #[test]
-fn a_new_leader_finds_timers_of_a_clock_that_was_ahead() {
+fn new_leader_detects_timers_from_a_clock_that_was_ahead() {
     let w = periodic("@daily");
-    let found = |behind: i64| ClockWatch::default().tick(&w.state, w.now.plus(Nanos(-behind)), Nanos::ZERO);
-    assert_eq!([TOLERANCE.0, TOLERANCE.0 + 1].map(found), [None, Some(ClockChange::Behind)]);
+    let detect = |behind: i64| ClockWatch::default().tick(&w.state, w.now.plus(Nanos(-behind)), Nanos::ZERO);
+    assert_eq!([TOLERANCE.0, TOLERANCE.0 + 1].map(detect), [None, Some(ClockChange::Behind)]);
 }
 
 #[test]
@@ -150,5 +150,5 @@ fn timer_adjustments_wait_for_version_14() {
     let mut w = World::default();
     w.run(Command::SetClusterVersion { version: 13 });
     assert_eq!(ClockChange::Behind.command(&w.state), None);
-    assert_eq!(ClockChange::Behind.command(&w.of_today().state).unwrap().since(), 14);
+    assert_eq!(ClockChange::Behind.command(&w.upgraded().state).unwrap().since(), 14);
 }

@@ -1,14 +1,14 @@
 //! Checks that random histories of several jobs, with tasks that start, fail and become healthy, converge to the desired state.
 
-use crate::support::{World, changed, job, key, node, parallel};
+use crate::support::{World, changed, job, key, node, with_max_parallel};
 use floe_model::{AllocClientStatus, AllocDesiredStatus, EvalStatus, Job, JobType, NodeStatus};
 use floe_state::Command;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
 enum Event {
-    NodeComes(usize),
-    NodeGoes(usize),
+    NodeUp(usize),
+    NodeDown(usize),
     Change {
         job: usize,
         count: i64,
@@ -20,7 +20,7 @@ enum Event {
         nth: usize,
     },
     /// Client reports: each byte decides the outcome of one allocation.
-    Clients(Vec<u8>),
+    ClientReports(Vec<u8>),
     Wait(i64),
 }
 
@@ -29,37 +29,37 @@ const JOBS: [(&str, JobType); 4] =
 
 fn any_event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        2 => (1..7usize).prop_map(Event::NodeComes),
-        2 => (1..7usize).prop_map(Event::NodeGoes),
+        2 => (1..7usize).prop_map(Event::NodeUp),
+        2 => (1..7usize).prop_map(Event::NodeDown),
         4 => (0..4usize, 0..6i64, 0..4u8).prop_map(|(job, count, version)| Event::Change { job, count, version }),
         1 => (0..4usize).prop_map(Event::Stop),
         1 => (0..4usize, 0..6usize).prop_map(|(job, nth)| Event::StopAlloc { job, nth }),
-        6 => prop::collection::vec(any::<u8>(), 12).prop_map(Event::Clients),
+        6 => prop::collection::vec(any::<u8>(), 12).prop_map(Event::ClientReports),
         2 => prop_oneof![Just(10i64), Just(120), Just(7200)].prop_map(Event::Wait),
     ]
 }
 
-fn describe(which: usize, count: i64, version: u8) -> Job {
-    let (id, job_type) = JOBS[which];
+fn job_spec(job_index: usize, count: i64, version: u8) -> Job {
+    let (id, job_type) = JOBS[job_index];
     let count = if job_type.is_system() { 1 } else { count };
     let j = changed(&job(id, job_type, count), &version.to_string());
-    if job_type.is_batch() { j } else { parallel(j, i64::from(version % 3)) }
+    if job_type.is_batch() { j } else { with_max_parallel(j, i64::from(version % 3)) }
 }
 
 /// Simulates client reports: stopped allocations complete and new ones start. `rolls` decides which fail, finish or are unhealthy.
-fn clients(w: &mut World, whims: &[u8]) {
+fn simulate_clients(w: &mut World, rolls: &[u8]) {
     let up = |id: &floe_model::NodeId| w.state.node(id).is_some_and(|n| n.status == NodeStatus::Ready);
     let allocs: Vec<_> = w.state.allocs().filter(|a| !a.client_status.is_terminal() && up(&a.node_id)).cloned().collect();
     for (i, alloc) in allocs.iter().enumerate() {
-        let whim = whims.get(i % whims.len().max(1)).copied().unwrap_or(u8::MAX);
+        let roll = rolls.get(i % rolls.len().max(1)).copied().unwrap_or(u8::MAX);
         let is_batch = alloc.job.as_ref().is_some_and(|j| j.job_type.is_batch());
         if alloc.desired_status != AllocDesiredStatus::Run {
             w.report_alloc(alloc, AllocClientStatus::Complete, None);
-        } else if whim < 30 {
+        } else if roll < 30 {
             w.report_alloc(alloc, AllocClientStatus::Failed, Some(false));
-        } else if is_batch && whim < 120 {
+        } else if is_batch && roll < 120 {
             w.report_alloc(alloc, AllocClientStatus::Complete, None);
-        } else if whim < 140 {
+        } else if roll < 140 {
             w.report_alloc(alloc, AllocClientStatus::Running, Some(false));
         } else {
             w.report_alloc(alloc, AllocClientStatus::Running, Some(true));
@@ -67,39 +67,39 @@ fn clients(w: &mut World, whims: &[u8]) {
     }
 }
 
-fn happen(w: &mut World, event: &Event) {
+fn apply_event(w: &mut World, event: &Event) {
     match event {
-        Event::NodeComes(i) => w.add(node(*i)),
-        Event::NodeGoes(i) => w.node_status(&format!("n{i}"), NodeStatus::Down),
-        Event::Change { job, count, version } => w.register(&describe(*job, *count, *version)),
-        Event::Stop(which) => w.deregister(JOBS[*which].0, false),
+        Event::NodeUp(i) => w.add(node(*i)),
+        Event::NodeDown(i) => w.set_node_status(&format!("n{i}"), NodeStatus::Down),
+        Event::Change { job, count, version } => w.register(&job_spec(*job, *count, *version)),
+        Event::Stop(job_index) => w.deregister(JOBS[*job_index].0, false),
         Event::StopAlloc { job, nth } => {
             let live = w.live(JOBS[*job].0);
             if let Some(alloc) = live.get(nth % live.len().max(1)) {
                 w.run(Command::StopAlloc { id: alloc.id.clone(), no_shutdown_delay: false });
             }
         }
-        Event::Clients(whims) => clients(w, whims),
+        Event::ClientReports(rolls) => simulate_clients(w, rolls),
         Event::Wait(seconds) => w.wait(*seconds),
     }
 }
 
-fn blocked(w: &World) -> bool {
+fn has_blocked_evals(w: &World) -> bool {
     w.state.evals().any(|e| e.status == EvalStatus::Blocked)
 }
 
 /// Runs without further faults until the cluster converges: processes evaluations, starts allocations and advances time.
-fn calm_down(w: &mut World) {
+fn converge(w: &mut World) {
     for _ in 0..60 {
         w.settle();
         let index = w.state.index();
-        clients(w, &[]);
+        simulate_clients(w, &[]);
         w.settle();
-        if blocked(w) {
-            w.wake();
+        if has_blocked_evals(w) {
+            w.unblock();
         }
         w.wait(3600);
-        if w.due().is_empty() && !blocked(w) && quiet_since(w, index) {
+        if w.due_evals().is_empty() && !has_blocked_evals(w) && is_idle_since(w, index) {
             return;
         }
     }
@@ -107,12 +107,12 @@ fn calm_down(w: &mut World) {
 }
 
 /// Whether no evaluation changed after `index`, and no evaluation or deployment is still active.
-fn quiet_since(w: &World, index: u64) -> bool {
+fn is_idle_since(w: &World, index: u64) -> bool {
     w.state.evals().all(|e| e.modify_index <= index && e.is_terminal()) && w.state.deployments().all(|d| !d.is_active())
 }
 
-fn check(w: &World, which: usize, job: &Job) {
-    let (id, job_type) = JOBS[which];
+fn assert_converged(w: &World, job_index: usize, job: &Job) {
+    let (id, job_type) = JOBS[job_index];
     let row = w.state.job(&key(id)).unwrap();
     let current =
         |a: &&std::sync::Arc<floe_model::Allocation>| a.job_version() == row.version && a.desired_status == AllocDesiredStatus::Run;
@@ -140,26 +140,26 @@ proptest! {
         let mut w = World::with_nodes(3).seeded(seed);
         // System jobs have deployments only when all servers are upgraded.
         if seed.is_multiple_of(2) {
-            w = w.of_today();
+            w = w.upgraded();
         }
         for event in &events {
-            happen(&mut w, event);
+            apply_event(&mut w, event);
             w.settle();
-            if blocked(&w) {
-                w.wake();
+            if has_blocked_evals(&w) {
+                w.unblock();
             }
         }
-        w.quiet();
+        w.clear_log();
         for i in 1..=6 {
             w.add(node(i));
         }
-        let jobs: Vec<Job> = (0..JOBS.len()).map(|which| describe(which, 3, last)).collect();
+        let jobs: Vec<Job> = (0..JOBS.len()).map(|job_index| job_spec(job_index, 3, last)).collect();
         for job in &jobs {
             w.register(job);
         }
-        calm_down(&mut w);
-        for (which, job) in jobs.iter().enumerate() {
-            check(&w, which, job);
+        converge(&mut w);
+        for (job_index, job) in jobs.iter().enumerate() {
+            assert_converged(&w, job_index, job);
         }
     }
 }

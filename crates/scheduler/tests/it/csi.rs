@@ -3,7 +3,7 @@
 use crate::support::{World, job, node};
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobType, Node, NodeStatus, StringMap,
-    container::needs::EXTENDED_CONFIG,
+    container::requirements::EXTENDED_CONFIG,
     csi::{AttachmentState, CsiAccessMode, CsiCapability, CsiInfo, CsiNodeInfo, CsiVolume, Topology},
     volume::VolumeRequest,
 };
@@ -20,7 +20,7 @@ fn with_plugin(i: usize, in_zone: &str, max_volumes: i64) -> Node {
     node
 }
 
-fn act(w: &mut World, id: &str, action: CsiAction) -> String {
+fn apply_action(w: &mut World, id: &str, action: CsiAction) -> String {
     match w.run(action.on(("default".into(), id.to_owned()))) {
         Outcome::Refused(refusal) => refusal.to_string(),
         _ => "done".to_owned(),
@@ -32,10 +32,10 @@ fn register(w: &mut World, id: &str, edit: impl FnOnce(&mut CsiVolume)) {
     let mut volume = CsiVolume { namespace: "default".into(), id: id.to_owned(), capabilities, ..CsiVolume::default() };
     (volume.external_id, volume.plugin_id) = (id.to_owned(), "p".to_owned());
     edit(&mut volume);
-    assert_eq!(act(w, id, CsiAction::Put { volume: Box::new(volume), secrets: None }), "done");
+    assert_eq!(apply_action(w, id, CsiAction::Put { volume: Box::new(volume), secrets: None }), "done");
 }
 
-fn asking(count: i64, access_mode: &str, per_alloc: bool) -> Job {
+fn csi_job(count: i64, access_mode: &str, per_alloc: bool) -> Job {
     let mut job = job("web", JobType::Service, count);
     let (volume_type, source, access_mode) = ("csi".to_owned(), "data".to_owned(), access_mode.to_owned());
     job.task_groups[0].volumes.insert("v".to_owned(), VolumeRequest { volume_type, source, access_mode, per_alloc, ..Default::default() });
@@ -43,7 +43,7 @@ fn asking(count: i64, access_mode: &str, per_alloc: bool) -> Job {
 }
 
 fn claim(w: &mut World, alloc: &Allocation) -> String {
-    act(w, "data", CsiAction::Claim { alloc: alloc.id.clone(), label: "v".to_owned() })
+    apply_action(w, "data", CsiAction::Claim { alloc: alloc.id.clone(), label: "v".to_owned() })
 }
 
 #[test]
@@ -55,10 +55,10 @@ fn the_access_mode_limits_allocations() {
         ("multi-node-reader-only", 3, false),
         ("multi-node-multi-writer", 3, false),
     ] {
-        let mut w = World::default().of_today();
+        let mut w = World::default().upgraded();
         (1..=3).for_each(|i| w.add(with_plugin(i, "a", 0)));
         register(&mut w, "data", |_| {});
-        w.register(&asking(3, mode, false));
+        w.register(&csi_job(3, mode, false));
         w.settle();
         let live = w.live("web");
         assert_eq!((live.len(), live.iter().all(|a| a.node_id == live[0].node_id)), (allocs, one_node), "{mode}");
@@ -68,12 +68,12 @@ fn the_access_mode_limits_allocations() {
 
 #[test]
 fn topology_and_the_volume_limit_choose_the_node() {
-    let mut w = World::default().of_today();
+    let mut w = World::default().upgraded();
     w.add(with_plugin(1, "a", 0));
     w.add(with_plugin(2, "b", 2));
     w.add(Node { csi_node_plugins: Default::default(), ..with_plugin(3, "b", 0) });
     (0..3).for_each(|i| register(&mut w, &format!("data[{i}]"), |volume| volume.topologies = vec![zone("b")]));
-    w.register(&asking(3, "single-node-writer", true));
+    w.register(&csi_job(3, "single-node-writer", true));
     w.settle();
     assert_eq!(w.live("web").iter().map(|a| a.node_id.as_str()).collect::<Vec<_>>(), ["n2", "n2"]);
     for reason in ["limit of 2 volumes per node", "not accessible from the node's topology", "needs a healthy node plugin"] {
@@ -83,16 +83,16 @@ fn topology_and_the_volume_limit_choose_the_node() {
 
 #[test]
 fn concurrent_plans_cannot_exceed_the_volume_limit() {
-    let mut w = World::default().of_today();
+    let mut w = World::default().upgraded();
     w.add(with_plugin(1, "a", 2));
     for id in ["a", "b", "c"] {
         register(&mut w, id, |_| {});
         let mut job = job(id, JobType::Service, 1);
-        job.task_groups[0].volumes = asking(1, "single-node-writer", false).task_groups.remove(0).volumes;
+        job.task_groups[0].volumes = csi_job(1, "single-node-writer", false).task_groups.remove(0).volumes;
         job.task_groups[0].volumes.values_mut().for_each(|request| request.source = id.to_owned());
         w.register(&job);
     }
-    let plans: Vec<_> = w.due().iter().map(|eval| w.decide(eval).plan).collect();
+    let plans: Vec<_> = w.due_evals().iter().map(|eval| w.decide(eval).plan).collect();
     let outcomes: Vec<_> = plans.into_iter().map(|plan| w.run(floe_state::Command::Plan(Box::new(plan)))).collect();
     assert_eq!(outcomes, [vec![], vec![], vec!["n1".into()]].map(|rejected| Outcome::Plan { rejected }));
     w.settle();
@@ -101,17 +101,17 @@ fn concurrent_plans_cannot_exceed_the_volume_limit() {
 
 /// A writer that has claimed its volume on n1, which then goes down.
 fn lost_writer(controller_required: bool) -> World {
-    let mut w = World::default().of_today();
+    let mut w = World::default().upgraded();
     w.add(with_plugin(1, "a", 0));
     register(&mut w, "data", |volume| volume.controller_required = controller_required);
-    w.register(&asking(1, "single-node-writer", false));
+    w.register(&csi_job(1, "single-node-writer", false));
     w.settle();
     let first = w.find("web.g[0]");
     assert_eq!(claim(&mut w, &first), "done");
     w.report_alloc(&first, AllocClientStatus::Running, Some(true));
-    assert!(act(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force: true }).contains("is used by allocation"));
+    assert!(apply_action(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force: true }).contains("is used by allocation"));
     w.add(with_plugin(2, "a", 0));
-    w.node_status("n1", NodeStatus::Down);
+    w.set_node_status("n1", NodeStatus::Down);
     w.settle();
     w
 }
@@ -121,7 +121,7 @@ fn a_claim_waits_until_the_controller_has_detached_the_volume() {
     let mut w = lost_writer(true);
     let second = w.live("web").remove(0);
     assert!(claim(&mut w, &second).contains("is claimed by allocation"));
-    act(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force: false });
+    apply_action(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force: false });
     let create_index = w.state.csi_volumes().next().unwrap().attachments["n1"].create_index;
     let report = |state, error: &str| CsiAction::Report {
         node: "n1".into(),
@@ -130,11 +130,11 @@ fn a_claim_waits_until_the_controller_has_detached_the_volume() {
         context: StringMap::new(),
         error: error.to_owned(),
     };
-    for useless in [report(AttachmentState::Attaching, ""), report(AttachmentState::Detaching, "timeout")] {
-        act(&mut w, "data", useless);
+    for incomplete in [report(AttachmentState::Attaching, ""), report(AttachmentState::Detaching, "timeout")] {
+        apply_action(&mut w, "data", incomplete);
         assert!(claim(&mut w, &second).contains("is being detached"));
     }
-    act(&mut w, "data", report(AttachmentState::Detaching, ""));
+    apply_action(&mut w, "data", report(AttachmentState::Detaching, ""));
     assert_eq!(claim(&mut w, &second), "done");
 }
 
@@ -142,8 +142,8 @@ fn a_claim_waits_until_the_controller_has_detached_the_volume() {
 fn without_a_controller_only_the_operator_takes_a_volume_from_a_node() {
     let mut w = lost_writer(false);
     for force in [false, true] {
-        act(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force });
-        w.wake();
+        apply_action(&mut w, "data", CsiAction::Revoke { node: "n1".into(), force });
+        w.unblock();
         assert_eq!(w.live("web").len(), usize::from(force), "{}", w.log);
     }
     assert!(w.log.contains("is held by an unreachable node"), "{}", w.log);
@@ -151,7 +151,7 @@ fn without_a_controller_only_the_operator_takes_a_volume_from_a_node() {
 
 #[test]
 fn csi_needs_cluster_version_13() {
-    let job = Box::new(asking(1, "single-node-writer", false));
+    let job = Box::new(csi_job(1, "single-node-writer", false));
     let register = floe_state::Command::RegisterJob(floe_state::command::RegisterJob {
         job,
         submission: None,

@@ -2,7 +2,7 @@
 
 use crate::{
     failed_updates::at_version,
-    rollouts::{heal, latest, submit, tick, versions, with},
+    rollouts::{latest_deployment, report_healthy, submit, tick, versions, with_group_fields},
     support::{World, changed, job, key, node, service},
 };
 use floe_control::garbage::{self, Thresholds};
@@ -10,14 +10,14 @@ use floe_model::{
     AllocClientStatus::{Complete, Failed, Running},
     Job, JobStatus, JobType, NodeStatus, TaskGroup,
     deployment::DeploymentStatus,
-    service::{CheckState, CheckStatus, needs::SERVICE_HEALTH},
+    service::{CheckState, CheckStatus, requirements::SERVICE_HEALTH},
 };
 use floe_state::{Command, command::AllocUpdate};
 use serde_json::json;
 
 /// Group `g` depends on its copy `first`.
-pub(crate) fn stages(base: &Job) -> Job {
-    let mut job = with(base, json!({"DependsOn": [{"Group": "first"}]}));
+pub(crate) fn with_first_stage(base: &Job) -> Job {
+    let mut job = with_group_fields(base, json!({"DependsOn": [{"Group": "first"}]}));
     job.task_groups.push(TaskGroup { name: "first".to_owned(), ..base.task_groups[0].clone() });
     job
 }
@@ -26,8 +26,8 @@ pub(crate) fn stages(base: &Job) -> Job {
 fn every_job_type_waits_for_the_condition() {
     for job_type in JobType::ALL {
         for (condition, when_running) in [("started", 1), ("healthy", 0)] {
-            let mut w = World::with_nodes(1).of_today();
-            submit(&mut w, &with(&job("web", *job_type, 1), json!({"DependsOn": [{"Job": "db", "Condition": condition}]})));
+            let mut w = World::with_nodes(1).upgraded();
+            submit(&mut w, &with_group_fields(&job("web", *job_type, 1), json!({"DependsOn": [{"Job": "db", "Condition": condition}]})));
             submit(&mut w, &job("db", JobType::Service, 1));
             assert!(versions(&w).is_empty());
             w.report("db.g[0]", Running);
@@ -44,8 +44,8 @@ fn every_job_type_waits_for_the_condition() {
 #[test]
 fn a_batch_pipeline_continues_after_success_and_ends_after_failure() {
     for (end, placed, status) in [(Complete, 1, JobStatus::Running), (Failed, 0, JobStatus::Dead)] {
-        let mut w = World::with_nodes(1).of_today();
-        submit(&mut w, &stages(&job("web", JobType::Batch, 1)));
+        let mut w = World::with_nodes(1).upgraded();
+        submit(&mut w, &with_first_stage(&job("web", JobType::Batch, 1)));
         for end in [Failed, end] {
             assert_eq!(w.live("web").len(), 1);
             w.report("web.first[0]", end);
@@ -60,31 +60,31 @@ fn a_batch_pipeline_continues_after_success_and_ends_after_failure() {
 #[test]
 fn groups_with_canaries_update_in_dependency_order() {
     for job_type in [JobType::Service, JobType::System] {
-        let base = with(&job("web", job_type, 1), json!({"Update": {"Canary": 1, "AutoPromote": true}}));
-        let mut w = World::with_nodes(1).of_today();
-        submit(&mut w, &stages(&base));
-        heal(&mut w, 2);
-        submit(&mut w, &stages(&changed(&base, "1")));
+        let base = with_group_fields(&job("web", job_type, 1), json!({"Update": {"Canary": 1, "AutoPromote": true}}));
+        let mut w = World::with_nodes(1).upgraded();
+        submit(&mut w, &with_first_stage(&base));
+        report_healthy(&mut w, 2);
+        submit(&mut w, &with_first_stage(&changed(&base, "1")));
         assert_eq!(w.find("web.g[0]").job_version(), 0);
-        heal(&mut w, 1);
+        report_healthy(&mut w, 1);
         assert!(w.find("web.g[0]").is_canary(), "{}", w.log);
-        heal(&mut w, 1);
-        assert_eq!((versions(&w), latest(&w).status), (vec![1, 1], DeploymentStatus::Successful));
+        report_healthy(&mut w, 1);
+        assert_eq!((versions(&w), latest_deployment(&w).status), (vec![1, 1], DeploymentStatus::Successful));
     }
 }
 
 #[test]
 fn a_waiting_update_keeps_repairing_the_old_version_and_completion_survives_collection() {
-    let (web, migration) = (with(&service(1), json!({"DependsOn": [{"Job": "m"}]})), job("m", JobType::Batch, 1));
-    let mut w = World::with_nodes(2).of_today();
+    let (web, migration) = (with_group_fields(&service(1), json!({"DependsOn": [{"Job": "m"}]})), job("m", JobType::Batch, 1));
+    let mut w = World::with_nodes(2).upgraded();
     submit(&mut w, &service(1));
-    heal(&mut w, 1);
+    report_healthy(&mut w, 1);
     submit(&mut w, &changed(&web, "1"));
-    w.node_status(w.find("web.g[0]").node_id.as_str(), NodeStatus::Down);
+    w.set_node_status(w.find("web.g[0]").node_id.as_str(), NodeStatus::Down);
     submit(&mut w, &migration);
     assert_eq!(versions(&w), [0]);
     w.report("m.g[0]", Complete);
-    for command in garbage::collect(&w.state, w.now, Thresholds::NOTHING) {
+    for command in garbage::collect(&w.state, w.now, Thresholds::ZERO) {
         w.run(command);
     }
     tick(&mut w);
@@ -110,7 +110,10 @@ fn healthy_means_passing_now_from_cluster_version_14() {
             let (mut w, mut client) = (at_version(0, cluster), node(1));
             client.attributes.insert(SERVICE_HEALTH.to_owned(), "true".to_owned());
             w.add(client);
-            submit(&mut w, &with(&job("db", JobType::Service, 1), json!({"Services": services, "Update": {"HealthCheck": health_check}})));
+            submit(
+                &mut w,
+                &with_group_fields(&job("db", JobType::Service, 1), json!({"Services": services, "Update": {"HealthCheck": health_check}})),
+            );
             let alloc = w.find("db.g[0]");
             w.report_alloc(&alloc, Running, verdict);
             let checks =
@@ -119,7 +122,7 @@ fn healthy_means_passing_now_from_cluster_version_14() {
             w.run(Command::UpdateAllocs {
                 updates: vec![AllocUpdate { id, node_id, client_status: Running, checks, ..AllocUpdate::default() }],
             });
-            submit(&mut w, &with(&service(1), json!({"DependsOn": [{"Job": "db"}]})));
+            submit(&mut w, &with_group_fields(&service(1), json!({"DependsOn": [{"Job": "db"}]})));
             assert_eq!(versions(&w).len(), usize::from(is_met), "{cluster} {health_check} {on_update} {verdict:?} {check:?}");
         }
     }

@@ -11,11 +11,11 @@ use floe_model::{
 use floe_state::{Command, Outcome, State, command::RegisterJob, ids::IdSource};
 use std::{collections::BTreeSet, sync::Arc};
 
-fn machine(i: usize) -> Node {
+fn volume_node(i: usize) -> Node {
     Node { host_volumes: [("data".to_owned(), HostVolumeInfo::default())].into(), ..node(i) }
 }
 
-fn with(mut job: Job, lost_after: i64, replace: bool, reconcile: &str) -> Job {
+fn with_disconnect(mut job: Job, lost_after: i64, replace: bool, reconcile: &str) -> Job {
     let (lost_after, replace) = (Some(Nanos::from_secs(lost_after)), Some(replace));
     job.task_groups[0].disconnect = Some(DisconnectStrategy { lost_after, replace, reconcile: reconcile.to_owned(), ..Default::default() });
     job
@@ -37,9 +37,9 @@ fn preferring(mut job: Job, node: &str) -> Job {
 fn converge(w: &mut World) {
     for _ in 0..8 {
         w.settle();
-        w.wake();
-        let is_open = |a: &&Arc<Allocation>| !a.client_status.is_terminal() && !w.state.is_unreachable(&a.node_id);
-        for alloc in w.state.allocs().filter(is_open).cloned().collect::<Vec<_>>() {
+        w.unblock();
+        let is_active = |a: &&Arc<Allocation>| !a.client_status.is_terminal() && !w.state.is_unreachable(&a.node_id);
+        for alloc in w.state.allocs().filter(is_active).cloned().collect::<Vec<_>>() {
             let task = floe_model::TaskState { started_at: floe_model::Timestamp(alloc.create_time), ..Default::default() };
             let health = floe_model::alloc::AllocDeploymentStatus { healthy: Some(true), timestamp: w.now, ..Default::default() };
             let update = floe_model::alloc::AllocUpdate {
@@ -55,50 +55,50 @@ fn converge(w: &mut World) {
     }
 }
 
-fn silence(w: &mut World, node: &str) {
+fn miss_heartbeat(w: &mut World, node: &str) {
     if !w.state.is_unreachable(&node.into()) {
-        w.node_status(node, w.state.status_after(&node.into(), Nanos::ZERO));
+        w.set_node_status(node, w.state.status_after(&node.into(), Nanos::ZERO));
     }
 }
 
 /// The job runs on `n1`, which has just missed its heartbeat.
-fn silenced(mut w: World, job: &Job, nodes: usize) -> World {
-    w.add(machine(1));
+fn after_missed_heartbeat(mut w: World, job: &Job, nodes: usize) -> World {
+    w.add(volume_node(1));
     w.register(job);
     converge(&mut w);
-    (2..=nodes).for_each(|i| w.add(machine(i)));
+    (2..=nodes).for_each(|i| w.add(volume_node(i)));
     w.wait(10);
-    silence(&mut w, "n1");
+    miss_heartbeat(&mut w, "n1");
     w
 }
 
-fn cut_off(job: &Job, nodes: usize) -> World {
-    let mut w = silenced(World::default().of_today(), job, nodes);
+fn partitioned(job: &Job, nodes: usize) -> World {
+    let mut w = after_missed_heartbeat(World::default().upgraded(), job, nodes);
     converge(&mut w);
     w
 }
 
 /// The status of `n1`, and all allocations, oldest first.
-fn shown(w: &World) -> String {
+fn summary(w: &World) -> String {
     let mut allocs: Vec<_> = w.state.allocs().collect();
     allocs.sort_by_key(|a| a.create_index);
     let rows: Vec<String> = allocs.iter().map(|a| format!("{} {}/{}", a.node_id, a.desired_status, a.client_status)).collect();
     format!("{}: {}", w.state.node(&"n1".into()).map_or("purged", |n| n.status.as_str()), rows.join(", "))
 }
 
-fn after(w: &mut World, seconds: i64) -> String {
+fn summary_after(w: &mut World, seconds: i64) -> String {
     w.wait(seconds);
     w.run(Command::ExpireDisconnected { node: "n1".into() });
     converge(w);
-    shown(w)
+    summary(w)
 }
 
 fn reconnected(w: &mut World) -> String {
     // Restoring from a snapshot must lose nothing.
     w.state = State::decode(&w.state.encode()).unwrap();
-    w.add(machine(1));
+    w.add(volume_node(1));
     converge(w);
-    shown(w)
+    summary(w)
 }
 
 const BOTH: &str = "disconnected: n1 run/unknown, n2 run/running";
@@ -110,12 +110,14 @@ const REPLACED: &str = "down: n1 stop/lost, n2 run/running";
 fn every_job_type_keeps_an_allocation_that_nothing_replaced() {
     for kind in JobType::ALL {
         let plain = job("web", *kind, 1);
-        let patient = with(plain.clone(), 60, true, "");
-        for (job, away, status) in
-            [(&plain, 0, "down: n1 stop/lost"), (&patient, 59, "disconnected: n1 run/unknown"), (&patient, 61, "down: n1 stop/lost")]
-        {
-            let mut w = cut_off(job, 1);
-            assert_eq!(after(&mut w, away), status, "{kind}");
+        let with_lost_after = with_disconnect(plain.clone(), 60, true, "");
+        for (job, elapsed, status) in [
+            (&plain, 0, "down: n1 stop/lost"),
+            (&with_lost_after, 59, "disconnected: n1 run/unknown"),
+            (&with_lost_after, 61, "down: n1 stop/lost"),
+        ] {
+            let mut w = partitioned(job, 1);
+            assert_eq!(summary_after(&mut w, elapsed), status, "{kind}");
             assert_eq!(reconnected(&mut w), "ready: n1 run/running", "{kind}");
             assert!(w.state.evals().all(|e| e.is_terminal()), "{}", w.log);
         }
@@ -124,11 +126,11 @@ fn every_job_type_keeps_an_allocation_that_nothing_replaced() {
 
 #[test]
 fn a_replaced_or_stopped_allocation_is_not_adopted() {
-    assert_eq!(reconnected(&mut cut_off(&service(1), 2)), "ready: n1 stop/lost, n2 run/running");
-    let mut w = cut_off(&service(1), 1);
+    assert_eq!(reconnected(&mut partitioned(&service(1), 2)), "ready: n1 stop/lost, n2 run/running");
+    let mut w = partitioned(&service(1), 1);
     w.deregister("web", false);
     assert_eq!(reconnected(&mut w), "ready: n1 stop/lost");
-    assert!(w.state.allocs().all(|a| !a.is_adoptable()), "its node is told to stop it");
+    assert!(w.state.allocs().all(|a| !a.is_adoptable()), "its node must stop it");
 }
 
 #[test]
@@ -141,8 +143,8 @@ fn reconcile_chooses_between_original_and_replacement() {
             ("best_score", "node-1", ORIGINAL),
             ("best_score", "node-2", REPLACEMENT),
         ] {
-            let mut w = cut_off(&with(preferring(job("web", kind, 1), best), 60, true, strategy), 2);
-            assert_eq!(shown(&w), BOTH);
+            let mut w = partitioned(&with_disconnect(preferring(job("web", kind, 1), best), 60, true, strategy), 2);
+            assert_eq!(summary(&w), BOTH);
             assert_eq!(reconnected(&mut w), expected, "{kind} {strategy} {best}");
         }
     }
@@ -150,22 +152,22 @@ fn reconcile_chooses_between_original_and_replacement() {
 
 #[test]
 fn the_outcome_of_either_copy_and_a_newer_version_outrank_the_strategy() {
-    let batch = |strategy| with(job("web", JobType::Batch, 1), 60, true, strategy);
-    let mut w = cut_off(&batch("keep_original"), 2);
+    let batch = |strategy| with_disconnect(job("web", JobType::Batch, 1), 60, true, strategy);
+    let mut w = partitioned(&batch("keep_original"), 2);
     w.report("web.g[0]", Complete);
     assert_eq!(reconnected(&mut w), "ready: n1 stop/complete, n2 run/complete");
 
-    let mut w = cut_off(&batch("keep_replacement"), 2);
+    let mut w = partitioned(&batch("keep_replacement"), 2);
     w.report("web.g[0]", Failed);
     assert_eq!(reconnected(&mut w), "ready: n1 run/running, n2 stop/failed");
 
-    let mut w = cut_off(&batch("keep_original"), 2);
-    w.add(machine(1));
+    let mut w = partitioned(&batch("keep_original"), 2);
+    w.add(volume_node(1));
     let original = w.state.allocs().find(|a| a.client_status == Unknown).unwrap().clone();
     w.report_alloc(&original, Failed, None);
-    assert_eq!(after(&mut w, 60), "ready: n1 run/failed, n2 run/running");
+    assert_eq!(summary_after(&mut w, 60), "ready: n1 run/failed, n2 run/running");
 
-    let mut w = cut_off(&batch("keep_original"), 2);
+    let mut w = partitioned(&batch("keep_original"), 2);
     w.register(&changed(&batch("keep_original"), "2"));
     converge(&mut w);
     assert_eq!(reconnected(&mut w), "ready: n1 stop/complete, n2 stop/complete, n2 run/running");
@@ -173,16 +175,16 @@ fn the_outcome_of_either_copy_and_a_newer_version_outrank_the_strategy() {
 
 #[test]
 fn lost_after_ends_the_wait() {
-    let mut w = cut_off(&with(service(1), 60, true, "keep_original"), 2);
-    assert_eq!([after(&mut w, 59), after(&mut w, 2)], [BOTH, REPLACED]);
+    let mut w = partitioned(&with_disconnect(service(1), 60, true, "keep_original"), 2);
+    assert_eq!([summary_after(&mut w, 59), summary_after(&mut w, 2)], [BOTH, REPLACED]);
     assert_eq!(reconnected(&mut w), "ready: n1 stop/lost, n2 run/running");
 }
 
 #[test]
 fn replace_false_waits_for_the_node_or_an_operator() {
-    let job = with(service(1), 60, false, "");
-    let mut w = cut_off(&job, 2);
-    assert_eq!([after(&mut w, 59), after(&mut w, 86_400)], ["disconnected: n1 run/unknown", "down: n1 run/unknown"]);
+    let job = with_disconnect(service(1), 60, false, "");
+    let mut w = partitioned(&job, 2);
+    assert_eq!([summary_after(&mut w, 59), summary_after(&mut w, 86_400)], ["disconnected: n1 run/unknown", "down: n1 run/unknown"]);
     assert_eq!(reconnected(&mut w), "ready: n1 run/running");
     let id = w.find("web.g[0]").id.clone();
     for (command, node) in [
@@ -190,49 +192,49 @@ fn replace_false_waits_for_the_node_or_an_operator() {
         (Command::DeleteNodes { ids: vec!["n1".into()] }, "purged"),
         (Command::RefuseClient { id: "n1".to_owned() }, "down"),
     ] {
-        let mut w = cut_off(&job, 2);
+        let mut w = partitioned(&job, 2);
         w.run(command);
         converge(&mut w);
-        assert_eq!(shown(&w), format!("{node}: n1 stop/lost, n2 run/running"));
+        assert_eq!(summary(&w), format!("{node}: n1 stop/lost, n2 run/running"));
     }
-    let mut w = cut_off(&job, 2);
-    assert_eq!(after(&mut w, 61), "down: n1 run/unknown");
+    let mut w = partitioned(&job, 2);
+    assert_eq!(summary_after(&mut w, 61), "down: n1 run/unknown");
     w.run(Command::RefuseClient { id: "n1".to_owned() });
-    assert_eq!(after(&mut w, 0), REPLACED);
+    assert_eq!(summary_after(&mut w, 0), REPLACED);
 }
 
 #[test]
 fn a_writable_host_volume_delays_replacement_and_outranks_a_score() {
     let database = preferring(with_volume(service(1), false), "node-2");
-    let mut w = cut_off(&database, 2);
-    assert_eq!(after(&mut w, 599), "disconnected: n1 run/unknown");
+    let mut w = partitioned(&database, 2);
+    assert_eq!(summary_after(&mut w, 599), "disconnected: n1 run/unknown");
     assert_eq!(reconnected(&mut w), "ready: n1 run/running");
-    assert_eq!(after(&mut cut_off(&database, 2), 601), REPLACED);
-    assert_eq!(reconnected(&mut cut_off(&with(database.clone(), 60, true, ""), 2)), ORIGINAL);
-    assert_eq!(shown(&cut_off(&with(database, 0, true, ""), 2)), REPLACED);
-    assert_eq!(shown(&cut_off(&with_volume(service(1), true), 2)), REPLACED);
+    assert_eq!(summary_after(&mut partitioned(&database, 2), 601), REPLACED);
+    assert_eq!(reconnected(&mut partitioned(&with_disconnect(database.clone(), 60, true, ""), 2)), ORIGINAL);
+    assert_eq!(summary(&partitioned(&with_disconnect(database, 0, true, ""), 2)), REPLACED);
+    assert_eq!(summary(&partitioned(&with_volume(service(1), true), 2)), REPLACED);
 }
 
 #[test]
 fn a_plan_from_before_the_reconnect_is_rejected() {
-    let mut w = silenced(World::default().of_today(), &service(1), 2);
-    let plan = w.decide(&w.due()[0]).plan;
-    w.add(machine(1));
+    let mut w = after_missed_heartbeat(World::default().upgraded(), &service(1), 2);
+    let plan = w.decide(&w.due_evals()[0]).plan;
+    w.add(volume_node(1));
     assert_eq!(w.run(Command::Plan(Box::new(plan))), Outcome::Plan { rejected: vec!["n1".into()] });
-    assert_eq!(after(&mut w, 0), "ready: n1 run/running");
+    assert_eq!(summary_after(&mut w, 0), "ready: n1 run/running");
 }
 
 #[test]
 fn cluster_version_12_neither_keeps_nor_adopts() {
     let mut w = World::default();
     w.run(Command::SetClusterVersion { version: 12 });
-    let mut w = silenced(w, &with_volume(service(1), false), 1);
+    let mut w = after_missed_heartbeat(w, &with_volume(service(1), false), 1);
     converge(&mut w);
     assert!(w.state.allocs().all(|a| !a.desired_transition.adopt));
     assert_eq!(reconnected(&mut w), "ready: n1 stop/lost, n1 run/running");
-    w.add(Node { restarting: true, ..machine(1) });
+    w.add(Node { restarting: true, ..volume_node(1) });
     assert!(w.state.nodes().all(|n| !n.restarting));
-    let job = Box::new(with(service(1), 60, true, ""));
+    let job = Box::new(with_disconnect(service(1), 60, true, ""));
     let register = Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None });
     for command in [register, Command::MarkRestarting { node: "n1".into() }, Command::ExpireDisconnected { node: "n1".into() }] {
         assert_eq!(command.since(), 13, "{}", command.name());
@@ -245,14 +247,14 @@ fn any_order_of_partitions_ends_with_one_running_allocation_per_name() {
         let mut ids = IdSource::new((seed, 7));
         let mut below = |n: u8| u8::from_str_radix(&ids.next_uuid()[..2], 16).unwrap() % n;
         let strategy = ["best_score", "keep_original", "keep_replacement", "longest_running"][usize::from(below(4))];
-        let mut job = with(service(3), i64::from(below(3)) * 60, below(4) > 0, strategy);
-        let mut w = silenced(World::default().seeded(seed).of_today(), &job, 3);
+        let mut job = with_disconnect(service(3), i64::from(below(3)) * 60, below(4) > 0, strategy);
+        let mut w = after_missed_heartbeat(World::default().seeded(seed).upgraded(), &job, 3);
         for step in 0..30 {
             let i = usize::from(below(3)) + 1;
             match below(10) {
-                0 | 1 => silence(&mut w, &format!("n{i}")),
-                2 | 3 => w.add(machine(i)),
-                4 => _ = after(&mut w, 45),
+                0 | 1 => miss_heartbeat(&mut w, &format!("n{i}")),
+                2 | 3 => w.add(volume_node(i)),
+                4 => _ = summary_after(&mut w, 45),
                 5 => w.settle(),
                 6 => {
                     job = if below(2) == 0 { changed(&job, &step.to_string()) } else { job };
@@ -262,7 +264,7 @@ fn any_order_of_partitions_ends_with_one_running_allocation_per_name() {
                 _ => converge(&mut w),
             }
         }
-        (1..=3).for_each(|i| w.add(machine(i)));
+        (1..=3).for_each(|i| w.add(volume_node(i)));
         converge(&mut w);
         let (live, stored) = (w.live("web"), w.state.job(&key("web")).unwrap());
         let names: BTreeSet<&str> = live.iter().map(|a| a.name.as_str()).collect();

@@ -14,38 +14,38 @@ use floe_state::{
 
 const HOUR: Nanos = Nanos::from_hours(1);
 
-fn change(w: &mut World, change: DrainChange) -> Outcome {
-    w.run(Command::Drain(Box::new(change)))
+fn apply_drain(w: &mut World, apply_drain: DrainChange) -> Outcome {
+    w.run(Command::Drain(Box::new(apply_drain)))
 }
 
-fn begin(w: &mut World, id: &str, deadline: Nanos) {
-    let begun = change(w, DrainChange::Begin { node: id.into(), deadline, ignore_system_jobs: false, meta: StringMap::new() });
-    assert_eq!(begun, Outcome::Evals(Vec::new()));
+fn start_drain(w: &mut World, id: &str, deadline: Nanos) {
+    let outcome = apply_drain(w, DrainChange::Begin { node: id.into(), deadline, ignore_system_jobs: false, meta: StringMap::new() });
+    assert_eq!(outcome, Outcome::Evals(Vec::new()));
 }
 
 /// Runs the leader, scheduler and clients until idle. Clients complete stopped allocations, and report `healthy` for new ones.
-fn go_on(w: &mut World, healthy: Option<bool>) {
+fn run_until_idle(w: &mut World, healthy: Option<bool>) {
     for _ in 0..100 {
         let stopped: Vec<_> = w.state.allocs().filter(|a| a.is_server_terminal() && !a.client_status.is_terminal()).cloned().collect();
         stopped.iter().for_each(|a| w.report_alloc(a, AllocClientStatus::Complete, None));
-        let fresh: Vec<_> =
+        let pending: Vec<_> =
             w.state.allocs().filter(|a| !a.is_terminal() && a.client_status == AllocClientStatus::Pending).cloned().collect();
-        fresh.iter().for_each(|a| w.report_alloc(a, AllocClientStatus::Running, healthy));
+        pending.iter().for_each(|a| w.report_alloc(a, AllocClientStatus::Running, healthy));
         let steps = drain::steps(&w.state, w.now);
-        if steps.is_empty() && w.due().is_empty() && stopped.is_empty() {
+        if steps.is_empty() && w.due_evals().is_empty() && stopped.is_empty() {
             return;
         }
         steps.into_iter().for_each(|step| drop(w.run(step)));
         w.settle();
     }
-    panic!("the cluster does not come to rest:\n{}", w.log);
+    panic!("the cluster does not converge:\n{}", w.log);
 }
 
 /// The nodes of a job's live allocations.
-fn places(w: &World, id: &str) -> Vec<String> {
-    let mut places: Vec<String> = w.live(id).iter().map(|a| a.node_id.to_string()).collect();
-    places.sort();
-    places
+fn node_ids(w: &World, id: &str) -> Vec<String> {
+    let mut node_ids: Vec<String> = w.live(id).iter().map(|a| a.node_id.to_string()).collect();
+    node_ids.sort();
+    node_ids
 }
 
 fn status(w: &World, id: &str) -> (bool, SchedulingEligibility, Option<DrainStatus>) {
@@ -54,141 +54,141 @@ fn status(w: &World, id: &str) -> (bool, SchedulingEligibility, Option<DrainStat
 }
 
 /// Runs these jobs on one node, then adds a second node.
-fn then_another(jobs: &[floe_model::Job]) -> World {
-    let mut w = World::with_nodes(1).of_today();
+fn with_spare_node(jobs: &[floe_model::Job]) -> World {
+    let mut w = World::with_nodes(1).upgraded();
     for job in jobs {
         w.register(job);
     }
     w.settle();
-    go_on(&mut w, Some(true));
+    run_until_idle(&mut w, Some(true));
     w.add(node(2));
     w.settle();
-    go_on(&mut w, Some(true));
+    run_until_idle(&mut w, Some(true));
     w
 }
 
 #[test]
-fn a_service_leaves_one_by_one_and_the_next_when_its_successor_is_healthy() {
-    let mut w = then_another(&[service(3)]);
-    assert_eq!(places(&w, "web"), ["n1", "n1", "n1"]);
-    begin(&mut w, "n1", HOUR);
-    go_on(&mut w, None);
-    assert_eq!(places(&w, "web"), ["n1", "n1", "n2"], "its successor is not known to be well");
-    w.all_run("web", Some(true));
-    go_on(&mut w, None);
-    assert_eq!(places(&w, "web"), ["n1", "n2", "n2"]);
-    w.all_run("web", Some(true));
-    go_on(&mut w, Some(true));
-    assert_eq!(places(&w, "web"), ["n2", "n2", "n2"]);
+fn service_migrates_one_at_a_time_as_replacements_become_healthy() {
+    let mut w = with_spare_node(&[service(3)]);
+    assert_eq!(node_ids(&w, "web"), ["n1", "n1", "n1"]);
+    start_drain(&mut w, "n1", HOUR);
+    run_until_idle(&mut w, None);
+    assert_eq!(node_ids(&w, "web"), ["n1", "n1", "n2"], "the replacement is not healthy yet");
+    w.report_running("web", Some(true));
+    run_until_idle(&mut w, None);
+    assert_eq!(node_ids(&w, "web"), ["n1", "n2", "n2"]);
+    w.report_running("web", Some(true));
+    run_until_idle(&mut w, Some(true));
+    assert_eq!(node_ids(&w, "web"), ["n2", "n2", "n2"]);
     assert_eq!(status(&w, "n1"), (false, SchedulingEligibility::Ineligible, Some(DrainStatus::Complete)));
 }
 
 #[test]
-fn as_many_leave_at_once_as_the_job_allows() {
+fn migration_follows_max_parallel() {
     let mut j = service(4);
     j.task_groups[0].migrate = Some(floe_model::group::MigrateStrategy { max_parallel: Some(3), ..Default::default() });
-    let mut w = then_another(&[j]);
-    begin(&mut w, "n1", HOUR);
-    go_on(&mut w, None);
-    assert_eq!(places(&w, "web"), ["n1", "n2", "n2", "n2"]);
+    let mut w = with_spare_node(&[j]);
+    start_drain(&mut w, "n1", HOUR);
+    run_until_idle(&mut w, None);
+    assert_eq!(node_ids(&w, "web"), ["n1", "n2", "n2", "n2"]);
 }
 
 #[test]
-fn what_finds_no_other_place_stays_until_the_time_is_up() {
-    let mut w = World::with_nodes(1).of_today();
+fn unplaceable_allocations_stay_until_the_deadline() {
+    let mut w = World::with_nodes(1).upgraded();
     w.register(&service(2));
     w.settle();
-    go_on(&mut w, Some(true));
-    begin(&mut w, "n1", HOUR);
-    go_on(&mut w, Some(true));
+    run_until_idle(&mut w, Some(true));
+    start_drain(&mut w, "n1", HOUR);
+    run_until_idle(&mut w, Some(true));
     w.wait(3599);
-    go_on(&mut w, Some(true));
-    assert_eq!(places(&w, "web"), ["n1", "n1"], "a machine that is alone goes on");
+    run_until_idle(&mut w, Some(true));
+    assert_eq!(node_ids(&w, "web"), ["n1", "n1"], "the only node keeps its allocations");
     w.wait(1);
-    go_on(&mut w, Some(true));
-    assert!(places(&w, "web").is_empty());
+    run_until_idle(&mut w, Some(true));
+    assert!(node_ids(&w, "web").is_empty());
     assert_eq!(status(&w, "n1").2, Some(DrainStatus::Complete));
     // The service is placed again once there is capacity.
     w.add(node(2));
-    w.wake();
-    assert_eq!(places(&w, "web"), ["n2", "n2"]);
+    w.unblock();
+    assert_eq!(node_ids(&w, "web"), ["n2", "n2"]);
 }
 
 #[test]
-fn batches_end_first_and_system_jobs_go_last() {
+fn batch_jobs_finish_first_and_system_jobs_stop_last() {
     let jobs = [job("report", JobType::Batch, 1), job("logs", JobType::System, 1)];
-    let mut w = then_another(&jobs);
-    begin(&mut w, "n1", HOUR);
-    go_on(&mut w, Some(true));
-    assert_eq!((places(&w, "report"), places(&w, "logs")), (vec!["n1".to_owned()], vec!["n1".to_owned(), "n2".to_owned()]));
+    let mut w = with_spare_node(&jobs);
+    start_drain(&mut w, "n1", HOUR);
+    run_until_idle(&mut w, Some(true));
+    assert_eq!((node_ids(&w, "report"), node_ids(&w, "logs")), (vec!["n1".to_owned()], vec!["n1".to_owned(), "n2".to_owned()]));
     w.report("report.g[0]", AllocClientStatus::Complete);
-    go_on(&mut w, Some(true));
-    assert!(places(&w, "report").is_empty(), "it is done, and not run again");
-    assert_eq!(places(&w, "logs"), ["n2"]);
+    run_until_idle(&mut w, Some(true));
+    assert!(node_ids(&w, "report").is_empty(), "it is done, and not run again");
+    assert_eq!(node_ids(&w, "logs"), ["n2"]);
     assert_eq!(status(&w, "n1").2, Some(DrainStatus::Complete));
     // The node gets work again when an operator makes it eligible.
-    change(&mut w, DrainChange::SetEligible { node: "n1".into(), eligible: true });
+    apply_drain(&mut w, DrainChange::SetEligible { node: "n1".into(), eligible: true });
     w.settle();
-    assert_eq!(places(&w, "logs"), ["n1", "n2"]);
+    assert_eq!(node_ids(&w, "logs"), ["n1", "n2"]);
 }
 
 #[test]
 fn a_forced_drain_stops_all_at_once() {
-    let mut w = then_another(&[service(3), job("report", JobType::Batch, 1), job("logs", JobType::System, 1)]);
-    begin(&mut w, "n1", Nanos(-1));
-    go_on(&mut w, None);
+    let mut w = with_spare_node(&[service(3), job("report", JobType::Batch, 1), job("logs", JobType::System, 1)]);
+    start_drain(&mut w, "n1", Nanos(-1));
+    run_until_idle(&mut w, None);
     assert_eq!(
-        (places(&w, "web"), places(&w, "report"), places(&w, "logs")),
+        (node_ids(&w, "web"), node_ids(&w, "report"), node_ids(&w, "logs")),
         (vec!["n2".to_owned(); 3], vec!["n2".to_owned()], vec!["n2".to_owned()])
     );
 }
 
 #[test]
-fn system_jobs_are_left_alone_when_the_drain_says_so() {
-    let mut w = then_another(&[job("logs", JobType::System, 1)]);
-    let begin = DrainChange::Begin { node: "n1".into(), deadline: Nanos(-1), ignore_system_jobs: true, meta: StringMap::new() };
-    change(&mut w, begin);
-    go_on(&mut w, None);
-    assert_eq!(places(&w, "logs"), ["n1", "n2"]);
+fn ignore_system_jobs_leaves_them_running() {
+    let mut w = with_spare_node(&[job("logs", JobType::System, 1)]);
+    let start_drain = DrainChange::Begin { node: "n1".into(), deadline: Nanos(-1), ignore_system_jobs: true, meta: StringMap::new() };
+    apply_drain(&mut w, start_drain);
+    run_until_idle(&mut w, None);
+    assert_eq!(node_ids(&w, "logs"), ["n1", "n2"]);
     assert_eq!(status(&w, "n1").2, Some(DrainStatus::Complete));
 }
 
 #[test]
-fn a_cancelled_drain_leaves_what_is_there() {
-    let mut w = World::with_nodes(1).of_today();
+fn cancelled_drain_keeps_remaining_allocations() {
+    let mut w = World::with_nodes(1).upgraded();
     w.register(&service(1));
     w.settle();
-    go_on(&mut w, Some(true));
-    begin(&mut w, "n1", HOUR);
-    go_on(&mut w, None);
-    let early = change(&mut w, DrainChange::SetEligible { node: "n1".into(), eligible: true });
+    run_until_idle(&mut w, Some(true));
+    start_drain(&mut w, "n1", HOUR);
+    run_until_idle(&mut w, None);
+    let early = apply_drain(&mut w, DrainChange::SetEligible { node: "n1".into(), eligible: true });
     assert_eq!(early, Outcome::Refused(Refusal::Drain(DrainRefusal::Draining("n1".into()))));
-    change(&mut w, DrainChange::Cancel { node: "n1".into(), eligible: true, meta: StringMap::new() });
+    apply_drain(&mut w, DrainChange::Cancel { node: "n1".into(), eligible: true, meta: StringMap::new() });
     assert_eq!(status(&w, "n1"), (false, SchedulingEligibility::Eligible, Some(DrainStatus::Canceled)));
     // Not even a cluster change migrates it now.
     w.add(node(2));
-    w.wake();
-    go_on(&mut w, None);
-    assert_eq!(places(&w, "web"), ["n1"]);
+    w.unblock();
+    run_until_idle(&mut w, None);
+    assert_eq!(node_ids(&w, "web"), ["n1"]);
 }
 
 #[test]
-fn what_is_unwell_is_not_waited_for() {
-    let mut w = then_another(&[service(3)]);
-    let sick = w.live("web")[0].clone();
-    w.report_alloc(&sick, AllocClientStatus::Running, Some(false));
-    begin(&mut w, "n1", HOUR);
-    go_on(&mut w, None);
-    assert!(w.live("web").iter().all(|a| a.id != sick.id));
-    assert_eq!(places(&w, "web"), ["n1", "n1", "n2"], "the two that are well are all that serves");
+fn unhealthy_allocation_migrates_without_waiting() {
+    let mut w = with_spare_node(&[service(3)]);
+    let unhealthy = w.live("web")[0].clone();
+    w.report_alloc(&unhealthy, AllocClientStatus::Running, Some(false));
+    start_drain(&mut w, "n1", HOUR);
+    run_until_idle(&mut w, None);
+    assert!(w.live("web").iter().all(|a| a.id != unhealthy.id));
+    assert_eq!(node_ids(&w, "web"), ["n1", "n1", "n2"], "only the two healthy allocations are serving");
 }
 
 #[test]
-fn what_is_marked_while_the_scheduler_looks_is_looked_at_once_more() {
-    let mut w = then_another(&[service(2)]);
-    begin(&mut w, "n1", HOUR);
+fn marking_during_an_evaluation_creates_another_one() {
+    let mut w = with_spare_node(&[service(2)]);
+    start_drain(&mut w, "n1", HOUR);
     let ids: Vec<_> = w.live("web").iter().map(|a| a.id.clone()).collect();
-    let mut evals = |id: usize| match change(&mut w, DrainChange::Move { allocs: vec![ids[id].clone()] }) {
+    let mut evals = |id: usize| match apply_drain(&mut w, DrainChange::Move { allocs: vec![ids[id].clone()] }) {
         Outcome::Evals(evals) => evals.len(),
         other => panic!("{other:?}"),
     };
@@ -197,15 +197,15 @@ fn what_is_marked_while_the_scheduler_looks_is_looked_at_once_more() {
 }
 
 #[test]
-fn a_new_version_goes_on_while_a_node_drains() {
-    let mut w = then_another(&[service(2)]);
-    begin(&mut w, "n1", HOUR);
+fn update_continues_during_a_drain() {
+    let mut w = with_spare_node(&[service(2)]);
+    start_drain(&mut w, "n1", HOUR);
     w.register(&changed(&service(2), "2"));
     w.settle();
     for _ in 0..10 {
-        w.all_run("web", Some(true));
-        go_on(&mut w, Some(true));
+        w.report_running("web", Some(true));
+        run_until_idle(&mut w, Some(true));
     }
-    assert_eq!(places(&w, "web"), ["n2", "n2"]);
+    assert_eq!(node_ids(&w, "web"), ["n2", "n2"]);
     assert!(w.live("web").iter().all(|a| a.job_version() == 1));
 }

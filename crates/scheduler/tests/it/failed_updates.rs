@@ -1,7 +1,10 @@
 //! What a failed or unplaceable update leaves running, and how it is retried.
 
 use crate::{
-    rollouts::{act, after, heal, latest, of_version, promote, running, submit, tick, updating, versions, with},
+    rollouts::{
+        advance, apply_action, latest_deployment, of_version, promote, report_healthy, running, submit, tick, updating, versions,
+        with_group_fields,
+    },
     support::{World, changed, key, node, service},
 };
 use floe_model::{AllocClientStatus::Failed, Job, JobStatus, Nanos, NodeStatus, deployment::DeploymentStatus};
@@ -22,15 +25,15 @@ pub(crate) fn force_drain(w: &mut World, node: &str) {
 }
 
 /// Crashes an allocation of the version, and lets the deployment miss its progress deadline.
-fn fail(w: &mut World, version: u64) {
+fn fail_deployment(w: &mut World, version: u64) {
     w.report_alloc(&of_version(w, version), Failed, Some(false));
     tick(w);
-    after(w, 601);
-    assert_eq!(latest(w).status, DeploymentStatus::Failed);
+    advance(w, 601);
+    assert_eq!(latest_deployment(w).status, DeploymentStatus::Failed);
 }
 
 fn with_canary(count: i64) -> Job {
-    with(&service(count), json!({"Update": {"Canary": 1}}))
+    with_group_fields(&service(count), json!({"Update": {"Canary": 1}}))
 }
 
 #[test]
@@ -38,7 +41,7 @@ fn submitting_again_retries_from_cluster_version_14() {
     for (cluster, status, retried) in [(13, JobStatus::Running, vec![]), (14, JobStatus::Pending, vec![1])] {
         let mut w = at_version(1, cluster);
         submit(&mut w, &service(1));
-        fail(&mut w, 0);
+        fail_deployment(&mut w, 0);
         w.evaluate("web");
         tick(&mut w);
         assert_eq!((versions(&w), w.state.job(&key("web")).unwrap().status), (vec![], status));
@@ -51,7 +54,7 @@ fn submitting_again_retries_from_cluster_version_14() {
 #[test]
 fn a_retry_has_canaries_again() {
     let mut w = updating(1, &with_canary(2));
-    fail(&mut w, 1);
+    fail_deployment(&mut w, 1);
     submit(&mut w, &changed(&with_canary(2), "1"));
     assert!(versions(&w) == [0, 0, 2] && of_version(&w, 2).is_canary());
 }
@@ -59,7 +62,7 @@ fn a_retry_has_canaries_again() {
 #[test]
 fn a_retry_keeps_healthy_allocations_and_replaces_a_hung_one() {
     let mut w = updating(1, &service(3));
-    heal(&mut w, 1);
+    report_healthy(&mut w, 1);
     let (healthy, hung) = (w.find("web.g[0]"), w.find("web.g[1]"));
     w.report("web.g[1]", floe_model::AllocClientStatus::Running);
     // It restarted, so running does not show that it has recovered.
@@ -69,11 +72,11 @@ fn a_retry_keeps_healthy_allocations_and_replaces_a_hung_one() {
     let (id, node_id, client_status) = (hung.id.clone(), hung.node_id.clone(), floe_model::AllocClientStatus::Running);
     let update = floe_state::command::AllocUpdate { id, node_id, client_status, task_states: states, ..Default::default() };
     w.run(Command::UpdateAllocs { updates: vec![update] });
-    after(&mut w, 601);
+    advance(&mut w, 601);
     submit(&mut w, &changed(&service(3), "1"));
     assert!(versions(&w) == [0, 2, 2] && w.find("web.g[0]").id == healthy.id && w.find("web.g[1]").id != hung.id, "{}", w.log);
-    heal(&mut w, 3);
-    assert_eq!((versions(&w), latest(&w).status), (vec![2, 2, 2], DeploymentStatus::Successful));
+    report_healthy(&mut w, 3);
+    assert_eq!((versions(&w), latest_deployment(&w).status), (vec![2, 2, 2], DeploymentStatus::Successful));
 }
 
 #[test]
@@ -82,27 +85,28 @@ fn an_unplaced_update_has_a_deadline_from_cluster_version_14() {
         // Eight allocations fill the node.
         let mut w = at_version(1, cluster);
         submit(&mut w, &with_canary(8));
-        heal(&mut w, 1);
+        report_healthy(&mut w, 1);
         submit(&mut w, &changed(&with_canary(8), "1"));
-        after(&mut w, 599);
-        w.wake();
-        assert_eq!(latest(&w).status, DeploymentStatus::Running);
-        after(&mut w, 2);
-        assert_eq!((versions(&w), latest(&w).status), (vec![0; 8], status));
+        advance(&mut w, 599);
+        w.unblock();
+        assert_eq!(latest_deployment(&w).status, DeploymentStatus::Running);
+        advance(&mut w, 2);
+        assert_eq!((versions(&w), latest_deployment(&w).status), (vec![0; 8], status));
     }
 }
 
 #[test]
 fn a_late_placement_gets_the_whole_deadline_and_a_new_job_waits_without_one() {
-    let elsewhere = with(&service(1), json!({"Constraints": [{"LTarget": "${node.unique.id}", "Operand": "=", "RTarget": "n2"}]}));
-    for (mut w, wait) in [(running(1, &service(1)), 599), (World::with_nodes(1).of_today(), 86_400)] {
+    let elsewhere =
+        with_group_fields(&service(1), json!({"Constraints": [{"LTarget": "${node.unique.id}", "Operand": "=", "RTarget": "n2"}]}));
+    for (mut w, wait) in [(running(1, &service(1)), 599), (World::with_nodes(1).upgraded(), 86_400)] {
         submit(&mut w, &elsewhere);
-        after(&mut w, wait);
+        advance(&mut w, wait);
         w.add(node(2));
-        w.wake();
-        after(&mut w, 599);
-        heal(&mut w, 1);
-        assert_eq!(latest(&w).status, DeploymentStatus::Successful);
+        w.unblock();
+        advance(&mut w, 599);
+        report_healthy(&mut w, 1);
+        assert_eq!(latest_deployment(&w).status, DeploymentStatus::Successful);
     }
 }
 
@@ -110,26 +114,26 @@ fn a_late_placement_gets_the_whole_deadline_and_a_new_job_waits_without_one() {
 fn survivors_of_a_failed_update_keep_their_version() {
     for event in ["crash", "lost", "drained"] {
         let mut w = updating(1, &service(2));
-        fail(&mut w, 1);
+        fail_deployment(&mut w, 1);
         match event {
             "crash" => w.report_alloc(&of_version(&w, 0), Failed, None),
-            "lost" => w.node_status("n1", NodeStatus::Down),
+            "lost" => w.set_node_status("n1", NodeStatus::Down),
             _ => force_drain(&mut w, "n1"),
         }
         tick(&mut w);
         w.add(node(2));
-        w.wake();
-        after(&mut w, 31);
+        w.unblock();
+        advance(&mut w, 31);
         assert_eq!(versions(&w), [0], "{event}\n{}", w.log);
     }
 }
 
 #[test]
-fn the_old_version_does_not_start_on_data_that_the_failed_one_had() {
+fn old_version_does_not_start_on_the_failed_versions_data() {
     for (is_sticky, after_collection) in [(false, vec![0, 0]), (true, vec![0])] {
-        let mut w = updating(1, &with(&service(2), json!({"EphemeralDisk": {"Sticky": is_sticky}})));
+        let mut w = updating(1, &with_group_fields(&service(2), json!({"EphemeralDisk": {"Sticky": is_sticky}})));
         let failed = of_version(&w, 1).id.clone();
-        fail(&mut w, 1);
+        fail_deployment(&mut w, 1);
         w.run(Command::Collect { evals: Vec::new(), allocs: vec![failed], jobs: Vec::new(), deployments: Vec::new() });
         w.evaluate("web");
         tick(&mut w);
@@ -141,12 +145,12 @@ fn the_old_version_does_not_start_on_data_that_the_failed_one_had() {
 fn a_second_bad_version_does_not_become_the_fallback() {
     let mut w = updating(1, &service(2));
     w.report_health("web.g[0]", false);
-    act(&mut w, DeploymentAction::Fail);
+    apply_action(&mut w, DeploymentAction::Fail);
     submit(&mut w, &changed(&with_canary(2), "2"));
-    fail(&mut w, 2);
+    fail_deployment(&mut w, 2);
     w.report_alloc(&of_version(&w, 0), Failed, None);
     tick(&mut w);
-    after(&mut w, 31);
+    advance(&mut w, 31);
     assert_eq!(versions(&w), [0, 1]);
 }
 
@@ -155,12 +159,12 @@ fn a_lower_count_applies_at_promotion() {
     for count in [1, 2] {
         let mut w = running(2, &with_canary(4));
         submit(&mut w, &changed(&with_canary(count), "1"));
-        heal(&mut w, 1);
+        report_healthy(&mut w, 1);
         assert_eq!(versions(&w), [0, 0, 0, 0, 1]);
         assert!(promote(&mut w));
-        heal(&mut w, 2);
+        report_healthy(&mut w, 2);
         assert_eq!(versions(&w), vec![1; usize::try_from(count).unwrap()], "{}", w.log);
-        assert_eq!((w.state.deployments().count(), latest(&w).status), (2, DeploymentStatus::Successful));
+        assert_eq!((w.state.deployments().count(), latest_deployment(&w).status), (2, DeploymentStatus::Successful));
     }
 }
 
@@ -168,9 +172,9 @@ fn a_lower_count_applies_at_promotion() {
 fn a_failed_canary_keeps_the_old_count_until_the_group_is_scaled() {
     let mut w = running(1, &with_canary(4));
     submit(&mut w, &changed(&with_canary(2), "1"));
-    fail(&mut w, 1);
+    fail_deployment(&mut w, 1);
     w.add(node(2));
-    w.node_status("n1", NodeStatus::Down);
+    w.set_node_status("n1", NodeStatus::Down);
     tick(&mut w);
     assert_eq!(versions(&w), [0; 4]);
     let (message, meta) = Default::default();

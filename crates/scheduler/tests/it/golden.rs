@@ -1,6 +1,6 @@
 //! Snapshot tests of scheduling decisions. Accept a change with `INSTA_UPDATE=always cargo test -p floe-scheduler`.
 
-use crate::support::{World, changed, constraint, job, key, node, parallel, service, static_port};
+use crate::support::{World, changed, constraint, job, key, node, service, static_port, with_max_parallel};
 use floe_model::{
     AllocClientStatus::{Complete, Failed, Running},
     JobType, Nanos, NodeStatus,
@@ -22,9 +22,9 @@ fn running(nodes: usize, job: &floe_model::Job) -> World {
     let mut w = World::with_nodes(nodes);
     w.register(job);
     w.settle();
-    w.all_run(job.id.as_str(), Some(true));
+    w.report_running(job.id.as_str(), Some(true));
     w.settle();
-    w.quiet();
+    w.clear_log();
     w
 }
 
@@ -33,32 +33,32 @@ fn a_new_service_is_placed_under_a_deployment() {
     let mut w = World::with_nodes(3);
     w.register(&service(3));
     w.settle();
-    w.say("all are healthy");
-    w.all_run("web", Some(true));
+    w.log_heading("all are healthy");
+    w.report_running("web", Some(true));
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
 #[test]
-fn what_is_too_big_waits() {
+fn an_oversized_job_is_blocked() {
     let mut w = World::with_nodes(2);
     let mut j = service(2);
     j.task_groups[0].tasks[0].resources.as_mut().unwrap().memory_mb = Some(9000);
     w.register(&j);
     w.settle();
-    w.say("woken in vain");
-    w.wake();
-    w.say("a bigger node comes");
+    w.log_heading("woken in vain");
+    w.unblock();
+    w.log_heading("a bigger node comes");
     let mut big = node(3);
     big.node_resources.memory.memory_mb = 20_000;
     w.add(big);
-    w.wake();
+    w.unblock();
     golden!(w);
 }
 
 #[test]
-fn what_does_not_fit_a_second_time_waits() {
+fn a_second_allocation_that_does_not_fit_is_blocked() {
     let mut w = World::with_nodes(1);
     let mut j = service(3);
     j.task_groups[0].tasks[0].resources.as_mut().unwrap().cpu = Some(2000);
@@ -68,7 +68,7 @@ fn what_does_not_fit_a_second_time_waits() {
 }
 
 #[test]
-fn constraints_name_what_they_exclude() {
+fn constraints_are_named_in_placement_failures() {
     let mut w = World::with_nodes(2);
     let mut j = service(1);
     j.constraints.push(constraint("${attr.kernel.name}", "=", "windows"));
@@ -78,7 +78,7 @@ fn constraints_name_what_they_exclude() {
 }
 
 #[test]
-fn a_pattern_that_is_none_matches_nothing_and_says_so() {
+fn an_invalid_pattern_matches_nothing_and_is_reported() {
     let mut w = World::with_nodes(1);
     let mut j = service(1);
     j.task_groups[0].constraints.push(constraint("${attr.kernel.name}", "regexp", "lin(ux"));
@@ -114,7 +114,7 @@ fn no_nodes_in_the_pool() {
     j.node_pool = "gpu".to_owned();
     w.register(&j);
     w.settle();
-    w.say("the pool that holds every node");
+    w.log_heading("the pool that holds every node");
     j.node_pool = "all".to_owned();
     w.register(&j);
     w.settle();
@@ -130,7 +130,7 @@ fn an_empty_cluster() {
 }
 
 #[test]
-fn growing_places_only_what_is_missing() {
+fn scaling_up_places_only_missing_allocations() {
     let mut w = running(2, &service(2));
     w.register(&service(4));
     w.settle();
@@ -138,7 +138,7 @@ fn growing_places_only_what_is_missing() {
 }
 
 #[test]
-fn shrinking_stops_the_highest() {
+fn scaling_down_stops_the_highest_indexes() {
     let mut w = running(2, &service(4));
     w.register(&service(2));
     w.settle();
@@ -146,49 +146,49 @@ fn shrinking_stops_the_highest() {
 }
 
 #[test]
-fn shrinking_stops_what_does_not_run_first() {
+fn scaling_down_stops_non_running_allocations_first() {
     let mut w = running(2, &service(4));
     w.report("web.g[0]", Failed);
     w.settle();
-    w.quiet();
+    w.clear_log();
     w.report_health("web.g[2]", false);
     w.register(&service(2));
     w.settle();
-    w.say("and growing takes the free indexes");
+    w.log_heading("and growing takes the free indexes");
     w.register(&service(3));
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
 #[test]
 fn a_node_that_is_down_loses_its_allocations() {
     let mut w = running(3, &service(3));
-    w.node_status("n1", NodeStatus::Down);
+    w.set_node_status("n1", NodeStatus::Down);
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
 #[test]
 fn a_node_that_is_gone_loses_its_allocations() {
     let mut w = running(2, &service(2));
-    w.node_status("n1", NodeStatus::Down);
+    w.set_node_status("n1", NodeStatus::Down);
     w.run(Command::DeleteNodes { ids: vec!["n1".into()] });
     w.settle();
     golden!(w);
 }
 
 #[test]
-fn what_was_lost_without_a_node_keeps_its_history() {
+fn a_lost_allocation_without_a_node_keeps_its_history() {
     let mut w = running(1, &service(1));
-    w.node_status("n1", NodeStatus::Down);
+    w.set_node_status("n1", NodeStatus::Down);
     w.settle();
-    w.say("another node comes");
+    w.log_heading("another node comes");
     w.add(node(2));
-    w.wake();
+    w.unblock();
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
@@ -197,7 +197,7 @@ fn a_stopped_job_stops_everything_and_starts_again() {
     let mut w = running(2, &service(2));
     w.deregister("web", false);
     w.settle();
-    w.say("it starts again");
+    w.log_heading("it starts again");
     w.register(&service(2));
     w.settle();
     golden!(w);
@@ -218,33 +218,33 @@ fn a_change_of_services_is_done_in_place() {
     j.task_groups[0].services.push(Service { name: "web".to_owned(), provider: "nomad".to_owned(), ..Service::default() });
     w.register(&j);
     w.settle();
-    w.all_run("web", Some(true));
+    w.report_running("web", Some(true));
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
 #[test]
-fn an_update_goes_one_by_one_as_they_get_healthy() {
+fn a_rolling_update_waits_for_each_allocation() {
     let mut w = running(3, &service(3));
     w.register(&changed(&service(3), "2"));
     w.settle();
     for i in 0..3 {
-        w.say(&format!("number {i} is healthy"));
+        w.log_heading(&format!("number {i} is healthy"));
         w.report_health(&format!("web.g[{i}]"), true);
         w.settle();
     }
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
 #[test]
 fn an_update_two_at_a_time_waits_for_both() {
-    let j = parallel(service(5), 2);
+    let j = with_max_parallel(service(5), 2);
     let mut w = running(2, &j);
     w.register(&changed(&j, "2"));
     w.settle();
-    w.say("one of two is healthy");
+    w.log_heading("one of two is healthy");
     w.report_health("web.g[1]", true);
     w.settle();
     golden!(w);
@@ -252,7 +252,7 @@ fn an_update_two_at_a_time_waits_for_both() {
 
 #[test]
 fn an_update_all_at_once_has_no_deployment() {
-    let j = parallel(service(3), 0);
+    let j = with_max_parallel(service(3), 0);
     let mut w = running(2, &j);
     w.register(&changed(&j, "2"));
     w.settle();
@@ -260,12 +260,12 @@ fn an_update_all_at_once_has_no_deployment() {
 }
 
 #[test]
-fn an_unhealthy_one_stops_the_update() {
-    let j = parallel(service(4), 2);
+fn an_unhealthy_allocation_stops_the_update() {
+    let j = with_max_parallel(service(4), 2);
     let mut w = running(2, &j);
     w.register(&changed(&j, "2"));
     w.settle();
-    w.say("one is healthy, one is not");
+    w.log_heading("one is healthy, one is not");
     w.report_health("web.g[0]", true);
     w.report_health("web.g[1]", false);
     w.settle();
@@ -280,17 +280,17 @@ fn a_failed_deployment_replaces_no_more() {
     let id = w.state.latest_deployment(&key("web")).unwrap().id.clone();
     let fail =
         Command::UpdateDeployment { id, status: DeploymentStatus::Failed, description: "Failed due to progress deadline".to_owned() };
-    w.say("the deployment fails");
+    w.log_heading("the deployment fails");
     w.run(fail);
     w.settle();
-    w.say("a node of the old version goes down: what is lost is replaced all the same");
+    w.log_heading("a node of the old version goes down: what is lost is replaced all the same");
     let old = w.find("web.g[2]").node_id.clone();
-    w.node_status(old.as_str(), NodeStatus::Down);
+    w.set_node_status(old.as_str(), NodeStatus::Down);
     w.settle();
-    w.say("what fails under it stays");
+    w.log_heading("what fails under it stays");
     w.report("web.g[0]", Failed);
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
@@ -301,7 +301,7 @@ fn a_newer_version_cancels_the_deployment() {
     w.settle();
     w.register(&changed(&service(2), "3"));
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
@@ -312,23 +312,23 @@ fn stopping_cancels_the_deployment() {
     w.settle();
     w.deregister("web", false);
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
 #[test]
-fn an_update_without_room_leaves_the_old_one_running() {
+fn an_update_without_capacity_keeps_the_old_allocation() {
     let mut w = running(1, &service(1));
     let mut j = service(1);
     j.task_groups[0].tasks[0].resources.as_mut().unwrap().cpu = Some(5000);
     w.register(&j);
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
 #[test]
-fn an_update_uses_the_room_of_what_it_replaces() {
+fn an_update_reuses_the_old_allocations_capacity() {
     let mut big = service(1);
     big.task_groups[0].tasks[0].resources.as_mut().unwrap().cpu = Some(4000);
     let mut w = running(1, &big);
@@ -338,7 +338,7 @@ fn an_update_uses_the_room_of_what_it_replaces() {
 }
 
 #[test]
-fn leaving_a_datacenter_replaces_what_runs_there() {
+fn leaving_a_datacenter_replaces_its_allocations() {
     let mut w = running(1, &service(1));
     let mut other = node(2);
     other.datacenter = "dc2".to_owned();
@@ -355,23 +355,23 @@ fn a_failed_allocation_is_replaced_after_its_delay_elsewhere() {
     let mut w = running(2, &service(1));
     w.report("web.g[0]", Failed);
     w.settle();
-    w.say("a look in between changes nothing");
+    w.log_heading("a look in between changes nothing");
     w.wait(10);
     w.evaluate("web");
     w.settle();
-    w.say("its time has come");
+    w.log_heading("its time has come");
     w.wait(20);
     w.settle();
-    w.say("it fails again at once");
+    w.log_heading("it fails again at once");
     w.report("web.g[0]", Failed);
     w.settle();
     w.wait(60);
     w.settle();
-    w.say("it runs for long and fails: the delay begins again");
+    w.log_heading("it runs for long and fails: the delay begins again");
     w.wait(3600);
     w.report("web.g[0]", Failed);
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
@@ -382,8 +382,8 @@ fn failures_of_nearly_the_same_time_share_an_evaluation() {
         w.report(&format!("web.g[{i}]"), Failed);
         w.wait(pause);
     }
-    let eval = w.due().last().cloned().unwrap();
-    w.answer(&eval);
+    let eval = w.due_evals().last().cloned().unwrap();
+    w.process(&eval);
     golden!(w);
 }
 
@@ -395,13 +395,13 @@ fn a_batch_that_ended_is_not_run_again_until_it_changes() {
     w.settle();
     w.report("report.g[0]", Complete);
     w.report("report.g[1]", Complete);
-    w.say("looked at again");
+    w.log_heading("looked at again");
     w.evaluate("report");
     w.settle();
-    w.say("changed");
+    w.log_heading("changed");
     w.register(&changed(&j, "2"));
     w.settle();
-    w.show("report");
+    w.log_job("report");
     golden!(w);
 }
 
@@ -414,45 +414,45 @@ fn a_batch_that_fails_is_tried_once_more() {
     w.settle();
     w.wait(5);
     w.settle();
-    w.say("fails again: no attempt is left");
+    w.log_heading("fails again: no attempt is left");
     w.report("report.g[0]", Failed);
     w.settle();
-    w.show("report");
+    w.log_job("report");
     golden!(w);
 }
 
 #[test]
-fn what_a_node_ends_by_itself_is_replaced_when_it_has() {
+fn an_allocation_stopped_by_its_node_is_replaced_once_terminal() {
     let mut j = service(2);
     j.task_groups[0].disconnect =
         Some(DisconnectStrategy { stop_on_client_after: Some(Nanos::from_secs(60)), ..DisconnectStrategy::default() });
     j.task_groups[0].tasks[0].kill_timeout = Some(Nanos::from_secs(20));
     let mut w = running(2, &j);
-    w.say("a node is down: what it runs may still run");
+    w.log_heading("a node is down: what it runs may still run");
     let node = w.find("web.g[0]").node_id.clone();
-    w.node_status(node.as_str(), NodeStatus::Down);
+    w.set_node_status(node.as_str(), NodeStatus::Down);
     w.settle();
-    w.say("somebody looks once more: one evaluation is enough");
+    w.log_heading("somebody looks once more: one evaluation is enough");
     w.wait(30);
     w.evaluate("web");
     w.settle();
-    w.say("it came back in time: nothing happened");
-    w.node_status(node.as_str(), NodeStatus::Ready);
+    w.log_heading("it came back in time: nothing happened");
+    w.set_node_status(node.as_str(), NodeStatus::Ready);
     w.settle();
     w.wait(60);
     w.settle();
-    w.show("web");
-    w.say("it is down again, and a newer version does not replace what may still run");
-    w.node_status(node.as_str(), NodeStatus::Down);
+    w.log_job("web");
+    w.log_heading("it is down again, and a newer version does not replace what may still run");
+    w.set_node_status(node.as_str(), NodeStatus::Down);
     w.settle();
     w.register(&changed(&j, "2"));
     w.settle();
-    w.say("its time is over: 60 seconds, 20 for the end, and one for the clock");
+    w.log_heading("its time is over: 60 seconds, 20 for the end, and one for the clock");
     w.wait(80);
     w.settle();
     w.wait(1);
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
@@ -463,9 +463,9 @@ fn a_batch_on_a_node_that_is_down_is_run_elsewhere_unless_it_ended() {
     w.settle();
     w.report("report.g[0]", Complete);
     w.add(node(2));
-    w.node_status("n1", NodeStatus::Down);
+    w.set_node_status("n1", NodeStatus::Down);
     w.settle();
-    w.show("report");
+    w.log_job("report");
     golden!(w);
 }
 
@@ -475,12 +475,12 @@ fn a_stopped_allocation_is_placed_again() {
     let id = w.find("web.g[1]").id.clone();
     w.run(Command::StopAlloc { id, no_shutdown_delay: false });
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
 #[test]
-fn a_fixed_port_is_had_once_per_node() {
+fn a_static_port_is_assigned_once_per_node() {
     let mut w = World::with_nodes(2);
     let mut j = service(3);
     j.task_groups[0].networks = vec![static_port("http", 8080)];
@@ -530,7 +530,7 @@ fn distinct_property_counts_per_value() {
 }
 
 #[test]
-fn affinities_draw_and_push() {
+fn affinities_attract_and_repel() {
     let mut w = World::with_nodes(3);
     let mut j = service(2);
     let affinity = |node: &str, weight| Affinity {
@@ -564,7 +564,7 @@ fn spreads_follow_their_targets() {
     w.register(&j);
     w.settle();
     let in_dc1 = w.live("web").iter().filter(|a| ["n1", "n2"].contains(&a.node_id.as_str())).count();
-    w.say(&format!("{in_dc1} of 4 in dc1"));
+    w.log_heading(&format!("{in_dc1} of 4 in dc1"));
     golden!(w);
 }
 
@@ -579,7 +579,7 @@ fn a_sticky_disk_keeps_its_node() {
 }
 
 #[test]
-fn a_group_that_the_job_has_no_more_is_stopped() {
+fn a_removed_group_is_stopped() {
     let mut j = service(1);
     let mut second = j.task_groups[0].clone();
     second.name = "side".to_owned();
@@ -591,7 +591,7 @@ fn a_group_that_the_job_has_no_more_is_stopped() {
 }
 
 #[test]
-fn a_system_job_runs_on_every_node_that_is_meant() {
+fn a_system_job_runs_on_every_feasible_node() {
     let mut w = World::with_nodes(2);
     let mut other = node(3);
     other.attributes.insert("kernel.name".to_owned(), "windows".to_owned());
@@ -600,21 +600,21 @@ fn a_system_job_runs_on_every_node_that_is_meant() {
     j.constraints.push(constraint("${attr.kernel.name}", "=", "linux"));
     w.register(&j);
     w.settle();
-    w.say("a node comes");
+    w.log_heading("a node comes");
     w.add(node(4));
     w.settle();
-    w.say("a node goes");
-    w.node_status("n1", NodeStatus::Down);
+    w.log_heading("a node goes");
+    w.set_node_status("n1", NodeStatus::Down);
     w.settle();
-    w.say("and returns");
+    w.log_heading("and returns");
     w.add(node(1));
     w.settle();
-    w.show("agent");
+    w.log_job("agent");
     golden!(w);
 }
 
 #[test]
-fn a_system_job_names_the_nodes_without_room() {
+fn a_system_job_names_the_exhausted_nodes() {
     let mut w = World::with_nodes(2);
     let mut small = node(3);
     small.node_resources.memory.memory_mb = 100;
@@ -635,10 +635,10 @@ fn a_system_job_is_updated_in_batches() {
     let mut w = World::with_nodes(3);
     w.register(&j);
     w.settle();
-    w.quiet();
+    w.clear_log();
     w.register(&changed(&j, "2"));
     w.settle();
-    w.say("a look in between changes nothing");
+    w.log_heading("a look in between changes nothing");
     w.evaluate("agent");
     w.settle();
     w.wait(30);
@@ -651,7 +651,7 @@ fn a_system_job_leaves_nodes_that_it_excludes_now() {
     let mut w = World::with_nodes(2);
     w.register(&job("agent", JobType::System, 1));
     w.settle();
-    w.quiet();
+    w.clear_log();
     let mut j = job("agent", JobType::System, 1);
     j.constraints.push(constraint("${node.unique.name}", "=", "node-1"));
     w.register(&j);
@@ -668,13 +668,13 @@ fn a_sysbatch_runs_once_per_node_and_version() {
     for alloc in w.live("sweep") {
         w.report_alloc(&alloc, Complete, None);
     }
-    w.say("looked at again");
+    w.log_heading("looked at again");
     w.evaluate("sweep");
     w.settle();
-    w.say("a node comes");
+    w.log_heading("a node comes");
     w.add(node(3));
     w.settle();
-    w.say("changed");
+    w.log_heading("changed");
     w.register(&changed(&j, "2"));
     w.settle();
     golden!(w);
@@ -701,11 +701,11 @@ fn limited_attempts_with_growing_delays() {
         w.wait(10);
         w.settle();
     }
-    w.say("a new version begins afresh");
+    w.log_heading("a new version begins afresh");
     w.register(&changed(&j, "2"));
     w.settle();
     w.report("web.g[0]", Running);
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }
 
@@ -721,12 +721,12 @@ fn fail_deployment(w: &mut World) {
 
 /// The first of three replacements fits only after the other two have moved.
 #[test]
-fn successors_make_room_for_each_other() {
+fn replacements_free_capacity_for_each_other() {
     let j = job("report", JobType::Batch, 3);
     let mut w = World::with_nodes(3);
     w.register(&with_cpu(j.clone(), 3000));
     w.settle();
-    w.quiet();
+    w.clear_log();
     let small = w.find("report.g[0]").node_id.clone();
     let mut shrunk = (**w.state.node(&small).unwrap()).clone();
     shrunk.node_resources.cpu.cpu_shares = 1000;
@@ -745,10 +745,10 @@ fn an_old_version_still_waits_when_the_new_one_failed() {
     w.settle();
     fail_deployment(&mut w);
     w.settle();
-    w.quiet();
+    w.clear_log();
     w.report("web.g[1]", Failed);
     w.settle();
-    w.say("a look in between changes nothing");
+    w.log_heading("a look in between changes nothing");
     w.evaluate("web");
     w.settle();
     w.wait(30);
@@ -758,7 +758,7 @@ fn an_old_version_still_waits_when_the_new_one_failed() {
 
 /// An allocation that awaits rescheduling must not come back beside a later one that took its index.
 #[test]
-fn a_wait_ends_when_another_takes_the_index() {
+fn a_reschedule_delay_ends_when_the_index_is_reused() {
     let mut w = running(2, &service(1));
     w.report("web.g[0]", Failed);
     w.settle();
@@ -766,11 +766,11 @@ fn a_wait_ends_when_another_takes_the_index() {
     w.settle();
     w.register(&service(2));
     w.settle();
-    w.quiet();
+    w.clear_log();
     fail_deployment(&mut w);
     w.settle();
     w.wait(60);
     w.settle();
-    w.show("web");
+    w.log_job("web");
     golden!(w);
 }

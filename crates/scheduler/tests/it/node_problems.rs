@@ -4,7 +4,7 @@ use crate::support::{World, job, node, service};
 use floe_model::{JobType, Node, node::STORAGE_PROBLEM};
 use floe_state::Command;
 
-fn full() -> Node {
+fn full_disk_node() -> Node {
     let mut node = node(1);
     node.attributes.insert(STORAGE_PROBLEM.to_owned(), "the disk is full".to_owned());
     node
@@ -12,10 +12,10 @@ fn full() -> Node {
 
 #[test]
 fn an_unhealthy_node_keeps_its_allocations_and_gets_new_ones_after_it_recovers() {
-    let mut w = World::with_nodes(1).of_today();
+    let mut w = World::with_nodes(1).upgraded();
     w.register(&service(1));
     w.settle();
-    w.add(full());
+    w.add(full_disk_node());
     w.register(&job("logs", JobType::System, 1));
     w.settle();
     assert_eq!((w.live("web").len(), w.live("logs").len()), (1, 0));
@@ -31,8 +31,8 @@ fn an_unhealthy_node_keeps_its_allocations_and_gets_new_ones_after_it_recovers()
 
 #[test]
 fn a_failed_placement_counts_the_nodes_with_a_full_disk() {
-    let mut w = World::with_nodes(1).of_today();
-    w.add(full());
+    let mut w = World::with_nodes(1).upgraded();
+    w.add(full_disk_node());
     w.register(&service(1));
     w.settle();
     let metric = w.state.evals_of_job(&service(1).key()).find_map(|eval| eval.failed_tg_allocs.get("g").cloned()).unwrap();
@@ -44,7 +44,7 @@ fn a_failed_placement_counts_the_nodes_with_a_full_disk() {
 fn storage_problems_wait_for_version_14() {
     let mut w = World::default();
     w.run(Command::SetClusterVersion { version: 13 });
-    w.add(full());
+    w.add(full_disk_node());
     let node = w.state.node(&node(1).id).unwrap();
     assert!(node.is_schedulable() && node.events.len() == 1, "{node:?}");
 }

@@ -2,7 +2,7 @@
 
 use crate::support::{World, constraint, job, node};
 use floe_control::autoscaler::{
-    Found,
+    CheckResult,
     machines::{Listed, Listing, Round, Step},
     pools::{self, PoolScaler},
     schedule,
@@ -35,17 +35,17 @@ fn sized(id: &str, count: i64, tenths: i64) -> Job {
     job
 }
 
-fn needed() -> Value {
+fn nodes_needed_check() -> Value {
     json!({ "query": "nodes-needed", "query_window": "10s", "strategy": { "pass-through": {} } })
 }
 
-fn fixed(value: u64) -> Value {
+fn fixed_value_check(value: u64) -> Value {
     json!({ "strategy": { "fixed-value": { "value": value } } })
 }
 
 fn policy(bounds: (usize, usize), check: Value, mut target: Value) -> PoolPolicy {
     target["command"] = json!("/bin/target");
-    PoolPolicy::read(POOL, bounds, json!({ "cooldown": "0s", "check": { "c": check }, "target": { "exec": target } })).unwrap()
+    PoolPolicy::parse(POOL, bounds, json!({ "cooldown": "0s", "check": { "c": check }, "target": { "exec": target } })).unwrap()
 }
 
 /// Machine `i` is called `m{i}`, and its node `n{i}`.
@@ -60,13 +60,13 @@ struct Pool {
 
 impl Pool {
     fn new(bounds: (usize, usize), check: Value) -> Self {
-        let w = World::with_nodes(0).of_today();
+        let w = World::with_nodes(0).upgraded();
         Self { scaler: PoolScaler::new(w.now), w, policy: policy(bounds, check, json!({})), servers: vec![], created: 0, reports: vec![] }
     }
 
     /// A pool with `count` joined machines.
-    fn of(count: usize) -> Self {
-        let mut pool = Self::new((0, 9), fixed(count as u64));
+    fn with_machines(count: usize) -> Self {
+        let mut pool = Self::new((0, 9), fixed_value_check(count as u64));
         pool.rounds(1);
         (1..=count).for_each(|i| pool.join(worker(i)));
         pool.rounds(1);
@@ -104,11 +104,11 @@ impl Pool {
         let active = schedule::in_effect(self.policy.policy.clone(), now);
         let extra = extra_nodes(view, POOL, Some(&worker(0)), 20, now);
         let value = |query: &Query| {
-            if let Query::Pool(metric) = query { Ok(pools::measure(view, POOL, *metric, extra)).into() } else { Found::default() }
+            if let Query::Pool(metric) = query { Ok(pools::measure(view, POOL, *metric, extra)).into() } else { CheckResult::default() }
         };
-        let found: Vec<Found> = active.checks.iter().map(|check| value(&check.query)).collect();
+        let results: Vec<CheckResult> = active.checks.iter().map(|check| value(&check.query)).collect();
         let round = Round { view, policy: &self.policy, record: &record, listing: &Listing { at: now, servers }, now };
-        self.scaler.plan(round, &active, &found, &|nodes| fits_without(view, nodes, now))
+        self.scaler.plan(round, &active, &results, &|nodes| fits_without(view, nodes, now))
     }
 
     /// Runs rounds that are ten seconds apart. Nodes without allocations finish draining in between.
@@ -133,14 +133,14 @@ impl Pool {
         }
     }
 
-    fn reported(&self, words: &str) -> bool {
-        self.reports.iter().any(|report| report.contains(words))
+    fn reported(&self, text: &str) -> bool {
+        self.reports.iter().any(|report| report.contains(text))
     }
 }
 
 #[test]
-fn blocked_placements_order_what_they_need_once() {
-    let mut pool = Pool::new((0, 9), needed());
+fn blocked_placements_create_the_needed_machines_once() {
+    let mut pool = Pool::new((0, 9), nodes_needed_check());
     pool.submit(&sized("web", 5, 4));
     pool.rounds(5);
     assert_eq!(pool.created, 3);
@@ -149,14 +149,14 @@ fn blocked_placements_order_what_they_need_once() {
         pool.join(worker(i));
         pool.rounds(2);
     }
-    pool.w.wake();
+    pool.w.unblock();
     pool.rounds(3);
     assert_eq!((pool.created, pool.w.live("web").len(), pool.servers.len()), (3, 5, 3));
 }
 
 #[test]
-fn work_that_no_machine_could_run_orders_none() {
-    let mut pool = Pool::new((0, 9), needed());
+fn infeasible_work_creates_no_machines() {
+    let mut pool = Pool::new((0, 9), nodes_needed_check());
     pool.submit(&sized("huge", 1, 11));
     pool.submit(&Job { constraints: vec![constraint("${attr.kernel.name}", "=", "plan9")], ..sized("picky", 1, 1) });
     pool.submit(&Job { node_pool: "other".to_owned(), ..sized("elsewhere", 1, 1) });
@@ -168,7 +168,7 @@ fn work_that_no_machine_could_run_orders_none() {
 
 #[test]
 fn allocated_capacity_counts_booting_machines() {
-    let mut pool = Pool::of(2);
+    let mut pool = Pool::with_machines(2);
     pool.submit(&sized("web", 2, 9));
     let check = json!({ "query": "percentage-allocated_memory", "strategy": { "target-value": { "target": 60 } } });
     pool.policy = policy((0, 9), check, json!({}));
@@ -178,7 +178,7 @@ fn allocated_capacity_counts_booting_machines() {
 
 #[test]
 fn max_counts_every_machine_and_unrecorded_server() {
-    let mut pool = Pool::new((0, 3), fixed(9));
+    let mut pool = Pool::new((0, 3), fixed_value_check(9));
     pool.servers.push("by-hand".to_owned());
     pool.reserve("of-an-earlier-leader", 1);
     pool.rounds(3);
@@ -194,7 +194,7 @@ fn max_counts_every_machine_and_unrecorded_server() {
 
 #[test]
 fn machines_that_never_join_are_deleted_and_slow_down_the_next() {
-    let mut pool = Pool::new((1, 1), needed());
+    let mut pool = Pool::new((1, 1), nodes_needed_check());
     pool.rounds(63);
     assert!(pool.servers.is_empty() && pool.w.state.join_token("m1").is_none() && pool.reported("not scaling out for 10m"));
     pool.rounds(60);
@@ -207,7 +207,7 @@ fn machines_that_never_join_are_deleted_and_slow_down_the_next() {
 #[test]
 fn selectors_choose_the_node_to_drain() {
     for (selector, drained) in [("least_busy", "m2"), ("oldest_create_index", "m1"), ("newest_create_index", "m3"), ("empty", "")] {
-        let mut pool = Pool::of(3);
+        let mut pool = Pool::with_machines(3);
         // Each job starts on the only node that is eligible.
         for (i, tenths) in [(1, 2), (2, 1), (3, 3)] {
             for n in 1..=3 {
@@ -216,7 +216,7 @@ fn selectors_choose_the_node_to_drain() {
             pool.submit(&sized(&format!("job{i}"), 1, tenths));
         }
         (1..=3).for_each(|n| drop(pool.w.run(Command::Drain(Box::new(DrainChange::SetEligible { node: worker(n).id, eligible: true })))));
-        pool.policy = policy((0, 9), fixed(2), json!({ "node_selector_strategy": selector }));
+        pool.policy = policy((0, 9), fixed_value_check(2), json!({ "node_selector_strategy": selector }));
         pool.rounds(3);
         let draining: String =
             pool.record().machines.into_iter().filter(|(_, m)| m.state == MachineState::Draining).map(|(n, _)| n).collect();
@@ -225,11 +225,11 @@ fn selectors_choose_the_node_to_drain() {
 }
 
 #[test]
-fn a_node_stays_while_its_work_has_no_other_place() {
-    let mut pool = Pool::of(2);
+fn node_stays_while_its_work_fits_nowhere_else() {
+    let mut pool = Pool::with_machines(2);
     pool.submit(&sized("web", 2, 6));
-    pool.w.all_run("web", Some(true));
-    pool.policy = policy((1, 9), fixed(0), json!({}));
+    pool.w.report_running("web", Some(true));
+    pool.policy = policy((1, 9), fixed_value_check(0), json!({}));
     pool.rounds(3);
     assert!(pool.record().active() == 2 && pool.reported("would not fit"));
     pool.w.deregister("web", false);
@@ -238,14 +238,14 @@ fn a_node_stays_while_its_work_has_no_other_place() {
     allocs.iter().for_each(|alloc| pool.w.report_alloc(alloc, AllocClientStatus::Complete, None));
     pool.rounds(6);
     assert_eq!((pool.servers.len(), pool.w.state.nodes().count()), (1, 1));
-    assert!(pool.w.state.is_agent_refused("n1"));
+    assert!(pool.w.state.is_agent_revoked("n1"));
 }
 
 #[test]
 fn a_node_with_a_host_volume_is_never_deleted() {
     let with_volume = Node { host_volumes: [("data".to_owned(), HostVolumeInfo::default())].into(), ..worker(1) };
-    let mut pool = Pool::of(1);
-    pool.policy = policy((0, 9), fixed(0), json!({}));
+    let mut pool = Pool::with_machines(1);
+    pool.policy = policy((0, 9), fixed_value_check(0), json!({}));
     pool.rounds(1);
     // The volume appears after the drain, while the delete command is in flight.
     pool.w.add(with_volume);
@@ -253,7 +253,7 @@ fn a_node_with_a_host_volume_is_never_deleted() {
     assert_eq!(pool.change("m1", MachineAction::Delete { timed_out: false }), refusal);
     pool.rounds(3);
     assert!(pool.w.state.node(&"n1".into()).unwrap().is_schedulable() && pool.reported("has the host volume"));
-    pool.w.node_status("n1", NodeStatus::Down);
+    pool.w.set_node_status("n1", NodeStatus::Down);
     pool.w.wait(7200);
     pool.rounds(3);
     pool.w.run(Command::DeleteNodes { ids: vec!["n1".into()] });
@@ -263,8 +263,8 @@ fn a_node_with_a_host_volume_is_never_deleted() {
 
 #[test]
 fn down_nodes_are_replaced_and_unlabelled_servers_left_alone() {
-    let mut pool = Pool::of(2);
-    pool.w.node_status("n1", NodeStatus::Down);
+    let mut pool = Pool::with_machines(2);
+    pool.w.set_node_status("n1", NodeStatus::Down);
     pool.rounds(3);
     assert_eq!(pool.servers, ["m1", "m2", "m3"]);
     pool.join(worker(3));
@@ -272,15 +272,15 @@ fn down_nodes_are_replaced_and_unlabelled_servers_left_alone() {
     pool.rounds(6);
     assert_eq!(pool.servers, ["m2", "m3"]);
     pool.servers.clear();
-    pool.policy = policy((0, 9), fixed(0), json!({}));
+    pool.policy = policy((0, 9), fixed_value_check(0), json!({}));
     pool.rounds(6);
     assert_eq!(pool.record().count(&[MachineState::Ready]), 2);
 }
 
 #[test]
 fn a_cancelled_drain_and_a_dry_run_delete_nothing() {
-    let mut pool = Pool::of(1);
-    pool.policy = policy((0, 9), fixed(0), json!({ "dry_run": true }));
+    let mut pool = Pool::with_machines(1);
+    pool.policy = policy((0, 9), fixed_value_check(0), json!({ "dry_run": true }));
     pool.rounds(3);
     assert!(pool.record().active() == 1 && pool.reported("dry run: would remove m1"));
     let drain = MachineAction::Drain { keep: 0, deadline: pool.policy.drain_deadline, ignore_system_jobs: false };

@@ -30,7 +30,7 @@ fn configure(world: &mut World, edit: impl FnOnce(&mut SchedulerConfig)) {
 
 #[test]
 fn the_lowest_priority_is_evicted_and_runs_again_later() {
-    let mut world = World::with_nodes(1).of_today();
+    let mut world = World::with_nodes(1).upgraded();
     start(&mut world, &sized("low", JobType::Batch, 2, 10, 1));
     start(&mut world, &sized("mid", JobType::Service, 2, 30, 1));
     let high = sized("high", JobType::System, 1, 50, 1);
@@ -41,14 +41,14 @@ fn the_lowest_priority_is_evicted_and_runs_again_later() {
     assert_eq!(victim.preempted_by_allocation, world.live("high")[0].id);
     world.report_alloc(&victim, AllocClientStatus::Complete, None);
     world.add(node(2));
-    world.wake();
+    world.unblock();
     world.settle();
     assert_eq!(world.live("low").len(), 2);
 }
 
 #[test]
 fn preemption_needs_the_setting_a_priority_gap_and_a_fit() {
-    let mut world = World::with_nodes(1).of_today();
+    let mut world = World::with_nodes(1).upgraded();
     start(&mut world, &sized("low", JobType::Service, 1, 50, 4));
     assert_eq!(start(&mut world, &sized("off", JobType::Service, 1, 90, 1)), 0);
     configure(&mut world, |config| config.preemption.service = true);
@@ -78,7 +78,7 @@ fn only_the_holder_of_a_port_is_evicted_and_only_in_an_upgraded_cluster() {
 #[test]
 fn a_pool_overrides_the_algorithm_and_oversubscription() {
     for (algorithm, memory_oversubscription) in [("", None), ("binpack", Some(false))] {
-        let mut world = World::default().of_today();
+        let mut world = World::default().upgraded();
         (1..=2).for_each(|i| world.add(floe_model::Node { node_pool: "edge".to_owned(), ..node(i) }));
         configure(&mut world, |config| config.algorithm = SchedulerAlgorithm::Spread);
         let scheduler = Some(NodePoolScheduler { algorithm: algorithm.to_owned(), memory_oversubscription });

@@ -1,6 +1,6 @@
 //! Invariants of every scheduling decision, for arbitrary clusters, jobs and histories.
 
-use crate::support::{World, asking, changed, constraint, gpus, job, key, node, static_port};
+use crate::support::{World, changed, constraint, gpus, job, key, node, static_port, with_devices};
 use floe_model::{
     AllocClientStatus, EvalStatus, Evaluation, Job, JobType, NodeStatus,
     group::{Spread, UpdateStrategy},
@@ -14,15 +14,15 @@ use std::collections::BTreeSet;
 /// An event in a cluster with one job.
 #[derive(Clone, Debug)]
 enum Event {
-    Node { i: usize, cpu: i64, dc2: bool, windows: bool, eligible: bool, gpus: usize, well: bool },
+    Node { i: usize, cpu: i64, dc2: bool, windows: bool, eligible: bool, gpus: usize, all_healthy: bool },
     Down(usize),
-    Forget(usize),
+    Purge(usize),
     Register(Spec),
     Stop { purge: bool },
-    Report { nth: usize, what: u8 },
+    Report { nth: usize, outcome: u8 },
     StopAlloc(usize),
     Wait(i64),
-    Wake,
+    Unblock,
     FailDeployment,
 }
 
@@ -63,7 +63,7 @@ impl Spec {
             j.datacenters = vec!["dc1".to_owned()];
         }
         if self.gpus > 0 {
-            j = asking(j, "nvidia/gpu", self.gpus);
+            j = with_devices(j, "nvidia/gpu", self.gpus);
         }
         if !job_type.is_batch() {
             j.update = Some(UpdateStrategy { max_parallel: Some(self.max_parallel), ..UpdateStrategy::default() });
@@ -96,38 +96,38 @@ fn any_event() -> impl Strategy<Value = Event> {
     let cpu = prop_oneof![Just(1000i64), Just(4000), Just(9000)];
     prop_oneof![
         3 => (1..6usize, cpu, any::<bool>(), prop::bool::weighted(0.2), prop::bool::weighted(0.8), 0..5usize, any::<bool>())
-            .prop_map(|(i, cpu, dc2, windows, eligible, gpus, well)| Event::Node { i, cpu, dc2, windows, eligible, gpus, well }),
+            .prop_map(|(i, cpu, dc2, windows, eligible, gpus, all_healthy)| Event::Node { i, cpu, dc2, windows, eligible, gpus, all_healthy }),
         1 => (1..6usize).prop_map(Event::Down),
-        1 => (1..6usize).prop_map(Event::Forget),
+        1 => (1..6usize).prop_map(Event::Purge),
         3 => any_spec().prop_map(Event::Register),
         1 => prop::bool::weighted(0.3).prop_map(|purge| Event::Stop { purge }),
-        6 => (0..8usize, 0..6u8).prop_map(|(nth, what)| Event::Report { nth, what }),
+        6 => (0..8usize, 0..6u8).prop_map(|(nth, outcome)| Event::Report { nth, outcome }),
         1 => (0..8usize).prop_map(Event::StopAlloc),
         2 => prop_oneof![Just(5i64), Just(60), Just(7200)].prop_map(Event::Wait),
-        2 => Just(Event::Wake),
+        2 => Just(Event::Unblock),
         1 => Just(Event::FailDeployment),
     ]
 }
 
-fn happen(w: &mut World, job_type: JobType, event: &Event) {
+fn apply_event(w: &mut World, job_type: JobType, event: &Event) {
     match event {
-        Event::Node { i, cpu, dc2, windows, eligible, gpus: has, well } => {
+        Event::Node { i, cpu, dc2, windows, eligible, gpus: gpu_count, all_healthy } => {
             let mut n = node(*i);
-            n.node_resources.devices = vec![gpus(*has, *well)];
+            n.node_resources.devices = vec![gpus(*gpu_count, *all_healthy)];
             n.node_resources.cpu.cpu_shares = *cpu;
             n.datacenter = if *dc2 { "dc2" } else { "dc1" }.to_owned();
             n.attributes.insert("kernel.name".to_owned(), if *windows { "windows" } else { "linux" }.to_owned());
             n.scheduling_eligibility = if *eligible { SchedulingEligibility::Eligible } else { SchedulingEligibility::Ineligible };
             w.add(n);
         }
-        Event::Down(i) => w.node_status(&format!("n{i}"), NodeStatus::Down),
-        Event::Forget(i) => _ = w.run(Command::DeleteNodes { ids: vec![format!("n{i}").as_str().into()] }),
+        Event::Down(i) => w.set_node_status(&format!("n{i}"), NodeStatus::Down),
+        Event::Purge(i) => _ = w.run(Command::DeleteNodes { ids: vec![format!("n{i}").as_str().into()] }),
         Event::Register(spec) => w.register(&spec.job(job_type)),
         Event::Stop { purge } => w.deregister("web", *purge),
-        Event::Report { nth, what } => {
-            let known: Vec<_> = w.state.allocs_of_job(&key("web")).filter(|a| !a.client_status.is_terminal()).cloned().collect();
-            let Some(alloc) = known.get(nth % known.len().max(1)) else { return };
-            let (status, healthy) = match what {
+        Event::Report { nth, outcome } => {
+            let allocs: Vec<_> = w.state.allocs_of_job(&key("web")).filter(|a| !a.client_status.is_terminal()).cloned().collect();
+            let Some(alloc) = allocs.get(nth % allocs.len().max(1)) else { return };
+            let (status, healthy) = match outcome {
                 0 | 1 => (AllocClientStatus::Running, Some(true)),
                 2 => (AllocClientStatus::Running, Some(false)),
                 3 => (AllocClientStatus::Running, None),
@@ -143,7 +143,7 @@ fn happen(w: &mut World, job_type: JobType, event: &Event) {
             }
         }
         Event::Wait(seconds) => w.wait(*seconds),
-        Event::Wake => wake(w),
+        Event::Unblock => unblock_all(w),
         Event::FailDeployment => {
             let active = w.state.latest_deployment(&key("web")).filter(|d| d.is_active()).map(|d| d.id.clone());
             if let Some(id) = active {
@@ -154,23 +154,23 @@ fn happen(w: &mut World, job_type: JobType, event: &Event) {
     }
 }
 
-fn wake(w: &mut World) {
+fn unblock_all(w: &mut World) {
     let blocked: Vec<Evaluation> = w.state.evals().filter(|e| e.status == EvalStatus::Blocked).map(|e| (**e).clone()).collect();
     for eval in blocked {
-        answer(w, &eval);
+        process_and_check(w, &eval);
     }
 }
 
 /// Processes an evaluation and checks all invariants of the decision.
-fn answer(w: &mut World, eval: &Evaluation) {
+fn process_and_check(w: &mut World, eval: &Evaluation) {
     let seed = w.seed();
     let decision = schedule(Request { view: &w.state, eval, now: w.now, seed });
     assert_eq!(decision, schedule(Request { view: &w.state, eval, now: w.now, seed }), "not deterministic");
-    assert_eq!(decision, w.decide_with(eval, seed), "depends on what was remembered");
+    assert_eq!(decision, w.decide_with(eval, seed), "the decision depends on the cache");
     check_plan(&w.state, &decision);
-    for waits in decision.plan.on_commit.iter().filter(|e| e.status == EvalStatus::Blocked) {
+    for blocked in decision.plan.on_commit.iter().filter(|e| e.status == EvalStatus::Blocked) {
         // Otherwise the servers would treat every earlier change as unseen, and unblock the evaluation forever.
-        assert_eq!(waits.snapshot_index, w.state.index());
+        assert_eq!(blocked.snapshot_index, w.state.index());
     }
     let before = w.state.clone();
     // Panics if a node is rejected: a plan made from the current state must always fit it.
@@ -178,9 +178,9 @@ fn answer(w: &mut World, eval: &Evaluation) {
     check_state(&before, &w.state);
     let again_seed = w.seed();
     let again = schedule(Request { view: &w.state, eval, now: w.now, seed: again_seed });
-    let words = |state, d| crate::support::transcript(state, eval, d, w.now);
-    let quiet = again.plan.is_empty() && again.plan.evals.is_empty();
-    assert!(quiet, "not idempotent:\n{}after\n{}", words(&w.state, &again), words(&before, &decision));
+    let describe = |state, d| crate::support::transcript(state, eval, d, w.now);
+    let is_noop = again.plan.is_empty() && again.plan.evals.is_empty();
+    assert!(is_noop, "not idempotent:\n{}after\n{}", describe(&w.state, &again), describe(&before, &decision));
 }
 
 /// Checks that placements are feasible, and that the update respects `max_parallel`.
@@ -189,12 +189,12 @@ fn check_plan(state: &State, decision: &Decision) {
     let job = plan.job.as_deref();
     for p in plan.placements.iter().filter(|p| state.alloc(&p.id).is_none()) {
         let (job, node) = (p.job.as_deref().or(job).unwrap(), state.node(&p.node_id).unwrap());
-        let asked = job.task_groups[0].tasks[0].resources.as_ref().unwrap().devices.iter().filter_map(|d| d.count).sum::<u64>();
-        let given: Vec<_> = p.allocated_resources.tasks["task"].devices.iter().flat_map(|d| &d.device_ids).collect();
-        assert_eq!(given.len() as u64, asked, "other devices than were asked for");
-        let well = |id: &String| node.node_resources.devices.iter().flat_map(|d| &d.instances).any(|i| i.id == *id && i.healthy);
-        assert!(given.iter().all(|id| well(id)), "a device that is not there, or not well");
-        assert!(node.is_schedulable(), "placed on a node that takes no work");
+        let requested = job.task_groups[0].tasks[0].resources.as_ref().unwrap().devices.iter().filter_map(|d| d.count).sum::<u64>();
+        let assigned: Vec<_> = p.allocated_resources.tasks["task"].devices.iter().flat_map(|d| &d.device_ids).collect();
+        assert_eq!(assigned.len() as u64, requested, "wrong number of devices");
+        let is_healthy = |id: &String| node.node_resources.devices.iter().flat_map(|d| &d.instances).any(|i| i.id == *id && i.healthy);
+        assert!(assigned.iter().all(|id| is_healthy(id)), "assigned a missing or unhealthy device");
+        assert!(node.is_schedulable(), "placed on an unschedulable node");
         assert!(job.datacenters.iter().any(|dc| dc == "*" || *dc == node.datacenter), "placed outside the job's datacenters");
         let constraints = &job.group(&p.task_group).unwrap().constraints;
         if constraints.iter().any(|c| c.l_target.contains("kernel")) {
@@ -208,7 +208,7 @@ fn check_plan(state: &State, decision: &Decision) {
         assert!(i64::try_from(replaced).unwrap() <= max, "{replaced} replaced at once, {max} allowed");
     }
     for stop in &plan.stops {
-        assert!(state.alloc(&stop.id).is_some(), "stops what is not there");
+        assert!(state.alloc(&stop.id).is_some(), "stops an unknown allocation");
     }
 }
 
@@ -221,10 +221,10 @@ fn check_state(before: &State, state: &State) {
             s.allocs_of_node(&node.id).filter(|a| !a.is_terminal()).for_each(|a| usage.add(a));
             usage
         };
-        let (was, is) = (count(before), count(state));
+        let (usage_before, usage_after) = (count(before), count(state));
         // A node that shrank may be overcommitted, but no plan may make that worse.
-        if is.check(node).is_err() {
-            assert!(was.check(node).is_err() && is.count() <= was.count(), "made node {} overfull", node.id);
+        if usage_after.check(node).is_err() {
+            assert!(usage_before.check(node).is_err() && usage_after.count() <= usage_before.count(), "made node {} overfull", node.id);
         }
     }
     let Some(job) = state.job(&key("web")).filter(|j| !j.stop) else { return };
@@ -238,19 +238,19 @@ fn check_state(before: &State, state: &State) {
 
 proptest! {
     #[test]
-    fn every_decision_of_a_random_history_keeps_the_rules(
+    fn every_decision_in_a_random_history_keeps_the_invariants(
         seed in any::<u64>(),
         job_type in prop::sample::select(JobType::ALL),
         events in prop::collection::vec(any_event(), 1..40),
     ) {
-        let mut w = World::with_nodes(3).seeded(seed).of_today();
+        let mut w = World::with_nodes(3).seeded(seed).upgraded();
         for event in &events {
-            happen(&mut w, job_type, event);
-            let mut left = 100;
-            while let Some(eval) = w.due().first().cloned() {
-                answer(&mut w, &eval);
-                left -= 1;
-                prop_assert!(left > 0, "the cluster does not come to rest");
+            apply_event(&mut w, job_type, event);
+            let mut remaining = 100;
+            while let Some(eval) = w.due_evals().first().cloned() {
+                process_and_check(&mut w, &eval);
+                remaining -= 1;
+                prop_assert!(remaining > 0, "the cluster does not converge");
             }
         }
     }
@@ -261,7 +261,7 @@ proptest! {
         for count in counts {
             w.register(&crate::support::service(count));
             w.settle();
-            w.all_run("web", Some(true));
+            w.report_running("web", Some(true));
             w.settle();
             let mut indexes: Vec<_> = w.live("web").iter().map(|a| a.index().unwrap()).collect();
             indexes.sort_unstable();
@@ -275,9 +275,9 @@ fn giving_up_fails_the_evaluation_and_leaves_a_blocked_one() {
     let mut w = World::with_nodes(1);
     // 500 MHz each: eight of nine fit on the node.
     w.register(&crate::support::service(9));
-    let eval = w.due().first().cloned().unwrap();
-    let wanted = w.decide(&eval).plan;
-    let evals = floe_scheduler::give_up(&eval, &wanted, (1, 2));
+    let eval = w.due_evals().first().cloned().unwrap();
+    let pending = w.decide(&eval).plan;
+    let evals = floe_scheduler::give_up(&eval, &pending, (1, 2));
     let [failed, blocked] = evals.as_slice() else { panic!("{evals:?}") };
     assert_eq!((failed.status, &failed.id, &failed.blocked_eval), (EvalStatus::Failed, &eval.id, &blocked.id));
     assert_eq!(failed.status_description, "gave up after 5 plan conflicts");
@@ -289,7 +289,7 @@ fn giving_up_fails_the_evaluation_and_leaves_a_blocked_one() {
     let queued = |w: &World| w.state.job_summary(&key("web")).unwrap().summary["g"].queued;
     w.run(Command::UpdateEvals { evals });
     assert_eq!(queued(&w), 9, "nothing is placed yet");
-    w.wake();
+    w.unblock();
     assert_eq!((w.live("web").len(), queued(&w)), (8, 1));
 }
 
@@ -307,15 +307,15 @@ fn a_system_update_continues_when_the_node_of_its_batch_goes_down() {
         dc1: false,
         gpus: 0,
     };
-    let mut w = World::with_nodes(3).of_today();
+    let mut w = World::with_nodes(3).upgraded();
     w.register(&spec.job(JobType::System));
     w.settle();
-    w.all_run("web", Some(true));
+    w.report_running("web", Some(true));
     w.register(&Spec { version: 1, ..spec }.job(JobType::System));
     w.settle();
     let updated = |w: &World| w.live("web").iter().find(|a| a.job.as_ref().unwrap().version == 1).map(|a| a.node_id.clone());
     let first = updated(&w).unwrap();
-    w.node_status(first.as_str(), NodeStatus::Down);
+    w.set_node_status(first.as_str(), NodeStatus::Down);
     w.settle();
     assert!(updated(&w).is_some_and(|next| next != first));
 }

@@ -4,7 +4,7 @@ use crate::support::{World, node, service, static_port};
 use floe_model::{
     AllocClientStatus, Job, TaskEvent, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase, event},
-    service::{CheckState, CheckStatus, Service, ServiceCheck, needs::SERVICE_HEALTH},
+    service::{CheckState, CheckStatus, Service, ServiceCheck, requirements::SERVICE_HEALTH},
 };
 use floe_state::{Command, command::AllocUpdate};
 
@@ -23,7 +23,7 @@ fn running(version: u32, name: &str) -> World {
     w.run(Command::SetClusterVersion { version });
     w.register(&web(name));
     w.settle();
-    w.all_run("web", Some(true));
+    w.report_running("web", Some(true));
     w
 }
 
@@ -74,17 +74,17 @@ fn services_follow_the_nodes_address_from_version_13() {
 
 #[test]
 fn a_restart_deregisters_until_the_next_start_from_version_13() {
-    let [at_once, started] =
+    let [signaled, started] =
         [event::RESTART_SIGNALED, event::STARTED].map(|t| TaskEvent { event_type: t.to_owned(), ..TaskEvent::default() });
     let marked =
-        |keys: &[&str]| TaskEvent { details: keys.iter().map(|key| ((*key).to_owned(), "true".to_owned())).collect(), ..at_once.clone() };
-    let (of_task, of_group) = (marked(&[DEREGISTERS_DETAIL]), marked(&[DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL]));
+        |keys: &[&str]| TaskEvent { details: keys.iter().map(|key| ((*key).to_owned(), "true".to_owned())).collect(), ..signaled.clone() };
+    let (task_restart, group_restart) = (marked(&[DEREGISTERS_DETAIL]), marked(&[DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL]));
     for (version, events, listed) in [
-        (13, vec![at_once], vec!["a", "task"]),
-        (13, vec![started.clone(), of_task], vec!["a"]),
-        (13, vec![of_group.clone()], vec![]),
-        (13, vec![of_group.clone(), started], vec!["a", "task"]),
-        (12, vec![of_group], vec!["a", "task"]),
+        (13, vec![signaled], vec!["a", "task"]),
+        (13, vec![started.clone(), task_restart], vec!["a"]),
+        (13, vec![group_restart.clone()], vec![]),
+        (13, vec![group_restart.clone(), started], vec!["a", "task"]),
+        (12, vec![group_restart], vec!["a", "task"]),
     ] {
         let mut w = running(version, "a");
         report(&mut w, &[], events);
@@ -107,7 +107,7 @@ fn check_statuses_are_dropped_before_version_13() {
         job.task_groups[0].services[0].checks = vec![ServiceCheck { check_type: "tcp".to_owned(), ..ServiceCheck::default() }];
         w.register(&job);
         w.settle();
-        w.all_run("web", Some(true));
+        w.report_running("web", Some(true));
         assert_eq!(w.state.services().next().unwrap().routing.is_some(), version == 13);
         let status = |w: &World| w.state.services().next().unwrap().status;
         let (before, alloc) = (status(&w), w.live("web")[0].clone());
@@ -140,9 +140,9 @@ fn a_dynamic_port_is_port_80_of_the_service_address_from_version_14() {
         }
         w.register(&job);
         w.settle();
-        w.all_run("web", Some(true));
+        w.report_running("web", Some(true));
         let port = |w: &World| i64::from(w.state.services().next().unwrap().routing.as_ref().unwrap().service_port);
-        assert_eq!(port(&w), w.live("web")[0].allocated_resources.shared.ports[0].inside());
+        assert_eq!(port(&w), w.live("web")[0].allocated_resources.shared.ports[0].inner_port());
         w.run(Command::SetClusterVersion { version: 14 });
         assert_eq!(port(&w), expected, "static = {value}, to = {to}");
     }
@@ -163,12 +163,15 @@ fn address_modes_choose_the_allocations_own_addresses() {
     let w = running(13, "a");
     let (mut alloc, node) = ((*w.live("web")[0]).clone(), w.state.nodes().next().unwrap());
     let group = web("a").task_groups.remove(0);
-    let of = |alloc: &floe_model::Allocation, mode: &str| {
+    let endpoint_for = |alloc: &floe_model::Allocation, mode: &str| {
         let service = Service { address_mode: mode.to_owned(), port_label: "81".to_owned(), ..Service::default() };
         floe_model::endpoint::endpoint(alloc, node, &group, &service)
     };
-    assert_eq!((of(&alloc, "driver"), of(&alloc, "alloc_ipv6")), (of(&alloc, "host"), (String::new(), 81)));
+    assert_eq!((endpoint_for(&alloc, "driver"), endpoint_for(&alloc, "alloc_ipv6")), (endpoint_for(&alloc, "host"), (String::new(), 81)));
     let network = alloc.network_status.get_or_insert_default();
     (network.address, network.address_ipv6) = ("172.26.64.2".to_owned(), "fd00::2".to_owned());
-    assert_eq!((of(&alloc, "driver"), of(&alloc, "alloc_ipv6")), (("172.26.64.2".to_owned(), 81), ("fd00::2".to_owned(), 81)));
+    assert_eq!(
+        (endpoint_for(&alloc, "driver"), endpoint_for(&alloc, "alloc_ipv6")),
+        (("172.26.64.2".to_owned(), 81), ("fd00::2".to_owned(), 81))
+    );
 }

@@ -1,99 +1,101 @@
 //! Tests how the leader paces a change that a whole group sees, such as a template update: which allocation may apply it when.
 
 use crate::support::{World, service};
-use floe_control::rolling::{LAPSES_AFTER, LISTENS, Rolling};
+use floe_control::rolling::{FAILOVER_WAIT, SLOT_TIMEOUT, UpdateSlots};
 use floe_model::{AllocClientStatus, AllocId};
 
 /// A healthy service of three allocations, a leader past its initial grace period, and the allocation IDs.
-fn three() -> (World, Rolling, Vec<AllocId>) {
-    let mut w = World::with_nodes(3).of_today();
+fn healthy_group() -> (World, UpdateSlots, Vec<AllocId>) {
+    let mut w = World::with_nodes(3).upgraded();
     w.register(&service(3));
     w.settle();
-    w.all_run("web", Some(true));
-    let rolling = Rolling::new(w.now);
-    w.now = w.now.plus(LISTENS);
+    w.report_running("web", Some(true));
+    let rolling = UpdateSlots::new(w.now);
+    w.now = w.now.plus(FAILOVER_WAIT);
     let ids = (0..3).map(|n| w.find(&format!("web.g[{n}]")).id.clone()).collect();
     (w, rolling, ids)
 }
 
 #[test]
-fn the_next_acts_when_the_one_before_has_been_well_for_long_enough() {
-    let (mut w, mut rolling, ids) = three();
-    assert_eq!(rolling.take(&w.state, &ids[0], w.now, w.now), Ok(()));
-    assert_eq!(rolling.take(&w.state, &ids[0], w.now, w.now), Ok(()), "asked twice");
-    let why = rolling.take(&w.state, &ids[1], w.now, w.now).unwrap_err();
+fn next_allocation_waits_until_the_previous_is_healthy_long_enough() {
+    let (mut w, mut rolling, ids) = healthy_group();
+    assert_eq!(rolling.acquire(&w.state, &ids[0], w.now, w.now), Ok(()));
+    assert_eq!(rolling.acquire(&w.state, &ids[0], w.now, w.now), Ok(()), "requested twice");
+    let reason = rolling.acquire(&w.state, &ids[1], w.now, w.now).unwrap_err();
     assert!(
-        why.starts_with("1 other allocations in the group") && why.contains(ids[0].as_str()) && why.ends_with("update.max_parallel is 1"),
-        "{why}"
+        reason.starts_with("1 other allocations in the group")
+            && reason.contains(ids[0].as_str())
+            && reason.ends_with("update.max_parallel is 1"),
+        "{reason}"
     );
     // The allocation restarts, becomes healthy, restarts again, and then stays healthy for 10 s.
-    for (is_well, seconds) in [(false, 5), (true, 9), (false, 5), (true, 9)] {
-        assert!(rolling.acts(&w.state, &ids[0], is_well, w.now));
+    for (is_healthy, seconds) in [(false, 5), (true, 9), (false, 5), (true, 9)] {
+        assert!(rolling.report_health(&w.state, &ids[0], is_healthy, w.now));
         w.wait(seconds);
-        assert!(rolling.take(&w.state, &ids[1], w.now, w.now).is_err());
+        assert!(rolling.acquire(&w.state, &ids[1], w.now, w.now).is_err());
     }
     w.wait(1);
-    assert!(!rolling.acts(&w.state, &ids[0], true, w.now), "its turn is over");
-    assert_eq!(rolling.take(&w.state, &ids[1], w.now, w.now), Ok(()));
-    assert!(rolling.take(&w.state, &ids[2], w.now, w.now).is_err());
+    assert!(!rolling.report_health(&w.state, &ids[0], true, w.now), "its permit is released");
+    assert_eq!(rolling.acquire(&w.state, &ids[1], w.now, w.now), Ok(()));
+    assert!(rolling.acquire(&w.state, &ids[2], w.now, w.now).is_err());
 }
 
 /// A change that breaks every allocation must not take all of them down.
 #[test]
-fn one_that_fails_holds_up_the_others_until_another_one_is_well_in_its_place() {
-    let (mut w, mut rolling, ids) = three();
-    assert_eq!(rolling.take(&w.state, &ids[0], w.now, w.now), Ok(()));
+fn failed_allocation_blocks_the_others_until_its_replacement_is_healthy() {
+    let (mut w, mut rolling, ids) = healthy_group();
+    assert_eq!(rolling.acquire(&w.state, &ids[0], w.now, w.now), Ok(()));
     w.report("web.g[0]", AllocClientStatus::Failed);
-    w.now = w.now.plus(LAPSES_AFTER);
-    assert!(rolling.take(&w.state, &ids[1], w.now, w.now).is_err(), "it failed");
+    w.now = w.now.plus(SLOT_TIMEOUT);
+    assert!(rolling.acquire(&w.state, &ids[1], w.now, w.now).is_err(), "it failed");
     w.wait(20);
     w.settle();
     assert_ne!(w.find("web.g[0]").id, ids[0]);
-    assert!(rolling.take(&w.state, &ids[1], w.now, w.now).is_err(), "the one in its place does not run yet");
+    assert!(rolling.acquire(&w.state, &ids[1], w.now, w.now).is_err(), "the replacement is not running yet");
     w.report("web.g[0]", AllocClientStatus::Running);
-    assert!(rolling.take(&w.state, &ids[1], w.now, w.now).is_err(), "nor is it known to be well");
+    assert!(rolling.acquire(&w.state, &ids[1], w.now, w.now).is_err(), "the replacement is not healthy yet");
     w.report_health("web.g[0]", true);
-    assert_eq!(rolling.take(&w.state, &ids[1], w.now, w.now), Ok(()));
+    assert_eq!(rolling.acquire(&w.state, &ids[1], w.now, w.now), Ok(()));
 }
 
 #[test]
-fn a_new_leader_listens_first() {
-    let (mut w, _, ids) = three();
-    let mut rolling = Rolling::new(w.now);
-    assert_eq!(rolling.take(&w.state, &ids[1], w.now, w.now), Err(String::new()));
-    assert!(rolling.acts(&w.state, &ids[0], false, w.now), "it was given a turn by the leader before");
-    w.now = w.now.plus(LISTENS);
-    assert!(rolling.take(&w.state, &ids[1], w.now, w.now).unwrap_err().contains(ids[0].as_str()));
+fn new_leader_waits_for_reports_first() {
+    let (mut w, _, ids) = healthy_group();
+    let mut rolling = UpdateSlots::new(w.now);
+    assert_eq!(rolling.acquire(&w.state, &ids[1], w.now, w.now), Err(String::new()));
+    assert!(rolling.report_health(&w.state, &ids[0], false, w.now), "the previous leader granted its permit");
+    w.now = w.now.plus(FAILOVER_WAIT);
+    assert!(rolling.acquire(&w.state, &ids[1], w.now, w.now).unwrap_err().contains(ids[0].as_str()));
 }
 
 #[test]
-fn one_that_says_nothing_any_more_does_not_hold_up_the_others() {
-    let (mut w, mut rolling, ids) = three();
-    assert!(rolling.acts(&w.state, &ids[0], false, w.now));
-    w.now = w.now.plus(LAPSES_AFTER);
-    assert_eq!(rolling.take(&w.state, &ids[1], w.now, w.now), Ok(()));
+fn silent_allocation_does_not_block_the_others() {
+    let (mut w, mut rolling, ids) = healthy_group();
+    assert!(rolling.report_health(&w.state, &ids[0], false, w.now));
+    w.now = w.now.plus(SLOT_TIMEOUT);
+    assert_eq!(rolling.acquire(&w.state, &ids[1], w.now, w.now), Ok(()));
 }
 
 #[test]
-fn as_many_act_at_once_as_the_job_says_and_all_where_it_says_nothing() {
-    let (mut w, _, ids) = three();
-    for (most, at_once) in [(2, 2), (0, 3)] {
+fn max_parallel_limits_permits_and_zero_is_unlimited() {
+    let (mut w, _, ids) = healthy_group();
+    for (max, at_once) in [(2, 2), (0, 3)] {
         let mut job = service(3);
-        job.task_groups[0].update = Some(floe_model::group::UpdateStrategy { max_parallel: Some(most), ..Default::default() });
+        job.task_groups[0].update = Some(floe_model::group::UpdateStrategy { max_parallel: Some(max), ..Default::default() });
         w.register(&job);
-        let mut rolling = Rolling::new(w.now);
-        w.wait(LISTENS.0 / 1_000_000_000);
-        let given = ids.iter().filter(|id| rolling.take(&w.state, id, w.now, w.now).is_ok()).count();
-        assert_eq!(given, at_once, "max_parallel = {most}");
+        let mut rolling = UpdateSlots::new(w.now);
+        w.wait(FAILOVER_WAIT.0 / 1_000_000_000);
+        let granted = ids.iter().filter(|id| rolling.acquire(&w.state, id, w.now, w.now).is_ok()).count();
+        assert_eq!(granted, at_once, "max_parallel = {max}");
     }
-    let mut rolling = Rolling::new(w.now);
-    assert_eq!(rolling.take(&w.state, &"unknown".into(), w.now, w.now), Ok(()));
-    assert!(!rolling.acts(&w.state, &"unknown".into(), false, w.now));
+    let mut rolling = UpdateSlots::new(w.now);
+    assert_eq!(rolling.acquire(&w.state, &"unknown".into(), w.now, w.now), Ok(()));
+    assert!(!rolling.report_health(&w.state, &"unknown".into(), false, w.now));
 }
 
 #[test]
-fn one_that_waits_for_a_restart_holds_up_the_others_while_its_agent_is_silent() {
-    let (mut w, mut rolling, ids) = three();
+fn restarting_allocation_blocks_the_others_while_its_agent_is_silent() {
+    let (mut w, mut rolling, ids) = healthy_group();
     let alloc = w.find("web.g[0]");
     let task = floe_model::TaskState { state: floe_model::alloc::TaskPhase::Pending, restarts: 1, ..Default::default() };
     let update = floe_state::command::AllocUpdate {
@@ -104,6 +106,6 @@ fn one_that_waits_for_a_restart_holds_up_the_others_while_its_agent_is_silent() 
         ..Default::default()
     };
     w.run(floe_state::Command::UpdateAllocs { updates: vec![update] });
-    assert!(rolling.take(&w.state, &ids[1], w.now, w.now).unwrap_err().contains(ids[0].as_str()));
-    assert_eq!(rolling.take(&w.state, &ids[0], w.now, w.now), Ok(()), "it does not wait for itself");
+    assert!(rolling.acquire(&w.state, &ids[1], w.now, w.now).unwrap_err().contains(ids[0].as_str()));
+    assert_eq!(rolling.acquire(&w.state, &ids[0], w.now, w.now), Ok(()), "it does not wait for itself");
 }

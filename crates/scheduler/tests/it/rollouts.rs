@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Sets fields of the first group.
-pub(crate) fn with(job: &Job, fields: Value) -> Job {
+pub(crate) fn with_group_fields(job: &Job, fields: Value) -> Job {
     let mut json = serde_json::to_value(job).unwrap();
     json["TaskGroups"][0].as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     floe_model::wire::from_value(json).unwrap().value
@@ -25,7 +25,7 @@ pub(crate) fn with(job: &Job, fields: Value) -> Job {
 
 fn web(count: i64, update: Value) -> Job {
     let services = json!([{"Name": "www", "Provider": "nomad", "PortLabel": "http", "Tags": ["live"], "CanaryTags": ["next"]}]);
-    with(&service(count), json!({"Update": update, "Services": services, "Networks": [{"DynamicPorts": [{"Label": "http"}]}]}))
+    with_group_fields(&service(count), json!({"Update": update, "Services": services, "Networks": [{"DynamicPorts": [{"Label": "http"}]}]}))
 }
 
 /// One round of the clients, the leader and the scheduler.
@@ -37,7 +37,7 @@ pub(crate) fn tick(w: &mut World) {
     }
     w.settle();
     let released = w.state.evals().filter(|e| e.status == floe_model::EvalStatus::Blocked && w.state.is_released(e));
-    released.cloned().collect::<Vec<_>>().iter().for_each(|eval| w.answer(eval));
+    released.cloned().collect::<Vec<_>>().iter().for_each(|eval| w.process(eval));
 }
 
 pub(crate) fn submit(w: &mut World, job: &Job) {
@@ -45,17 +45,17 @@ pub(crate) fn submit(w: &mut World, job: &Job) {
     tick(w);
 }
 
-pub(crate) fn heal(w: &mut World, rounds: usize) {
+pub(crate) fn report_healthy(w: &mut World, rounds: usize) {
     for _ in 0..rounds {
-        w.all_run("web", Some(true));
+        w.report_running("web", Some(true));
         tick(w);
     }
 }
 
 pub(crate) fn running(nodes: usize, job: &Job) -> World {
-    let mut w = World::with_nodes(nodes).of_today();
+    let mut w = World::with_nodes(nodes).upgraded();
     submit(&mut w, job);
-    heal(&mut w, 1);
+    report_healthy(&mut w, 1);
     w
 }
 
@@ -75,18 +75,18 @@ pub(crate) fn of_version(w: &World, version: u64) -> Arc<Allocation> {
     w.live("web").into_iter().filter(|a| a.job_version() == version).min_by_key(|a| a.index()).unwrap()
 }
 
-pub(crate) fn latest(w: &World) -> Arc<Deployment> {
+pub(crate) fn latest_deployment(w: &World) -> Arc<Deployment> {
     w.state.latest_deployment(&key("web")).unwrap().clone()
 }
 
-pub(crate) fn act(w: &mut World, action: DeploymentAction) -> Outcome {
-    let outcome = w.run(Command::Rollout(Box::new(RolloutChange::Deployment(latest(w).id.clone(), action))));
+pub(crate) fn apply_action(w: &mut World, action: DeploymentAction) -> Outcome {
+    let outcome = w.run(Command::Rollout(Box::new(RolloutChange::Deployment(latest_deployment(w).id.clone(), action))));
     tick(w);
     outcome
 }
 
 pub(crate) fn promote(w: &mut World) -> bool {
-    matches!(act(w, DeploymentAction::Promote(Vec::new())), Outcome::Deployment { .. })
+    matches!(apply_action(w, DeploymentAction::Promote(Vec::new())), Outcome::Deployment { .. })
 }
 
 fn set_drain(w: &mut World, node: &str, is_on: bool) {
@@ -98,7 +98,7 @@ fn set_drain(w: &mut World, node: &str, is_on: bool) {
     tick(w);
 }
 
-pub(crate) fn after(w: &mut World, seconds: i64) {
+pub(crate) fn advance(w: &mut World, seconds: i64) {
     w.wait(seconds);
     tick(w);
 }
@@ -108,13 +108,13 @@ fn canaries_wait_for_promotion_with_their_own_tags() {
     let mut w = updating(2, &web(3, json!({"Canary": 1})));
     let next = |w: &World| w.state.services().filter(|s| s.tags == ["next"]).count();
     assert!(!promote(&mut w));
-    heal(&mut w, 2);
-    after(&mut w, 86_400);
+    report_healthy(&mut w, 2);
+    advance(&mut w, 86_400);
     assert_eq!((versions(&w), next(&w)), (vec![0, 0, 0, 1], 1));
     assert!(promote(&mut w));
     assert_eq!((versions(&w), next(&w)), (vec![0, 0, 1, 1], 0));
-    heal(&mut w, 2);
-    assert_eq!((versions(&w), latest(&w).status), (vec![1, 1, 1], DeploymentStatus::Successful));
+    report_healthy(&mut w, 2);
+    assert_eq!((versions(&w), latest_deployment(&w).status), (vec![1, 1, 1], DeploymentStatus::Successful));
 }
 
 #[test]
@@ -122,21 +122,21 @@ fn blue_green_switches_at_once() {
     for canaries in [2, 3] {
         let mut w = updating(2, &web(2, json!({"Canary": canaries, "AutoPromote": true})));
         assert_eq!(versions(&w).len(), 2 + canaries);
-        heal(&mut w, 1);
-        assert_eq!((versions(&w), latest(&w).status), (vec![1, 1], DeploymentStatus::Successful));
+        report_healthy(&mut w, 1);
+        assert_eq!((versions(&w), latest_deployment(&w).status), (vec![1, 1], DeploymentStatus::Successful));
     }
 }
 
 #[test]
 fn an_unpromoted_version_never_replaces_a_failed_or_lost_allocation() {
     let mut w = updating(3, &web(2, json!({"Canary": 1})));
-    heal(&mut w, 1);
+    report_healthy(&mut w, 1);
     w.report_alloc(&of_version(&w, 0), Failed, None);
     tick(&mut w);
-    after(&mut w, 31);
+    advance(&mut w, 31);
     assert_eq!(versions(&w), [0, 0, 1]);
-    act(&mut w, DeploymentAction::Fail);
-    w.node_status(of_version(&w, 0).node_id.as_str(), NodeStatus::Down);
+    apply_action(&mut w, DeploymentAction::Fail);
+    w.set_node_status(of_version(&w, 0).node_id.as_str(), NodeStatus::Down);
     tick(&mut w);
     assert_eq!(versions(&w), [0, 0]);
 }
@@ -149,7 +149,7 @@ fn a_bad_version_never_stops_the_only_instance() {
         for wait in [31, 600] {
             w.report_alloc(&of_version(&w, 1), Failed, Some(false));
             tick(&mut w);
-            after(&mut w, wait);
+            advance(&mut w, wait);
         }
         let version = if reverts { 2 } else { 0 };
         assert_eq!((versions(&w), &of_version(&w, version).id), (vec![version], &old.id), "{}", w.log);
@@ -162,31 +162,31 @@ fn a_rollback_finds_the_stable_version_after_many_bad_ones_and_does_not_loop() {
     let mut w = running(1, &job);
     (1..=9).for_each(|n| submit(&mut w, &changed(&job, &n.to_string())));
     assert_eq!(versions(&w), [9]);
-    assert!(matches!(act(&mut w, DeploymentAction::Fail), Outcome::Deployment { reverted_to: Some(0), .. }));
-    after(&mut w, 601);
+    assert!(matches!(apply_action(&mut w, DeploymentAction::Fail), Outcome::Deployment { reverted_to: Some(0), .. }));
+    advance(&mut w, 601);
     assert_eq!(versions(&w), [10]);
-    assert!(latest(&w).status_description.ends_with("stable version 0 is identical"));
+    assert!(latest_deployment(&w).status_description.ends_with("stable version 0 is identical"));
 }
 
 #[test]
 fn manual_health_and_pauses_hold_the_update() {
     let mut w = running(1, &web(2, json!({})));
     submit(&mut w, &changed(&web(2, json!({"HealthCheck": "manual"})), "1"));
-    heal(&mut w, 2);
+    report_healthy(&mut w, 2);
     assert_eq!(versions(&w), [0, 0, 1]);
-    act(&mut w, DeploymentAction::Pause(true));
+    apply_action(&mut w, DeploymentAction::Pause(true));
     let verdicts = vec![(of_version(&w, 1).id.clone(), true)];
-    act(&mut w, DeploymentAction::SetHealth(verdicts));
-    after(&mut w, 9_999);
+    apply_action(&mut w, DeploymentAction::SetHealth(verdicts));
+    advance(&mut w, 9_999);
     assert_eq!(versions(&w), [0, 1]);
-    act(&mut w, DeploymentAction::Pause(false));
-    assert_eq!((versions(&w), latest(&w).status), (vec![0, 1, 1], DeploymentStatus::Running));
+    apply_action(&mut w, DeploymentAction::Pause(false));
+    assert_eq!((versions(&w), latest_deployment(&w).status), (vec![0, 1, 1], DeploymentStatus::Running));
 }
 
 #[test]
 fn a_full_node_or_a_distinct_constraint_falls_back_to_stopping_first() {
     assert_eq!(versions(&updating(1, &web(8, json!({})))), [0, 0, 0, 0, 0, 0, 0, 1]);
-    let distinct = with(&web(1, json!({})), json!({"Constraints": [{"Operand": "distinct_hosts"}]}));
+    let distinct = with_group_fields(&web(1, json!({})), json!({"Constraints": [{"Operand": "distinct_hosts"}]}));
     assert_eq!((versions(&updating(1, &distinct)), versions(&updating(2, &distinct))), (vec![1], vec![0, 1]));
 }
 
@@ -212,20 +212,20 @@ fn singletons_stop_first() {
         (docker(json!({"ipv4_address": "10.0.0.9"})), false),
         (docker(json!({"volumes": ["/etc/ssl:/ssl:ro", "local/conf:/conf"]})), true),
     ] {
-        let job = with(&plain, fields.clone());
+        let job = with_group_fields(&plain, fields.clone());
         assert_eq!(job.task_groups[0].starts_before(&plain.task_groups[0], false), overlaps, "{fields}");
     }
-    let before = with(&plain, json!({"Volumes": {"v": {}}}));
+    let before = with_group_fields(&plain, json!({"Volumes": {"v": {}}}));
     assert!(!plain.task_groups[0].starts_before(&before.task_groups[0], false));
 }
 
 #[test]
 fn starting_first_keeps_a_group_spread() {
-    let job = with(&web(3, json!({})), json!({"Spreads": [{"Attribute": "${node.unique.id}"}]}));
+    let job = with_group_fields(&web(3, json!({})), json!({"Spreads": [{"Attribute": "${node.unique.id}"}]}));
     let mut w = running(3, &job);
     for n in 0..5 {
         submit(&mut w, &changed(&job, &n.to_string()));
-        heal(&mut w, 3);
+        report_healthy(&mut w, 3);
         assert_eq!(w.live("web").iter().map(|a| &a.node_id).collect::<BTreeSet<_>>().len(), 3);
     }
 }
@@ -238,9 +238,9 @@ fn a_drain_overlaps_until_health_cancellation_or_its_deadline() {
         set_drain(&mut w, "n1", true);
         assert_eq!((versions(&w), drain::steps(&w.state, w.now)), (vec![0, 0], vec![]));
         match end {
-            "healthy" => heal(&mut w, 1),
+            "healthy" => report_healthy(&mut w, 1),
             "cancelled" => set_drain(&mut w, "n1", false),
-            _ => after(&mut w, 360_000),
+            _ => advance(&mut w, 360_000),
         }
         assert_eq!(w.live("web").iter().map(|a| a.node_id.as_str()).collect::<Vec<_>>(), [remains], "{end}");
     }
@@ -249,27 +249,27 @@ fn a_drain_overlaps_until_health_cancellation_or_its_deadline() {
 #[test]
 fn system_jobs_have_canaries_stagger_and_rollbacks() {
     let update = json!({"Canary": 20, "MaxParallel": 2, "AutoRevert": true, "Stagger": "60s"});
-    let mut w = updating(4, &with(&job("web", JobType::System, 1), json!({"Update": update})));
-    heal(&mut w, 2);
+    let mut w = updating(4, &with_group_fields(&job("web", JobType::System, 1), json!({"Update": update})));
+    report_healthy(&mut w, 2);
     assert!(of_version(&w, 1).is_canary() && promote(&mut w));
     assert_eq!(versions(&w), [0, 0, 0, 1]);
-    after(&mut w, 60);
+    advance(&mut w, 60);
     assert_eq!(versions(&w), [0, 1, 1, 1]);
     w.report_health("web.g[0]", false);
     tick(&mut w);
     for _ in 0..4 {
-        heal(&mut w, 1);
+        report_healthy(&mut w, 1);
         promote(&mut w);
-        after(&mut w, 60);
+        advance(&mut w, 60);
     }
-    assert_eq!((versions(&w), latest(&w).status), (vec![2; 4], DeploymentStatus::Successful), "{}", w.log);
+    assert_eq!((versions(&w), latest_deployment(&w).status), (vec![2; 4], DeploymentStatus::Successful), "{}", w.log);
 }
 
 #[test]
 fn a_forced_reschedule_overrides_the_policy() {
-    let mut w = running(1, &with(&service(1), json!({"ReschedulePolicy": {"Attempts": 0, "Unlimited": false}})));
+    let mut w = running(1, &with_group_fields(&service(1), json!({"ReschedulePolicy": {"Attempts": 0, "Unlimited": false}})));
     w.report("web.g[0]", Failed);
-    after(&mut w, 600);
+    advance(&mut w, 600);
     assert!(versions(&w).is_empty());
     w.run(Command::Rollout(Box::new(RolloutChange::ForceReschedule(key("web")))));
     tick(&mut w);
@@ -279,7 +279,7 @@ fn a_forced_reschedule_overrides_the_policy() {
 #[test]
 fn version_tags_are_limited() {
     use floe_state::rollout::{MAX_VERSION_TAGS, VersionAction};
-    let mut w = World::default().of_today();
+    let mut w = World::default().upgraded();
     for n in 0..=MAX_VERSION_TAGS {
         w.register(&changed(&service(1), &n.to_string()));
         let tag = VersionAction::Tag { name: n.to_string(), description: String::new() };
@@ -293,11 +293,11 @@ fn rollouts_need_cluster_version_13() {
     let mut w = World::with_nodes(1);
     w.run(Command::SetClusterVersion { version: 12 });
     submit(&mut w, &web(1, json!({})));
-    heal(&mut w, 1);
+    report_healthy(&mut w, 1);
     submit(&mut w, &changed(&web(1, json!({})), "1"));
     assert_eq!(versions(&w), [1]);
     let updates = [json!({"Canary": 1}), json!({"AutoRevert": true}), json!({"HealthCheck": "manual"}), json!({"Order": "auto"})];
-    for job in updates.map(|u| web(1, u)).into_iter().chain([with(&service(1), json!({"DependsOn": [{"Job": "db"}]}))]) {
+    for job in updates.map(|u| web(1, u)).into_iter().chain([with_group_fields(&service(1), json!({"DependsOn": [{"Job": "db"}]}))]) {
         let request = floe_state::command::RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
         assert_eq!(Command::RegisterJob(request).since(), 13);
     }
@@ -305,7 +305,7 @@ fn rollouts_need_cluster_version_13() {
 }
 
 /// Applies one random event. Returns whether it may take a running instance away.
-fn disturb(w: &mut World, kind: u8, n: usize) -> bool {
+fn apply_event(w: &mut World, kind: u8, n: usize) -> bool {
     let (live, node) = (w.live("web"), format!("n{}", n % 3 + 1));
     match (kind, live.get(n % live.len().max(1))) {
         (0 | 1, _) => {
@@ -318,12 +318,12 @@ fn disturb(w: &mut World, kind: u8, n: usize) -> bool {
             return alloc.client_status != Pending;
         }
         (6, _) => _ = promote(w),
-        (7, _) => _ = act(w, if n.is_multiple_of(3) { DeploymentAction::Fail } else { DeploymentAction::Pause(n % 3 == 1) }),
+        (7, _) => _ = apply_action(w, if n.is_multiple_of(3) { DeploymentAction::Fail } else { DeploymentAction::Pause(n % 3 == 1) }),
         (8, _) => set_drain(w, &node, !n.is_multiple_of(4)),
         (9, _) => {
-            w.node_status(&node, NodeStatus::Down);
+            w.set_node_status(&node, NodeStatus::Down);
             tick(w);
-            w.node_status(&node, NodeStatus::Ready);
+            w.set_node_status(&node, NodeStatus::Ready);
             return true;
         }
         _ => w.wait(i64::try_from(n).unwrap()),
@@ -340,23 +340,23 @@ proptest! {
         };
         for (kind, n) in events {
             let before = serving(&w);
-            w.say(&format!("event {kind} {n}"));
-            let may_lose = disturb(&mut w, kind, n);
+            w.log_heading(&format!("event {kind} {n}"));
+            let may_lose = apply_event(&mut w, kind, n);
             tick(&mut w);
             prop_assert!(may_lose || serving(&w) >= before, "{}", w.log);
             prop_assert!(w.live("web").len() <= 6, "{}", w.log);
         }
-        act(&mut w, DeploymentAction::Pause(false));
+        apply_action(&mut w, DeploymentAction::Pause(false));
         for _ in 0..10 {
-            heal(&mut w, 2);
+            report_healthy(&mut w, 2);
             promote(&mut w);
-            heal(&mut w, 2);
-            after(&mut w, 500);
+            report_healthy(&mut w, 2);
+            advance(&mut w, 500);
         }
-        prop_assert!(!latest(&w).is_active() && w.live("web").len() <= 2, "{}", w.log);
+        prop_assert!(!latest_deployment(&w).is_active() && w.live("web").len() <= 2, "{}", w.log);
         submit(&mut w, &changed(&web(2, json!({})), "last"));
-        heal(&mut w, 4);
-        prop_assert_eq!((versions(&w), latest(&w).status), (vec![latest(&w).job_version; 2], DeploymentStatus::Successful), "{}", w.log);
+        report_healthy(&mut w, 4);
+        prop_assert_eq!((versions(&w), latest_deployment(&w).status), (vec![latest_deployment(&w).job_version; 2], DeploymentStatus::Successful), "{}", w.log);
     }
 }
 
@@ -368,12 +368,12 @@ fn returning_to_the_running_version_needs_no_canary() {
     assert_eq!(versions(&w), [0, 0, 1]);
     submit(&mut w, &stable);
     assert_eq!(versions(&w), [2, 2]);
-    heal(&mut w, 1);
-    assert_eq!(latest(&w).status, DeploymentStatus::Successful);
+    report_healthy(&mut w, 1);
+    assert_eq!(latest_deployment(&w).status, DeploymentStatus::Successful);
 }
 
 #[test]
-fn a_wanted_service_that_its_node_has_stopped_is_replaced() {
+fn service_allocation_stopped_by_its_node_is_replaced() {
     let mut w = running(1, &web(1, json!({})));
     let stopped = of_version(&w, 0);
     w.report_alloc(&stopped, Complete, None);
@@ -384,9 +384,13 @@ fn a_wanted_service_that_its_node_has_stopped_is_replaced() {
 #[test]
 fn an_update_finishes_after_its_deployment_was_cancelled_halfway() {
     let mut w = updating(2, &web(3, json!({"MaxParallel": 1})));
-    heal(&mut w, 1);
-    w.run(Command::UpdateDeployment { id: latest(&w).id.clone(), status: DeploymentStatus::Cancelled, description: String::new() });
+    report_healthy(&mut w, 1);
+    w.run(Command::UpdateDeployment {
+        id: latest_deployment(&w).id.clone(),
+        status: DeploymentStatus::Cancelled,
+        description: String::new(),
+    });
     tick(&mut w);
-    heal(&mut w, 6);
-    assert_eq!((versions(&w), latest(&w).status), (vec![1, 1, 1], DeploymentStatus::Successful));
+    report_healthy(&mut w, 6);
+    assert_eq!((versions(&w), latest_deployment(&w).status), (vec![1, 1, 1], DeploymentStatus::Successful));
 }

@@ -1,6 +1,6 @@
 //! Deployments of system jobs.
 
-use crate::support::{World, changed, job, key, node, parallel};
+use crate::support::{World, changed, job, key, node, with_max_parallel};
 use floe_model::{
     AllocClientStatus, Allocation, Deployment, Job, JobType, Nanos, NodeStatus,
     deployment::DeploymentStatus::{Failed, Running, Successful},
@@ -9,7 +9,7 @@ use floe_state::{Command, plan::SYSTEM_DEPLOYMENTS};
 use std::sync::Arc;
 
 fn agent(max_parallel: i64, version: &str) -> Job {
-    changed(&parallel(job("agent", JobType::System, 1), max_parallel), version)
+    changed(&with_max_parallel(job("agent", JobType::System, 1), max_parallel), version)
 }
 
 fn submit(w: &mut World, job: &Job) {
@@ -18,13 +18,13 @@ fn submit(w: &mut World, job: &Job) {
 }
 
 fn all_healthy(w: &mut World) {
-    w.all_run("agent", Some(true));
+    w.report_running("agent", Some(true));
     w.settle();
 }
 
 /// Version 0 is healthy on all nodes, and the update to version 1 has begun.
 fn updating(nodes: usize, max_parallel: i64) -> World {
-    let mut w = World::with_nodes(nodes).of_today();
+    let mut w = World::with_nodes(nodes).upgraded();
     submit(&mut w, &agent(max_parallel, "0"));
     all_healthy(&mut w);
     submit(&mut w, &agent(max_parallel, "1"));
@@ -58,7 +58,7 @@ fn each_batch_waits_for_the_health_of_the_last() {
     assert_eq!((done.status, done.task_groups["g"].healthy_allocs), (Successful, 5));
     w.add(node(6));
     w.settle();
-    assert_eq!((of_version(&w, 1).len(), deployment(&w)), (6, done), "a new node begins no deployment");
+    assert_eq!((of_version(&w, 1).len(), deployment(&w)), (6, done), "a new node creates no deployment");
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn the_desired_total_follows_the_nodes() {
     all_healthy(&mut w);
     assert_eq!((deployment(&w).status, deployment(&w).task_groups["g"].desired_total), (Running, 3));
     let last = w.live("agent").into_iter().find(|a| !a.is_healthy()).unwrap();
-    w.node_status(last.node_id.as_str(), NodeStatus::Down);
+    w.set_node_status(last.node_id.as_str(), NodeStatus::Down);
     w.settle();
     assert_eq!((deployment(&w).status, deployment(&w).task_groups["g"].desired_total), (Successful, 2));
     assert!(w.state.job(&key("agent")).unwrap().stable);
@@ -105,8 +105,8 @@ fn the_desired_total_follows_the_nodes() {
 fn a_resize_keeps_health_reported_after_the_plan_was_made() {
     let mut w = updating(2, 1);
     w.add(node(3));
-    let plan = w.decide(&w.due()[0]).plan;
-    w.all_run("agent", Some(true));
+    let plan = w.decide(&w.due_evals()[0]).plan;
+    w.report_running("agent", Some(true));
     w.apply(&plan);
     let group = &deployment(&w).task_groups["g"];
     assert_eq!((group.healthy_allocs, group.desired_total), (1, 3));

@@ -1,6 +1,6 @@
 //! Tests which blocked evaluations are unblocked when an allocation ends.
 
-use crate::support::{World, asking, constraint, gpus, job, key, node, static_port};
+use crate::support::{World, constraint, gpus, job, key, node, static_port, with_devices};
 use floe_model::{AllocClientStatus, EvalStatus, Job, JobType};
 
 fn sized(id: &str, quarters: i64) -> Job {
@@ -16,21 +16,21 @@ fn with_port(mut job: Job) -> Job {
 }
 
 #[test]
-fn an_evaluation_wakes_when_the_scheduler_can_place_it() {
+fn evaluation_is_unblocked_when_the_scheduler_can_place_it() {
     let constrained = Job { constraints: vec![constraint("${meta.rack}", "=", "none")], ..sized("waits", 1) };
     let cases = [
         (sized("waits", 2), 0, true),
         (sized("waits", 3), 0, false),
         (constrained, 0, false),
         (with_port(sized("waits", 1)), 0, true),
-        (asking(sized("waits", 1), "gpu", 1), 0, true),
+        (with_devices(sized("waits", 1), "gpu", 1), 0, true),
         (sized("waits", 1), 2, true),
     ];
-    for (case, (waits, max_allocs, fits)) in cases.into_iter().enumerate() {
-        let (mut world, mut node) = (World::with_nodes(0).of_today(), node(1));
+    for (case, (blocked_job, max_allocs, fits)) in cases.into_iter().enumerate() {
+        let (mut world, mut node) = (World::with_nodes(0).upgraded(), node(1));
         (node.node_resources.devices, node.node_max_allocs) = (vec![gpus(1, true)], max_allocs);
         world.add(node);
-        for job in [sized("stays", 2), asking(with_port(sized("ends", 1)), "gpu", 1), waits] {
+        for job in [sized("stays", 2), with_devices(with_port(sized("ends", 1)), "gpu", 1), blocked_job] {
             world.register(&job);
             world.settle();
         }

@@ -17,7 +17,7 @@ fn with_volume(i: usize, name: &str) -> Node {
     node
 }
 
-fn asking(count: i64, per_alloc: bool) -> Job {
+fn volume_job(count: i64, per_alloc: bool) -> Job {
     let mut job = job("web", JobType::Service, count);
     let request = VolumeRequest { volume_type: "host".to_owned(), source: "data".to_owned(), per_alloc, ..VolumeRequest::default() };
     job.task_groups[0].volumes.insert("v".to_owned(), request);
@@ -36,22 +36,22 @@ fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn each_allocation_goes_to_the_node_that_has_the_volume_of_its_index() {
+fn per_alloc_volumes_place_each_allocation_by_index() {
     let mut w = World::default();
     // No single node order would produce the expected placements by accident.
     for (i, name) in [(1, "other"), (2, "data[1]"), (3, "data"), (4, "data[0]")] {
         w.add(with_volume(i, name));
     }
-    w.register(&asking(3, true));
+    w.register(&volume_job(3, true));
     w.settle();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2")]));
     assert!(w.log.contains("Nodes with missing host volume \"data[2]\": 4 nodes excluded by filter"), "{}", w.log);
     // A node with the missing volume joins, and the queued allocation is placed.
     w.add(with_volume(5, "data[2]"));
-    w.wake();
+    w.unblock();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n4"), ("web.g[1]", "n2"), ("web.g[2]", "n5")]));
     // Replacements stay on the nodes with their volumes.
-    let mut changed = asking(3, true);
+    let mut changed = volume_job(3, true);
     changed.task_groups[0].tasks[0].env.insert("A".to_owned(), "b".to_owned());
     changed.task_groups[0].update = None;
     changed.update = None;
@@ -61,29 +61,29 @@ fn each_allocation_goes_to_the_node_that_has_the_volume_of_its_index() {
 }
 
 #[test]
-fn what_no_node_has_is_said() {
+fn missing_volume_is_explained() {
     let mut w = World::default();
     let mut read_only = with_volume(1, "data");
     read_only.host_volumes.values_mut().for_each(|v| v.read_only = true);
     w.add(read_only);
     w.add(node(2));
-    w.register(&asking(1, false));
+    w.register(&volume_job(1, false));
     w.settle();
     assert!(w.log.contains("Nodes with missing host volume \"data\" with write access: 1 node excluded by filter"), "{}", w.log);
     assert!(w.log.contains("Nodes with missing host volume \"data\": 1 node excluded by filter"), "{}", w.log);
 }
 
 /// Creates a dynamic host volume `data` on a node.
-fn made(w: &mut World, i: usize) -> String {
-    let wish = HostVolume {
+fn create_volume(w: &mut World, i: usize) -> String {
+    let volume = HostVolume {
         name: "data".to_owned(),
         node_id: node(i).id,
         namespace: "default".into(),
         capabilities: vec![Capability::default(), Capability { access_mode: AccessMode::SingleWriter, ..Capability::default() }],
         ..HostVolume::default()
     };
-    let begun = w.run(Command::HostVolume(Box::new(HostVolumeChange::Begin(Box::new(wish)))));
-    let Outcome::HostVolume(id) = begun else { panic!("{begun:?}") };
+    let outcome = w.run(Command::HostVolume(Box::new(HostVolumeChange::Begin(Box::new(volume)))));
+    let Outcome::HostVolume(id) = outcome else { panic!("{outcome:?}") };
     let done = HostVolumeChange::Finish { id: id.clone(), host_path: "/v".to_owned(), capacity_bytes: 0 };
     w.run(Command::HostVolume(Box::new(done)));
     let mut offering = with_volume(i, "data");
@@ -92,22 +92,22 @@ fn made(w: &mut World, i: usize) -> String {
     id.to_string()
 }
 
-fn requesting(job: &mut Job) -> &mut VolumeRequest {
+fn volume_request(job: &mut Job) -> &mut VolumeRequest {
     job.task_groups[0].volumes.get_mut("v").unwrap()
 }
 
 #[test]
-fn a_made_volume_is_used_as_it_allows() {
+fn dynamic_volume_enforces_its_access_modes() {
     let mut w = World::with_nodes(2);
-    made(&mut w, 1);
-    let mut job = asking(2, false);
-    requesting(&mut job).access_mode = "single-node-single-writer".to_owned();
+    create_volume(&mut w, 1);
+    let mut job = volume_job(2, false);
+    volume_request(&mut job).access_mode = "single-node-single-writer".to_owned();
     w.register(&job);
     w.settle();
-    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]), "the second one would write beside it");
+    assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]), "a second writer is not allowed");
     assert!(w.log.contains("Nodes with missing host volume \"data\" that nobody else writes: 1 node excluded"), "{}", w.log);
-    made(&mut w, 2);
-    w.wake();
+    create_volume(&mut w, 2);
+    w.unblock();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1"), ("web.g[1]", "n2")]));
     // A replacement may take over from the current writer.
     job.task_groups[0].tasks[0].env.insert("A".to_owned(), "b".to_owned());
@@ -115,39 +115,39 @@ fn a_made_volume_is_used_as_it_allows() {
     w.register(&job);
     w.settle();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1"), ("web.g[1]", "n2")]));
-    requesting(&mut job).access_mode = "single-node-multi-writer".to_owned();
+    volume_request(&mut job).access_mode = "single-node-multi-writer".to_owned();
     w.register(&job);
     w.settle();
     assert!(w.log.contains("missing host volume \"data\" with access mode single-node-multi-writer"), "{}", w.log);
 }
 
 #[test]
-fn what_is_sticky_comes_back_to_its_volume_or_waits_for_it() {
+fn sticky_allocation_returns_to_its_volume_or_waits() {
     let mut w = World::with_nodes(3);
-    made(&mut w, 1);
-    let mut job = asking(1, false);
-    requesting(&mut job).sticky = true;
+    create_volume(&mut w, 1);
+    let mut job = volume_job(1, false);
+    volume_request(&mut job).sticky = true;
     w.register(&job);
     w.settle();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]));
     // Another node has a volume of the same name, and more free capacity.
-    made(&mut w, 2);
-    w.node_status("n1", NodeStatus::Down);
+    create_volume(&mut w, 2);
+    w.set_node_status("n1", NodeStatus::Down);
     w.settle();
     assert_eq!(placed(&w), []);
     assert!(w.log.contains("missing host volume \"data\" of claim "), "{}", w.log);
-    let back = w.state.node(&"n1".into()).unwrap().clone();
-    w.add((*back).clone());
-    w.wake();
+    let recovered = w.state.node(&"n1".into()).unwrap().clone();
+    w.add((*recovered).clone());
+    w.unblock();
     assert_eq!(placed(&w), pairs(&[("web.g[0]", "n1")]));
 }
 
 #[test]
-fn nobody_keeps_account_of_a_volume_of_a_configuration() {
+fn static_volume_cannot_be_sticky() {
     let mut w = World::default();
     w.add(with_volume(1, "data"));
-    let mut job = asking(1, false);
-    requesting(&mut job).sticky = true;
+    let mut job = volume_job(1, false);
+    volume_request(&mut job).sticky = true;
     w.register(&job);
     w.settle();
     assert_eq!(placed(&w), []);

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stated_size_is_a_limit() {
+    fn only_an_explicit_size_is_a_limit() {
         let disks = [json!(null), json!({"Sticky": true}), json!({"SizeMB": 300}), json!({"SizeMB": 500, "SizeIsDefault": true})];
         assert_eq!(disks.map(|disk| has_limit(submit(job(&disk), None, 14))), [false, false, true, true]);
     }
@@ -92,10 +92,10 @@ mod tests {
     }
 
     #[test]
-    fn a_client_library_that_drops_the_mark_sets_no_limit() {
+    fn dropping_the_default_flag_sets_no_limit() {
         let (stored, _) = submit(job(&json!(null)), None, 14);
-        let stated = job(&json!({"SizeMB": 300}));
-        assert!(!has_limit(submit(Job { job_modify_index: 7, ..stated.clone() }, Some(&stored), 14)));
-        assert!(has_limit(submit(stated, Some(&stored), 14)));
+        let explicit = job(&json!({"SizeMB": 300}));
+        assert!(!has_limit(submit(Job { job_modify_index: 7, ..explicit.clone() }, Some(&stored), 14)));
+        assert!(has_limit(submit(explicit, Some(&stored), 14)));
     }
 }

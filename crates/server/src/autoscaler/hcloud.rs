@@ -1,6 +1,6 @@
 //! The `hcloud` target: servers at Hetzner Cloud.
 
-use super::target::{CreateError, Created, Order};
+use super::target::{CreateError, CreateRequest, Created};
 use crate::hcloud::{Api, Failure, HcloudConfig};
 use bytes::Bytes;
 use floe_control::autoscaler::machines::Listed;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const POOL_LABEL: &str = "floe-pool";
 const MACHINE_LABEL: &str = "floe-machine";
-const DEADLINE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Each page lists up to 50 servers.
 const MAX_PAGES: u64 = 100;
 /// The error codes for a server type that is sold out in a location.
@@ -27,7 +27,7 @@ pub(super) struct Hcloud {
 
 impl Hcloud {
     pub(super) fn new(config: &HcloudConfig, pool: &str, target: &HcloudTarget) -> Result<Self, String> {
-        Ok(Self { api: Api::new(config, "autoscaler.hcloud", DEADLINE)?, pool: pool.to_owned(), target: target.clone() })
+        Ok(Self { api: Api::new(config, "autoscaler.hcloud", REQUEST_TIMEOUT)?, pool: pool.to_owned(), target: target.clone() })
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Listed>, String> {
@@ -37,7 +37,7 @@ impl Hcloud {
             let body = self.api.call(Method::GET, &path, Bytes::new()).await.map_err(|failure| failure.message)?;
             let servers = body.get("servers").and_then(Value::as_array);
             let servers = servers.ok_or_else(|| format!("{} did not return a list of servers: check the address", self.api.origin()))?;
-            listed.extend(servers.iter().filter_map(|server| self.listed(server)));
+            listed.extend(servers.iter().filter_map(|server| self.parse_server(server)));
             if body.pointer("/meta/pagination/next_page").is_none_or(Value::is_null) {
                 return Ok(listed);
             }
@@ -45,7 +45,7 @@ impl Hcloud {
         Err(format!("the list of servers has more than {MAX_PAGES} pages"))
     }
 
-    fn listed(&self, server: &Value) -> Option<Listed> {
+    fn parse_server(&self, server: &Value) -> Option<Listed> {
         let label = |name: &str| server.get("labels")?.get(name)?.as_str();
         (label(POOL_LABEL)? == self.pool).then_some(Listed {
             id: server.get("id")?.as_u64()?.to_string(),
@@ -55,23 +55,23 @@ impl Hcloud {
     }
 
     /// Tries each server type in each location, while `may_send` allows another request.
-    pub(super) async fn create(&self, order: &Order, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
+    pub(super) async fn create(&self, order: &CreateRequest, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
         let mut skipped = Vec::new();
-        let choices = self.target.server_types.iter().flat_map(|kind| self.target.locations.iter().map(move |place| (kind, place)));
-        for (kind, place) in choices.collect::<Vec<_>>() {
+        let choices = self.target.server_types.iter().flat_map(|kind| self.target.locations.iter().map(move |location| (kind, location)));
+        for (kind, location) in choices.collect::<Vec<_>>() {
             if !may_send() {
                 return Err(CreateError::Failed("the request was not sent in time".to_owned()));
             }
-            let choice = format!("{kind} in {place}");
-            match self.api.call(Method::POST, "/servers", self.request(order, kind, place).to_string().into()).await {
+            let choice = format!("{kind} in {location}");
+            match self.api.call(Method::POST, "/servers", self.request(order, kind, location).to_string().into()).await {
                 Ok(body) => {
                     let id = |path: &str| body.pointer(path).and_then(Value::as_u64);
                     let server = id("/server/id").ok_or_else(|| CreateError::Unknown("the response has no server ID".to_owned()))?;
-                    let passed = if skipped.is_empty() { String::new() } else { format!("; unavailable: {}", skipped.join(", ")) };
+                    let skipped_note = if skipped.is_empty() { String::new() } else { format!("; unavailable: {}", skipped.join(", ")) };
                     // Starting the server and attaching it to its networks are separate actions.
                     let next = body.get("next_actions").and_then(Value::as_array).into_iter().flatten();
                     let actions = id("/action/id").into_iter().chain(next.filter_map(|action| action.get("id")?.as_u64())).collect();
-                    return Ok(Created { id: server.to_string(), actions, detail: format!(" ({choice}{passed})") });
+                    return Ok(Created { id: server.to_string(), actions, detail: format!(" ({choice}{skipped_note})") });
                 }
                 Err(Failure { code: Some(code), .. }) if SOLD_OUT.contains(&code.as_str()) => skipped.push(choice),
                 Err(Failure { code: Some(code), reason, .. }) if UNSUITABLE.contains(&code.as_str()) => {
@@ -87,7 +87,7 @@ impl Hcloud {
         )))
     }
 
-    fn request(&self, order: &Order, kind: &str, place: &str) -> Value {
+    fn request(&self, order: &CreateRequest, kind: &str, location: &str) -> Value {
         let target = &self.target;
         let mut labels = target.labels.clone();
         labels.extend([(POOL_LABEL.to_owned(), self.pool.clone()), (MACHINE_LABEL.to_owned(), order.name.clone())]);
@@ -98,7 +98,7 @@ impl Hcloud {
         let mut request = json!({
             "name": order.name,
             "server_type": kind,
-            "location": place,
+            "location": location,
             "image": name_or_id(&target.image),
             "start_after_create": true,
             "labels": labels,
@@ -119,7 +119,7 @@ impl Hcloud {
         let path = format!("/servers/{}", server.id);
         let delete = async {
             let body = self.api.call(Method::GET, &path, Bytes::new()).await?;
-            if body.get("server").and_then(|now| self.listed(now)).as_ref() != Some(server) {
+            if body.get("server").and_then(|current| self.parse_server(current)).as_ref() != Some(server) {
                 return Err(Failure { code: None, reason: String::new(), message: "its labels have changed".to_owned() });
             }
             self.api.call(Method::DELETE, &path, Bytes::new()).await

@@ -1,12 +1,12 @@
 //! Runs a node pool's scaling policy on the leader. Every machine is recorded in the Raft log before the target is asked to create it.
 
 use super::{
-    HcloudConfig, Sources,
-    target::{CreateError, Order, Target},
+    HcloudConfig, MetricSources,
+    target::{CreateError, CreateRequest, Target},
 };
 use crate::Server;
 use floe_control::autoscaler::{
-    Found,
+    CheckResult,
     machines::{Listing, Round, Step},
     pools::{self, MAX_STEP, PoolScaler},
     schedule,
@@ -50,14 +50,14 @@ impl Backoff {
         self.until = Instant::now() + self.wait;
     }
 
-    fn is_over(&self) -> bool {
+    fn has_elapsed(&self) -> bool {
         Instant::now() >= self.until
     }
 }
 
 struct Pool<'a> {
     server: &'a Server,
-    sources: &'a Sources,
+    sources: &'a MetricSources,
     policy: &'a PoolPolicy,
     target: Target,
     scaler: Option<PoolScaler>,
@@ -68,7 +68,7 @@ struct Pool<'a> {
     /// The newest node of the pool's machines, used as the model for new ones.
     template: Option<Arc<Node>>,
     /// The results of Prometheus queries since the last listing.
-    queried: BTreeMap<String, Found>,
+    queried: BTreeMap<String, CheckResult>,
     /// The servers whose deletion was requested since the last listing.
     deleted: BTreeSet<String>,
     /// Unfinished create actions, by machine.
@@ -80,14 +80,14 @@ struct Pool<'a> {
 }
 
 /// Runs until it is dropped, which the caller does when this server stops leading.
-pub(super) async fn lead(server: &Server, sources: &Sources, policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) {
+pub(super) async fn lead(server: &Server, sources: &MetricSources, policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) {
     while server.view().cluster_version() < POOL_SCALING {
         tokio::time::sleep(TICK).await;
     }
     let target = match Target::new(policy, hcloud) {
         Ok(target) => target,
-        Err(why) => {
-            record(server, note(policy, format!("cannot use the target: {why}"), true)).await;
+        Err(reason) => {
+            record(server, note(policy, format!("cannot use the target: {reason}"), true)).await;
             return;
         }
     };
@@ -109,7 +109,7 @@ pub(super) async fn lead(server: &Server, sources: &Sources, policy: &PoolPolicy
     };
     let (mut indexes, mut blocked) = ([0; 3], Vec::new());
     loop {
-        let is_due = pool.next_list.is_over();
+        let is_due = pool.next_list.has_elapsed();
         if is_due {
             pool.refresh().await;
         }
@@ -117,15 +117,15 @@ pub(super) async fn lead(server: &Server, sources: &Sources, policy: &PoolPolicy
         let [evals, nodes, machines] = [Table::Evals, Table::Nodes, Table::PoolScaling].map(|table| view.table_index(table));
         let [old_evals, old_nodes, old_machines] = std::mem::replace(&mut indexes, [evals, nodes, machines]);
         let is_changing = view.pool_scaling(&policy.pool).is_some_and(|row| row.count(&[MachineState::Ready]) < row.machines.len());
-        let mut has_news = machines != old_machines || (is_changing && nodes != old_nodes);
+        let mut has_changed = machines != old_machines || (is_changing && nodes != old_nodes);
         if evals != old_evals {
             let jobs = capacity::blocked_jobs(&view, &policy.pool);
             let jobs: Vec<u64> = jobs.iter().filter_map(|key| view.job(key)).map(|job| job.job_modify_index).collect();
-            has_news |= jobs != blocked;
+            has_changed |= jobs != blocked;
             blocked = jobs;
         }
-        if is_due || has_news {
-            pool.round(view).await;
+        if is_due || has_changed {
+            pool.run_round(view).await;
         }
         tokio::time::sleep(TICK).await;
     }
@@ -177,10 +177,10 @@ impl Pool<'_> {
                 self.next_list = Backoff { until: Instant::now() + self.interval(), wait: Duration::ZERO };
                 self.follow_actions().await;
             }
-            Err(why) => {
+            Err(reason) => {
                 self.listing = None;
                 self.next_list.fail(self.interval());
-                self.target_failed(format!("cannot list servers: {why}")).await;
+                self.target_failed(format!("cannot list servers: {reason}")).await;
             }
         }
     }
@@ -195,13 +195,13 @@ impl Pool<'_> {
             }
             let (mut running, mut failure) = (Vec::new(), None);
             for action in actions {
-                match target.api.outcome(action).await {
+                match target.api.action_result(action).await {
                     None => running.push(action),
                     Some(result) => failure = failure.or(result.err()),
                 }
             }
             match failure {
-                Some(why) => self.abandon(&name, format!("deleting: Hetzner failed to create its server: {why}")).await,
+                Some(reason) => self.abandon(&name, format!("deleting: Hetzner failed to create its server: {reason}")).await,
                 None if running.is_empty() => self.next_create = Backoff::new(),
                 None => drop(self.actions.insert(name, running)),
             }
@@ -213,19 +213,19 @@ impl Pool<'_> {
         self.change(name, MachineAction::Delete { timed_out: false }, message, true).await;
     }
 
-    async fn round(&mut self, view: State) {
+    async fn run_round(&mut self, view: State) {
         let steps = self.plan(view).await.unwrap_or_default();
         let reported = if self.listing.is_some() { std::mem::take(&mut self.reported) } else { BTreeSet::new() };
         for step in steps {
             match step {
-                _ if !self.server.leads() => return,
+                _ if !self.server.is_leader() => return,
                 Step::Change(change) => drop(record(self.server, change).await),
                 Step::Report { topic, message, error } => {
                     if reported.contains(&topic) || record(self.server, note(self.policy, message, error)).await {
                         self.reported.insert(topic);
                     }
                 }
-                Step::Create { limit, why } if self.next_create.is_over() => self.create(limit, &why).await,
+                Step::Create { limit, reason } if self.next_create.has_elapsed() => self.create(limit, &reason).await,
                 Step::Create { .. } => {}
                 Step::Delete(id) => self.delete(id).await,
             }
@@ -252,11 +252,11 @@ impl Pool<'_> {
             let value = |query: &Query| match query {
                 Query::Pool(metric) => Ok(measure(*metric)).into(),
                 Query::Prometheus(query) => queried.get(query).cloned().unwrap_or_default(),
-                Query::None | Query::Usage(..) => Found::default(),
+                Query::None | Query::Usage(..) => CheckResult::default(),
             };
-            let found: Vec<Found> = active.checks.iter().map(|check| value(&check.query)).collect();
-            let round = Round { view: &view, policy: &policy, record: &record, listing: &listing, now };
-            let steps = scaler.plan(round, &active, &found, &|nodes: &[NodeId]| capacity::fits_without(&view, nodes, now));
+            let results: Vec<CheckResult> = active.checks.iter().map(|check| value(&check.query)).collect();
+            let run_round = Round { view: &view, policy: &policy, record: &record, listing: &listing, now };
+            let steps = scaler.plan(run_round, &active, &results, &|nodes: &[NodeId]| capacity::fits_without(&view, nodes, now));
             (scaler, steps)
         };
         let (scaler, steps) = tokio::task::spawn_blocking(decide).await.ok()?;
@@ -269,45 +269,45 @@ impl Pool<'_> {
             if let Query::Prometheus(query) = &check.query
                 && !self.queried.contains_key(query)
             {
-                let found = self.sources.ask_prometheus(query).await.into();
-                self.queried.insert(query.clone(), found);
+                let result = self.sources.query_prometheus(query).await.into();
+                self.queried.insert(query.clone(), result);
             }
         }
     }
 
-    async fn create(&mut self, limit: usize, why: &str) {
-        let (server, began) = (self.server, self.server.now());
-        let door = server.door().ok_or_else(|| "this cluster runs without TLS, so no machine can join it".to_owned());
-        let (token, token_hash) = match door.and_then(|door| door.draw_token(&server.view()).map_err(|(_, why)| why)) {
-            Ok(drawn) => drawn,
-            Err(why) => return self.target_failed(format!("cannot create a join token: {why}")).await,
+    async fn create(&mut self, limit: usize, reason: &str) {
+        let (server, started) = (self.server, self.server.now());
+        let handler = server.join_handler().ok_or_else(|| "this cluster runs without TLS, so no machine can join it".to_owned());
+        let (token, token_hash) = match handler.and_then(|handler| handler.generate_token(&server.view()).map_err(|(_, reason)| reason)) {
+            Ok(generated) => generated,
+            Err(reason) => return self.target_failed(format!("cannot create a join token: {reason}")).await,
         };
         let suffix: String = uuid::Uuid::new_v4().simple().to_string().chars().take(12).collect();
         let name = format!("{}-{suffix}", self.policy.pool.replace('_', "-").to_ascii_lowercase());
-        let reserve = MachineAction::Reserve { limit, token_hash, expires: began.plus(self.policy.join_timeout) };
-        if !self.change(&name, reserve, format!("creating: {why}"), false).await {
+        let reserve = MachineAction::Reserve { limit, token_hash, expires: started.plus(self.policy.join_timeout) };
+        if !self.change(&name, reserve, format!("creating: {reason}"), false).await {
             return;
         }
-        let order = Order { name: name.clone(), join_token: token.text().to_string(), servers: server.rpc_addresses() };
-        let hidden = |why: String| why.replace(&order.join_token, "***");
-        match self.target.create(&order, || server.leads() && server.now().since(began) < SEND_WITHIN).await {
+        let order = CreateRequest { name: name.clone(), join_token: token.text().to_string(), servers: server.rpc_addresses() };
+        let redact = |reason: String| reason.replace(&order.join_token, "***");
+        match self.target.create(&order, || server.is_leader() && server.now().since(started) < SEND_WITHIN).await {
             Ok(created) => {
                 if created.actions.is_empty() {
                     self.next_create = Backoff::new();
                 } else {
                     self.actions.insert(name.clone(), created.actions);
                 }
-                let message = format!("created server {}{}", created.id, hidden(created.detail));
+                let message = format!("created server {}{}", created.id, redact(created.detail));
                 self.change(&name, MachineAction::Created { server_id: created.id }, message, false).await;
             }
-            Err(CreateError::Failed(why)) => {
-                let message = format!("cannot create its server: {}", hidden(why));
+            Err(CreateError::Failed(reason)) => {
+                let message = format!("cannot create its server: {}", redact(reason));
                 self.change(&name, MachineAction::Created { server_id: String::new() }, message, true).await;
                 self.abandon(&name, "deleting: the create request failed".to_owned()).await;
             }
-            Err(CreateError::Unknown(why)) => {
+            Err(CreateError::Unknown(reason)) => {
                 self.next_create.fail(self.interval());
-                self.change(&name, MachineAction::Note, format!("the create request may have failed: {}", hidden(why)), true).await;
+                self.change(&name, MachineAction::Note, format!("the create request may have failed: {}", redact(reason)), true).await;
             }
         }
     }
@@ -315,8 +315,8 @@ impl Pool<'_> {
     async fn delete(&mut self, id: String) {
         let server = self.listing.iter().flat_map(|listing| &listing.servers).find(|server| server.id == id).cloned();
         let Some(server) = server.filter(|_| self.deleted.insert(id.clone())) else { return };
-        if let Err(why) = self.target.delete(&server).await {
-            self.target_failed(format!("cannot delete server {id} of {}: {why}", server.machine)).await;
+        if let Err(reason) = self.target.delete(&server).await {
+            self.target_failed(format!("cannot delete server {id} of {}: {reason}", server.machine)).await;
         }
     }
 }

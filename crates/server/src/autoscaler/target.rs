@@ -11,13 +11,13 @@ use tokio::{
 };
 
 /// Timeout for the program. It must stay below `CREATE_GRACE`.
-const EXEC_DEADLINE: Duration = Duration::from_secs(120);
+const EXEC_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
 /// How many trailing lines of standard error go into an event.
 const MAX_ERROR_LINES: usize = 3;
 
 /// The name and join parameters of a new machine.
-pub(super) struct Order {
+pub(super) struct CreateRequest {
     pub(super) name: String,
     pub(super) join_token: String,
     pub(super) servers: Vec<String>,
@@ -68,15 +68,14 @@ impl Target {
         }
     }
 
-    pub(super) async fn create(&self, order: &Order, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
+    pub(super) async fn create(&self, request: &CreateRequest, may_send: impl Fn() -> bool) -> Result<Created, CreateError> {
         match self {
-            Self::Hcloud(api) => api.create(order, may_send).await,
+            Self::Hcloud(api) => api.create(request, may_send).await,
             Self::Exec(_) if !may_send() => Err(CreateError::Failed("the program was not started in time".to_owned())),
             Self::Exec(program) => {
-                let input =
-                    json!({ "name": order.name, "node_pool": program.pool, "join_token": order.join_token, "servers": order.servers });
-                program.run("create", Some(&order.name), &input.to_string()).await?;
-                Ok(Created { id: order.name.clone(), actions: Vec::new(), detail: String::new() })
+                let input = json!({ "name": request.name, "node_pool": program.pool, "join_token": request.join_token, "servers": request.servers });
+                program.run("create", Some(&request.name), &input.to_string()).await?;
+                Ok(Created { id: request.name.clone(), actions: Vec::new(), detail: String::new() })
             }
         }
     }
@@ -106,7 +105,7 @@ pub(super) struct Program {
 impl Program {
     /// Runs the program and returns its standard output.
     async fn run(&self, operation: &str, machine: Option<&str>, input: &str) -> Result<String, CreateError> {
-        let describe = |why: String| format!("{} {operation}: {why}", self.command);
+        let describe = |reason: String| format!("{} {operation}: {reason}", self.command);
         let mut command = Command::new(&self.command);
         command.args(&self.args).args([operation, &self.pool]).args(machine).kill_on_drop(true);
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -119,9 +118,9 @@ impl Program {
             }
             Ok(())
         };
-        let ended = tokio::time::timeout(EXEC_DEADLINE, async { tokio::try_join!(feed, read(stdout), read(stderr), child.wait()) }).await;
-        match ended {
-            Err(_) => Err(CreateError::Unknown(describe(format!("did not finish within {} s", EXEC_DEADLINE.as_secs())))),
+        let result = tokio::time::timeout(EXEC_TIMEOUT, async { tokio::try_join!(feed, read(stdout), read(stderr), child.wait()) }).await;
+        match result {
+            Err(_) => Err(CreateError::Unknown(describe(format!("did not finish within {} s", EXEC_TIMEOUT.as_secs())))),
             Ok(Err(error)) => Err(CreateError::Unknown(describe(error.to_string()))),
             Ok(Ok(((), output, _, status))) if status.success() => Ok(output),
             Ok(Ok(((), _, errors, status))) => {

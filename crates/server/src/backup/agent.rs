@@ -5,11 +5,11 @@
 
 use super::{
     SaveError, save,
-    target::{Own, Target, TargetError},
+    target::{BackupScope, Target, TargetError},
 };
 use crate::Server;
 use bytes::Bytes;
-use floe_control::snapshots::{Kept, Schedule};
+use floe_control::snapshots::{Backup, Schedule};
 use floe_model::{Nanos, Timestamp};
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -18,9 +18,9 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Maximum time between two listings of the target, from which an operator may have deleted backups.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// How long to wait after a failure, unless the interval is shorter.
-const AFTER_FAILURE: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Backup targets and schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,9 +39,9 @@ pub(crate) struct SnapshotStatus {
     /// Size of the last backup that this server saved; zero before the first.
     pub(crate) bytes: u64,
     /// Number of retained backups.
-    pub(crate) kept: usize,
+    pub(crate) retained: usize,
     /// Number of backups that this server saved.
-    pub(crate) made: u64,
+    pub(crate) saved: u64,
     /// Number of failed attempts on this server.
     pub(crate) failures: u64,
     /// Why the last attempt failed; empty if it succeeded.
@@ -50,13 +50,13 @@ pub(crate) struct SnapshotStatus {
 
 /// Shared handle to one target's status, which metrics read.
 #[derive(Clone, Debug)]
-struct LatestSnapshots {
+struct SharedStatus {
     label: &'static str,
     status: Arc<Mutex<SnapshotStatus>>,
 }
 
-impl LatestSnapshots {
-    fn of(label: &'static str) -> Self {
+impl SharedStatus {
+    fn new(label: &'static str) -> Self {
         Self { label, status: Arc::default() }
     }
 
@@ -65,13 +65,13 @@ impl LatestSnapshots {
         (self.label, self.status.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
-    fn edit(&self, change: impl FnOnce(&mut SnapshotStatus)) {
+    fn update(&self, change: impl FnOnce(&mut SnapshotStatus)) {
         // Updates are never left half done, so a poisoned lock is safe to use.
         change(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    fn note(&self, kept: &[Kept]) {
-        self.edit(|s| (s.last, s.kept) = (kept.last().map(|k| k.created), kept.len()));
+    fn record_listing(&self, retained: &[Backup]) {
+        self.update(|s| (s.last, s.retained) = (retained.last().map(|k| k.created), retained.len()));
     }
 }
 
@@ -81,101 +81,101 @@ enum AgentError {
     #[error(transparent)]
     Save(#[from] SaveError),
     #[error(transparent)]
-    Keep(#[from] TargetError),
+    Store(#[from] TargetError),
 }
 
 /// A server's snapshot agents, one per currently configured target.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotAgents(Mutex<Present>);
+pub(crate) struct SnapshotAgents(Mutex<Running>);
 
 #[derive(Debug, Default)]
-struct Present {
+struct Running {
     config: Option<SnapshotConfig>,
-    latest: Vec<LatestSnapshots>,
+    statuses: Vec<SharedStatus>,
     /// Stops the running agents.
     stop: CancellationToken,
 }
 
 impl SnapshotAgents {
     /// Returns each target's label and status.
-    pub(crate) fn latest(&self) -> Vec<(&'static str, SnapshotStatus)> {
-        self.lock().latest.iter().map(LatestSnapshots::get).collect()
+    pub(crate) fn statuses(&self) -> Vec<(&'static str, SnapshotStatus)> {
+        self.lock().statuses.iter().map(SharedStatus::get).collect()
     }
 
     /// Restarts the agents with a new configuration. Does nothing if it is unchanged.
-    pub(crate) fn change(&self, server: &Server, tasks: &TaskTracker, wanted: Option<SnapshotConfig>) {
-        let mut present = self.lock();
-        if present.config == wanted {
+    pub(crate) fn reconfigure(&self, server: &Server, tasks: &TaskTracker, config: Option<SnapshotConfig>) {
+        let mut running = self.lock();
+        if running.config == config {
             return;
         }
-        present.stop.cancel();
-        *present = Present { stop: server.stopping().child_token(), config: wanted.clone(), latest: Vec::new() };
-        let Some(SnapshotConfig { targets, schedule }) = wanted else { return };
+        running.stop.cancel();
+        *running = Running { stop: server.stopping().child_token(), config: config.clone(), statuses: Vec::new() };
+        let Some(SnapshotConfig { targets, schedule }) = config else { return };
         for target in targets {
-            let status = LatestSnapshots::of(target.label());
-            present.latest.push(status.clone());
-            tasks.spawn(run(server.clone(), target, schedule.clone(), status, present.stop.clone()));
+            let status = SharedStatus::new(target.label());
+            running.statuses.push(status.clone());
+            tasks.spawn(run(server.clone(), target, schedule.clone(), status, running.stop.clone()));
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Present> {
+    fn lock(&self) -> MutexGuard<'_, Running> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Runs until `stop` is cancelled. A backup in progress is abandoned; the next one cleans up its partial data.
-async fn run(server: Server, target: Target, schedule: Schedule, status: LatestSnapshots, stop: CancellationToken) {
-    stop.run_until_cancelled(keep_on(&server, &target, &schedule, &status)).await;
+async fn run(server: Server, target: Target, schedule: Schedule, status: SharedStatus, stop: CancellationToken) {
+    stop.run_until_cancelled(run_loop(&server, &target, &schedule, &status)).await;
 }
 
-async fn keep_on(server: &Server, target: &Target, schedule: &Schedule, status: &LatestSnapshots) {
+async fn run_loop(server: &Server, target: &Target, schedule: &Schedule, status: &SharedStatus) {
     let mut leadership = server.consensus().leadership();
     loop {
-        let leads = leadership.borrow_and_update().is_leader;
-        let rest = if leads { step(server, target, schedule, status).await } else { Duration::MAX };
-        if !leads {
-            status.edit(|s| s.last = None);
+        let is_leader = leadership.borrow_and_update().is_leader;
+        let delay = if is_leader { step(server, target, schedule, status).await } else { Duration::MAX };
+        if !is_leader {
+            status.update(|s| s.last = None);
         }
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(rest.min(LOOK_AGAIN)), if leads => {}
+            () = tokio::time::sleep(delay.min(MAX_POLL_INTERVAL)), if is_leader => {}
         }
     }
 }
 
 /// Saves a backup if one is due. Returns how long to sleep.
-async fn step(server: &Server, target: &Target, schedule: &Schedule, status: &LatestSnapshots) -> Duration {
+async fn step(server: &Server, target: &Target, schedule: &Schedule, status: &SharedStatus) -> Duration {
     match try_step(server, target, schedule, status).await {
-        Ok(rest) => {
-            status.edit(|s| s.error.clear());
-            rest
+        Ok(delay) => {
+            status.update(|s| s.error.clear());
+            delay
         }
         Err(error) => {
-            status.edit(|s| (s.failures, s.error) = (s.failures + 1, floe_errors::chain(&error)));
+            status.update(|s| (s.failures, s.error) = (s.failures + 1, floe_errors::chain(&error)));
             tracing::warn!(%target, error = floe_errors::chain(&error), "failed to save a snapshot");
-            AFTER_FAILURE.min(schedule.interval.to_std())
+            RETRY_DELAY.min(schedule.interval.to_std())
         }
     }
 }
 
-async fn try_step(server: &Server, target: &Target, schedule: &Schedule, status: &LatestSnapshots) -> Result<Duration, AgentError> {
+async fn try_step(server: &Server, target: &Target, schedule: &Schedule, status: &SharedStatus) -> Result<Duration, AgentError> {
     let cluster = server.consensus().cluster().ok_or(SaveError::NoCluster)?.to_string();
-    let own = Own { schedule: schedule.clone(), cluster };
-    let kept = target.list(&own).await?;
-    status.note(&kept);
-    let moment = server.now();
-    let due = schedule.due(&kept, moment);
-    if due > moment {
-        return Ok(due.since(moment).to_std());
+    let scope = BackupScope { schedule: schedule.clone(), cluster };
+    let retained = target.list(&scope).await?;
+    status.record_listing(&retained);
+    let now = server.now();
+    let due = schedule.due(&retained, now);
+    if due > now {
+        return Ok(due.since(now).to_std());
     }
     let backup = save(server, false).await?;
-    let name = schedule.name(&own.cluster, moment, backup.index);
+    let name = schedule.name(&scope.cluster, now, backup.index);
     let size = backup.bytes.len() as u64;
-    target.keep(&name, Bytes::from(backup.bytes)).await?;
-    status.edit(|s| (s.made, s.bytes) = (s.made + 1, size));
-    let kept = target.tidy(&own, moment).await?;
-    status.note(&kept);
-    tracing::info!(%target, bytes = size, kept = kept.len(), "saved a snapshot");
-    let rest = schedule.due(&kept, server.now()).since(server.now());
-    Ok(rest.max(Nanos::ZERO).to_std())
+    target.store(&name, Bytes::from(backup.bytes)).await?;
+    status.update(|s| (s.saved, s.bytes) = (s.saved + 1, size));
+    let retained = target.prune(&scope, now).await?;
+    status.record_listing(&retained);
+    tracing::info!(%target, bytes = size, retained = retained.len(), "saved a snapshot");
+    let delay = schedule.due(&retained, server.now()).since(server.now());
+    Ok(delay.max(Nanos::ZERO).to_std())
 }

@@ -2,14 +2,14 @@
 
 mod agent;
 mod bucket;
-mod folder;
+mod dir;
 mod restore;
 mod target;
 mod tokens;
 
 pub use agent::SnapshotConfig;
 pub(crate) use agent::{SnapshotAgents, SnapshotStatus};
-pub use restore::{RestoreError, restore, restore_by_pieces};
+pub use restore::{RestoreError, restore, restore_in_chunks};
 pub use target::Target;
 pub use tokens::restored_tokens_warning;
 
@@ -60,8 +60,8 @@ pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, Save
         redacted: false,
     };
     // Encoding and compression are slow and must not delay heartbeats.
-    let made = tokio::task::spawn_blocking(move || encode(&state, origin)).await;
-    Ok(made.map_err(|_| SaveError::Stopping)??)
+    let encoded = tokio::task::spawn_blocking(move || encode(&state, origin)).await;
+    Ok(encoded.map_err(|_| SaveError::Stopping)??)
 }
 
 fn encode(state: &State, origin: Origin) -> Result<Backup, ArchiveError> {

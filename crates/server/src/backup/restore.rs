@@ -4,20 +4,20 @@ use crate::server::ServerError;
 use bytes::Bytes;
 use floe_consensus::{
     Consensus, ProposeError, ReadError, executor,
-    planted::{self, Bug},
+    injected::{self, Bug},
 };
 use floe_state::{
     Command, Outcome,
     archive::{self, Archive, ArchiveError},
     command::Refusal,
-    restore::{PIECE_BYTES, Piece, Restore, Restored, StageRestore, check},
+    restore::{ArchiveChunk, MAX_CHUNK_BYTES, Restore, Restored, StageRestore, check},
 };
 use std::time::Duration;
 
 /// Attempts per log entry. All restore entries are idempotent: a duplicate chunk or a duplicate final entry is applied only once.
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 /// Timeout per log entry, sized for the final one, at which every server decodes the whole archive.
-const LAST_DEADLINE: Duration = Duration::from_secs(120);
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An error while restoring a backup.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +36,7 @@ pub enum RestoreError {
     NoCluster,
     /// The state machine returned an unexpected outcome, which is a bug.
     #[error("restore the snapshot: unexpected outcome: {0}")]
-    Strange(String),
+    UnexpectedOutcome(String),
     /// The server is shutting down.
     #[error("restore the snapshot: this server is stopping; try another server")]
     Stopping,
@@ -47,25 +47,25 @@ pub enum RestoreError {
 /// # Errors
 /// If the restore is refused or cannot be committed. It is applied either completely or not at all.
 pub async fn restore(consensus: &Consensus, bytes: Bytes, force: bool) -> Result<Restored, RestoreError> {
-    restore_by_pieces(consensus, bytes, force, PIECE_BYTES).await
+    restore_in_chunks(consensus, bytes, force, MAX_CHUNK_BYTES).await
 }
 
-/// Like [`restore`], with a chunk size that is clamped to between 1 and [`PIECE_BYTES`] bytes.
+/// Like [`restore`], with a chunk size that is clamped to between 1 and [`MAX_CHUNK_BYTES`] bytes.
 ///
 /// # Errors
 /// See [`RestoreError`].
-pub async fn restore_by_pieces(consensus: &Consensus, bytes: Bytes, force: bool, piece_bytes: usize) -> Result<Restored, RestoreError> {
+pub async fn restore_in_chunks(consensus: &Consensus, bytes: Bytes, force: bool, chunk_bytes: usize) -> Result<Restored, RestoreError> {
     let cluster_id = consensus.cluster().ok_or(RestoreError::NoCluster)?.to_string();
     let archive = read(bytes.clone()).await?;
     let view = consensus.linearizable().await?;
-    check(&archive.metadata, &view, &cluster_id, force).map_err(|why| ServerError::Refused(why.into()))?;
-    let id = id(consensus.draw());
+    check(&archive.metadata, &view, &cluster_id, force).map_err(|reason| ServerError::Refused(reason.into()))?;
+    let id = id(consensus.random());
     let total = bytes.len() as u64;
-    let mut at = 0;
-    for piece in bytes.chunks(piece_bytes.clamp(1, PIECE_BYTES)) {
-        let stage = StageRestore { id: id.clone(), total, at, bytes: Piece::from(piece) };
+    let mut offset = 0;
+    for chunk in bytes.chunks(chunk_bytes.clamp(1, MAX_CHUNK_BYTES)) {
+        let stage = StageRestore { id: id.clone(), total, at: offset, bytes: ArchiveChunk::from(chunk) };
         write(consensus, Command::StageRestore(stage)).await?;
-        at += piece.len() as u64;
+        offset += chunk.len() as u64;
     }
     let (cluster_version, digest) = (archive.metadata.cluster_version, archive.state.content_digest());
     let last = Restore { id, cluster_id, cluster_version, digest, force };
@@ -74,7 +74,7 @@ pub async fn restore_by_pieces(consensus: &Consensus, bytes: Bytes, force: bool,
             tracing::warn!(index = restored.index, content = %restored.digest, "the cluster's state was replaced by a snapshot");
             Ok(restored)
         }
-        other => Err(RestoreError::Strange(format!("{other:?}"))),
+        other => Err(RestoreError::UnexpectedOutcome(format!("{other:?}"))),
     }
 }
 
@@ -94,34 +94,34 @@ async fn read(bytes: Bytes) -> Result<Archive, RestoreError> {
 
 /// Proposes an entry, retrying if the leader is lost meanwhile.
 async fn write(consensus: &Consensus, command: Command) -> Result<Outcome, ServerError> {
-    let mut tries = 1;
+    let mut attempts = 1;
     loop {
-        let error = match consensus.propose_within(command.clone(), LAST_DEADLINE).await {
-            Ok(proposed) => return refused(proposed.outcome).map_err(ServerError::Refused),
+        let error = match consensus.propose_within(command.clone(), ENTRY_TIMEOUT).await {
+            Ok(proposed) => return check_refusal(proposed.outcome).map_err(ServerError::Refused),
             Err(error) => error,
         };
-        if planted::is_on(Bug::LostRestoreIsDone)
+        if injected::is_on(Bug::LostRestoreIsDone)
             && let Command::Restore(Restore { id, digest, .. }) = &command
         {
             return Ok(Outcome::Restored(Restored { id: id.clone(), index: consensus.view().index(), digest: *digest }));
         }
-        if tries == TRIES || !is_worth_another_try(&error) {
+        if attempts == MAX_ATTEMPTS || !is_retryable(&error) {
             return Err(error.into());
         }
-        tries += 1;
+        attempts += 1;
         tracing::info!(%error, "retrying a Raft entry of the restore");
     }
 }
 
-fn refused(outcome: Outcome) -> Result<Outcome, Refusal> {
+fn check_refusal(outcome: Outcome) -> Result<Outcome, Refusal> {
     match outcome {
-        Outcome::Refused(why) => Err(why),
+        Outcome::Refused(reason) => Err(reason),
         outcome => Ok(outcome),
     }
 }
 
 /// Whether the proposal failed, or may have failed, because of a transient condition such as a lost leader.
-fn is_worth_another_try(error: &ProposeError) -> bool {
+fn is_retryable(error: &ProposeError) -> bool {
     match error {
         ProposeError::Unavailable { .. }
         | ProposeError::Overloaded { .. }
@@ -129,7 +129,7 @@ fn is_worth_another_try(error: &ProposeError) -> bool {
         | ProposeError::OutcomeUnknown { .. }
         | ProposeError::Interrupted { .. }
         | ProposeError::Behind { .. } => true,
-        ProposeError::NotYet { .. }
+        ProposeError::NotYetSupported { .. }
         | ProposeError::NotLeading { .. }
         | ProposeError::TooLarge { .. }
         | ProposeError::Stopped { .. }

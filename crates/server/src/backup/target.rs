@@ -6,9 +6,9 @@
 //! - deletes backups beyond the retention limit, but nothing with another name;
 //! - cleans up after a server that crashed while writing.
 
-use super::{bucket, folder};
+use super::{bucket, dir};
 use bytes::Bytes;
-use floe_control::snapshots::{Kept, Schedule};
+use floe_control::snapshots::{Backup, Schedule};
 use floe_model::Timestamp;
 use std::{fmt, path::PathBuf};
 
@@ -16,7 +16,7 @@ use std::{fmt, path::PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// A local directory. If missing, it is created with owner-only permissions.
-    Folder(PathBuf),
+    Dir(PathBuf),
     /// A bucket in an S3-compatible store.
     Bucket(Box<floe_s3::Config>),
 }
@@ -25,7 +25,7 @@ pub enum Target {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TargetError {
     #[error(transparent)]
-    Folder(#[from] folder::KeepError),
+    Dir(#[from] dir::DirError),
     #[error(transparent)]
     Bucket(#[from] floe_s3::S3Error),
     /// The server is shutting down.
@@ -35,17 +35,17 @@ pub(crate) enum TargetError {
 
 /// Identifies one cluster's backups within a target.
 #[derive(Clone, Debug)]
-pub(crate) struct Own {
+pub(crate) struct BackupScope {
     /// The naming scheme and retention.
     pub(crate) schedule: Schedule,
     /// The cluster ID.
     pub(crate) cluster: String,
 }
 
-impl Own {
+impl BackupScope {
     /// Selects the cluster's backups from `names`, oldest first.
-    pub(crate) fn kept<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<Kept> {
-        self.schedule.kept(&self.cluster, names)
+    pub(crate) fn backups<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<Backup> {
+        self.schedule.backups(&self.cluster, names)
     }
 }
 
@@ -53,35 +53,35 @@ impl Target {
     /// The target's name in the configuration and in metrics.
     pub(crate) fn label(&self) -> &'static str {
         match self {
-            Target::Folder(_) => "local_storage",
+            Target::Dir(_) => "local_storage",
             Target::Bucket(_) => "aws_storage",
         }
     }
 
     /// Lists the backups, oldest first. The newest is complete.
-    pub(crate) async fn list(&self, own: &Own) -> Result<Vec<Kept>, TargetError> {
-        let own = own.clone();
+    pub(crate) async fn list(&self, scope: &BackupScope) -> Result<Vec<Backup>, TargetError> {
+        let scope = scope.clone();
         match self.clone() {
-            Target::Folder(path) => aside(move || folder::list(&path, &own.schedule, &own.cluster)).await,
-            Target::Bucket(config) => bucket::list(&open(*config).await?, &own).await,
+            Target::Dir(path) => run_blocking(move || dir::list(&path, &scope.schedule, &scope.cluster)).await,
+            Target::Bucket(config) => bucket::list(&open(*config).await?, &scope).await,
         }
     }
 
     /// Stores a backup and verifies it.
-    pub(crate) async fn keep(&self, name: &str, bytes: Bytes) -> Result<(), TargetError> {
+    pub(crate) async fn store(&self, name: &str, bytes: Bytes) -> Result<(), TargetError> {
         let name = name.to_owned();
         match self.clone() {
-            Target::Folder(path) => aside(move || folder::keep(&path, &name, &bytes)).await,
+            Target::Dir(path) => run_blocking(move || dir::store(&path, &name, &bytes)).await,
             Target::Bucket(config) => Ok(open(*config).await?.put(&name, bytes).await?),
         }
     }
 
     /// Deletes backups beyond the retention limit, and returns the remaining ones.
-    pub(crate) async fn tidy(&self, own: &Own, now: Timestamp) -> Result<Vec<Kept>, TargetError> {
-        let own = own.clone();
+    pub(crate) async fn prune(&self, scope: &BackupScope, now: Timestamp) -> Result<Vec<Backup>, TargetError> {
+        let scope = scope.clone();
         match self.clone() {
-            Target::Folder(path) => aside(move || folder::tidy(&path, &own.schedule, &own.cluster, now)).await,
-            Target::Bucket(config) => bucket::tidy(&open(*config).await?, &own, now).await,
+            Target::Dir(path) => run_blocking(move || dir::prune(&path, &scope.schedule, &scope.cluster, now)).await,
+            Target::Bucket(config) => bucket::prune(&open(*config).await?, &scope, now).await,
         }
     }
 }
@@ -89,7 +89,7 @@ impl Target {
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Target::Folder(path) => write!(f, "{}", path.display()),
+            Target::Dir(path) => write!(f, "{}", path.display()),
             Target::Bucket(config) => write!(f, "bucket {} at {}", config.bucket, config.endpoint),
         }
     }
@@ -97,11 +97,11 @@ impl fmt::Display for Target {
 
 /// Opens the store. Keys and certificates are read on every call, because they may have been replaced.
 async fn open(config: floe_s3::Config) -> Result<floe_s3::Store, TargetError> {
-    aside(move || floe_s3::Store::open(config)).await
+    run_blocking(move || floe_s3::Store::open(config)).await
 }
 
 /// Runs file I/O on a blocking thread.
-async fn aside<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, TargetError>
+async fn run_blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, TargetError>
 where
     T: Send + 'static,
     E: Send + 'static,

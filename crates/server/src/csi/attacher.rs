@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, time::Duration};
 /// How often the leader looks for volumes of lost allocations.
 const TICK: Duration = Duration::from_secs(2);
 /// The maximum backoff after a failed call.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(server: Server, agent: Agent) {
     let work = async {
@@ -27,11 +27,11 @@ pub(crate) async fn run(server: Server, agent: Agent) {
 async fn lead(server: &Server, agent: &Agent) -> bool {
     let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::CsiVolumes)]);
     let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
-    while server.leads() {
+    while server.is_leader() {
         let view = server.view();
-        for key in view.csi_volumes().filter(|volume| due(&view, volume).next().is_some()).map(|volume| volume.key()) {
+        for key in view.csi_volumes().filter(|volume| pending(&view, volume).next().is_some()).map(|volume| volume.key()) {
             if busy.insert(key.clone()) {
-                running.push(settle(server, agent, key));
+                running.push(reconcile(server, agent, key));
             }
         }
         drop(view);
@@ -48,7 +48,7 @@ async fn lead(server: &Server, agent: &Agent) -> bool {
 
 /// The attachments that the leader must act on. A lost allocation without a replacement keeps its volume, because it resumes if its node
 /// returns.
-fn due<'a>(state: &'a State, volume: &'a CsiVolume) -> impl Iterator<Item = (&'a NodeId, &'a CsiAttachment)> {
+fn pending<'a>(state: &'a State, volume: &'a CsiVolume) -> impl Iterator<Item = (&'a NodeId, &'a CsiAttachment)> {
     volume
         .attachments
         .iter()
@@ -60,12 +60,12 @@ fn is_abandoned(state: &State, node: &NodeId, attachment: &CsiAttachment) -> boo
 }
 
 /// Retries until the volume has no pending attachments.
-async fn settle(server: &Server, agent: &Agent, key: CsiKey) -> CsiKey {
-    let mut pause = Duration::from_millis(250);
+async fn reconcile(server: &Server, agent: &Agent, key: CsiKey) -> CsiKey {
+    let mut backoff = Duration::from_millis(250);
     loop {
         let nodes: Vec<NodeId> = {
             let view = server.view();
-            view.csi_volume(&key).into_iter().flat_map(|volume| due(&view, volume)).map(|(node, _)| node.clone()).collect()
+            view.csi_volume(&key).into_iter().flat_map(|volume| pending(&view, volume)).map(|(node, _)| node.clone()).collect()
         };
         if nodes.is_empty() {
             return key;
@@ -78,8 +78,8 @@ async fn settle(server: &Server, agent: &Agent, key: CsiKey) -> CsiKey {
             }
         }
         if failed {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }
@@ -87,7 +87,7 @@ async fn settle(server: &Server, agent: &Agent, key: CsiKey) -> CsiKey {
 async fn advance(server: &Server, agent: &Agent, key: &CsiKey, node: NodeId) -> Result<(), String> {
     // A deposed leader must not attach what its successor has detached.
     let state = server.consensus().linearizable().await.map_err(|error| error.to_string())?;
-    let found = state.csi_volume(key).and_then(|volume| Some((volume, due(&state, volume).find(|(id, _)| **id == node)?.1)));
+    let found = state.csi_volume(key).and_then(|volume| Some((volume, pending(&state, volume).find(|(id, _)| **id == node)?.1)));
     let Some((volume, attachment)) = found else { return Ok(()) };
     let propose = async |action: CsiAction| server.propose(action.on(key.clone())).await.map(drop).map_err(|error| error.to_string());
     if is_abandoned(&state, &node, attachment) {

@@ -11,7 +11,7 @@ use floe_state::{State, csi::secrets_key};
 pub(crate) async fn with_secrets(server: &Server, state: &State, volume: &CsiVolume) -> Result<CsiVolume, CsiError> {
     let mut volume = volume.clone();
     if let Some(row) = state.variable(&secrets_key(&volume.key())) {
-        volume.secrets = crate::http::items_of(server, row).await.map_err(CsiError::refused)?;
+        volume.secrets = crate::http::read_items(server, row).await.map_err(CsiError::refused)?;
     }
     Ok(volume)
 }
@@ -22,8 +22,8 @@ pub(crate) fn controller<'s>(state: &'s State, volume: &CsiVolume) -> Result<&'s
     let id = &volume.plugin_id;
     let is_healthy =
         |node: &&Node| node.status == NodeStatus::Ready && node.csi_controller_plugins.get(id).is_some_and(|info| info.healthy);
-    let is_near = |node: &Node| node.healthy_csi_plugin(id).is_some_and(|plugin| volume.is_accessible_from(plugin));
-    let found = state.nodes().map(|node| &**node).filter(is_healthy).min_by_key(|node| (node.restarting, !is_near(node)));
+    let is_in_topology = |node: &Node| node.healthy_csi_plugin(id).is_some_and(|plugin| volume.is_accessible_from(plugin));
+    let found = state.nodes().map(|node| &**node).filter(is_healthy).min_by_key(|node| (node.restarting, !is_in_topology(node)));
     found.ok_or_else(|| CsiError::refused(format!("plugin {id:?} has no healthy controller: see floe plugin status")))
 }
 
@@ -35,7 +35,7 @@ pub(crate) async fn call(agent: &Agent, state: &State, volume: &CsiVolume, opera
 /// Calls the volume's plugin on one node.
 pub(crate) async fn call_node(agent: &Agent, node: &Node, volume: &CsiVolume, operation: CsiOperation) -> Result<CsiReply, CsiError> {
     let call = AskVolume::Csi(Box::new(CsiCall { volume: volume.clone(), operation }));
-    match crate::http::volumes::on_node(agent, node, call).await {
+    match crate::http::volumes::call_node(agent, node, call).await {
         Ok(VolumeAnswer::Csi(result)) => result,
         Ok(_) => Err(CsiError { message: format!("node {} returned an invalid response", node.name), in_doubt: true }),
         Err(failure) => Err(CsiError { message: failure.into_message(), in_doubt: true }),

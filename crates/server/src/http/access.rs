@@ -13,10 +13,10 @@
 
 use super::{
     Agent, Ctx,
-    answer::Failure,
     blocking::linearizable,
     identity::{self, Verified},
-    proxy::PASSED_ON,
+    proxy::FORWARDED,
+    reply::Failure,
 };
 use crate::{Server, serve::Peer};
 use axum::{
@@ -29,7 +29,7 @@ use floe_api::{
 };
 use floe_model::{
     AllocId, Allocation, Job, Namespace, NodeId,
-    acl::{ANONYMOUS, Area, Capability, Level, Rights, Token, TokenKind, VariableCapability, Workload},
+    acl::{ANONYMOUS, Area, Capability, Level, Permissions, Token, TokenKind, VariableCapability, Workload},
     identity::is_jwt,
     ids::DEFAULT_NAMESPACE,
     volume::HOST_VOLUME,
@@ -43,7 +43,7 @@ use std::sync::{Arc, OnceLock};
 /// Header that a client agent sets when it acts for its own node rather than forwarding a caller's request.
 pub(super) const AS_NODE: &str = "x-floe-as-node";
 /// The callers that may fetch files from the nodes' Nix stores, as named in denials.
-const NEAR: &str = "a cluster agent or a local caller";
+const LOCAL_OR_MEMBER: &str = "a cluster agent or a local caller";
 /// The driver whose tasks are not isolated from their node.
 const RAW_EXEC: &str = "raw_exec";
 
@@ -51,7 +51,7 @@ const RAW_EXEC: &str = "raw_exec";
 #[derive(Clone, Debug, Default)]
 pub struct AccessControl {
     /// Hash of the token that identifies root on this machine. `None` disables ACLs.
-    operator: Option<String>,
+    operator_hash: Option<String>,
     /// Whether the first management token may be created without a token.
     pub open_bootstrap: bool,
     /// Whether the metrics of jobs and allocations may be read without a token.
@@ -68,12 +68,12 @@ impl AccessControl {
 
     /// Enables ACLs. `token` identifies root on the agent's machine.
     pub fn with_operator(token: &str) -> Self {
-        Self { operator: Some(hash(token)), ..Self::default() }
+        Self { operator_hash: Some(hash(token)), ..Self::default() }
     }
 
     /// Whether ACLs are enforced.
-    pub(crate) fn is_on(&self) -> bool {
-        self.operator.is_some()
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.operator_hash.is_some()
     }
 }
 
@@ -84,14 +84,14 @@ pub(super) fn hash(secret: &str) -> String {
 
 /// The credentials presented with a request.
 #[derive(Clone)]
-pub(super) struct Shown {
+pub(super) struct RequestCredentials {
     token: Option<String>,
     /// The agent whose certificate authenticated the connection.
     member: Option<(Role, NodeId)>,
     as_node: bool,
 }
 
-impl Shown {
+impl RequestCredentials {
     /// Whether a client agent sent or forwarded the request.
     pub(super) fn is_from_client(&self) -> bool {
         matches!(self.member, Some((Role::Client, _)))
@@ -103,45 +103,45 @@ impl Shown {
     }
 
     /// Credentials that consist of only a token.
-    pub(super) fn of_token(token: &str) -> Self {
-        Shown { token: Some(token.to_owned()), member: None, as_node: false }
+    pub(super) fn from_token(token: &str) -> Self {
+        RequestCredentials { token: Some(token.to_owned()), member: None, as_node: false }
     }
 
-    pub(super) fn by(request: &Request) -> Self {
+    pub(super) fn from_request(request: &Request) -> Self {
         let member = match request.extensions().get::<Caller>() {
             Some(Caller::Member(peer)) => Some((peer.role, peer.id.to_string().into())),
-            Some(Caller::Trusted | Caller::Stranger) | None => None,
+            Some(Caller::Trusted | Caller::Anonymous) | None => None,
         };
         let headers = request.headers();
-        Shown { token: shown_token(headers).map(str::to_owned), member, as_node: headers.contains_key(AS_NODE) }
+        RequestCredentials { token: request_token(headers).map(str::to_owned), member, as_node: headers.contains_key(AS_NODE) }
     }
 }
 
 /// The authenticated caller.
 #[derive(Clone, Debug)]
-pub(super) enum Who {
+pub(super) enum Principal {
     /// Has all permissions, through a management token or inherently (root, a server, or ACLs are off).
     Operator(Option<Arc<Token>>),
     /// A client agent acting for its own node.
     Node(NodeId),
     /// A caller with policy-based permissions, from a token or anonymous.
-    Holder(Arc<Rights>, Option<Arc<Token>>),
+    User(Arc<Permissions>, Option<Arc<Token>>),
     /// A task, authenticated by its workload identity.
-    Workload(Arc<Rights>, Arc<Workload>),
+    Workload(Arc<Permissions>, Arc<Workload>),
     /// Not resolved, because this agent has no ACL state. The caller may or may not have a token.
     Unknown,
 }
 
-impl Who {
+impl Principal {
     /// Authenticates the sender of a request.
     ///
     /// # Errors
     /// If the presented token is unknown, expired or otherwise invalid.
-    pub(super) async fn asks(agent: &Agent, shown: Shown) -> Result<Who, Failure> {
-        match shown.member {
-            Some((Role::Server, _)) => Ok(Who::Operator(None)),
-            Some((Role::Client, node)) if shown.as_node && agent.access.is_on() => Ok(Who::Node(node)),
-            _ => Self::shows(agent, shown.token.as_deref()).await,
+    pub(super) async fn authenticate(agent: &Agent, credentials: RequestCredentials) -> Result<Principal, Failure> {
+        match credentials.member {
+            Some((Role::Server, _)) => Ok(Principal::Operator(None)),
+            Some((Role::Client, node)) if credentials.as_node && agent.access.is_enabled() => Ok(Principal::Node(node)),
+            _ => Self::from_token(agent, credentials.token.as_deref()).await,
         }
     }
 
@@ -149,57 +149,59 @@ impl Who {
     ///
     /// # Errors
     /// If the token is unknown, expired or otherwise invalid.
-    pub(super) async fn shows(agent: &Agent, token: Option<&str>) -> Result<Who, Failure> {
-        let Some(operator) = &agent.access.operator else { return Ok(Who::Operator(None)) };
+    pub(super) async fn from_token(agent: &Agent, token: Option<&str>) -> Result<Principal, Failure> {
+        let Some(operator) = &agent.access.operator_hash else { return Ok(Principal::Operator(None)) };
         let hash = token.map(hash);
         if hash.as_ref() == Some(operator) {
-            return Ok(Who::Operator(None));
+            return Ok(Principal::Operator(None));
         }
-        let Some(server) = &agent.server else { return Ok(Who::Unknown) };
+        let Some(server) = &agent.server else { return Ok(Principal::Unknown) };
         if let Some(token) = token.filter(|token| is_jwt(token)) {
             let Verified { state, workload, .. } = identity::verify(server, token).await?;
-            return Ok(Who::Workload(Arc::new(state.workload_rights(&workload)), Arc::new(workload)));
+            return Ok(Principal::Workload(Arc::new(state.workload_permissions(&workload)), Arc::new(workload)));
         }
         let Some(hash) = hash else { return Ok(Self::with_policies(&server.view(), &[ANONYMOUS.to_owned()], None)) };
-        let (state, token) = find(server, &hash).await?;
+        let (state, token) = find_token(server, &hash).await?;
         if token.is_expired(server.now()) {
             return Err(forbidden("ACL token expired"));
         }
         Ok(if token.kind == TokenKind::Management {
-            Who::Operator(Some(token))
+            Principal::Operator(Some(token))
         } else {
             Self::with_policies(&state, &state.policy_names(&token), Some(token))
         })
     }
 
-    fn with_policies(state: &State, names: &[String], token: Option<Arc<Token>>) -> Who {
-        Who::Holder(Arc::new(Rights::of(state.rules(names))), token)
+    fn with_policies(state: &State, names: &[String], token: Option<Arc<Token>>) -> Principal {
+        Principal::User(Arc::new(Permissions::from_rules(state.rules(names))), token)
     }
 
     /// Whether the caller has all permissions.
     pub(super) fn is_operator(&self) -> bool {
-        matches!(self, Who::Operator(_))
+        matches!(self, Principal::Operator(_))
     }
 
     /// The caller's ACL token, if it has one.
     pub(super) fn token(&self) -> Option<&Token> {
         match self {
-            Who::Operator(token) | Who::Holder(_, token) => token.as_deref(),
-            Who::Node(_) | Who::Workload(..) | Who::Unknown => None,
+            Principal::Operator(token) | Principal::User(_, token) => token.as_deref(),
+            Principal::Node(_) | Principal::Workload(..) | Principal::Unknown => None,
         }
     }
 
     /// Whether two lookups of the same credentials yielded the same permissions.
-    pub(super) fn has_same_permissions(&self, other: &Who) -> bool {
+    pub(super) fn has_same_permissions(&self, other: &Principal) -> bool {
         match (self, other) {
-            (Who::Holder(own, _), Who::Holder(other, _)) | (Who::Workload(own, _), Who::Workload(other, _)) => own == other,
+            (Principal::User(own, _), Principal::User(other, _)) | (Principal::Workload(own, _), Principal::Workload(other, _)) => {
+                own == other
+            }
             _ => std::mem::discriminant(self) == std::mem::discriminant(other),
         }
     }
 
     /// Whether a client agent requests something that it needs for its own node: reading its allocations, or draining it.
-    pub(super) fn asks_for_its_node(&self, route: &Route, state: &State) -> bool {
-        let Who::Node(own) = self else { return false };
+    pub(super) fn is_own_node_request(&self, route: &Route, state: &State) -> bool {
+        let Principal::Node(own) = self else { return false };
         match route {
             Route::Node(id) | Route::NodeAllocations(id) | Route::DrainNode(id) | Route::NodeEligibility(id) => *own == **id,
             Route::Allocation(id) | Route::AllocationServices(id) => {
@@ -211,36 +213,40 @@ impl Who {
         }
     }
 
-    pub(super) fn has(&self, right: impl FnOnce(&Rights) -> bool) -> bool {
+    pub(super) fn has(&self, check: impl FnOnce(&Permissions) -> bool) -> bool {
         match self {
-            Who::Operator(_) => true,
-            Who::Holder(rights, _) | Who::Workload(rights, _) => right(rights),
-            Who::Node(_) | Who::Unknown => false,
+            Principal::Operator(_) => true,
+            Principal::User(permissions, _) | Principal::Workload(permissions, _) => check(permissions),
+            Principal::Node(_) | Principal::Unknown => false,
         }
     }
 
-    fn may(&self, namespace: &str, wanted: Capability) -> bool {
-        self.has(|rights| if namespace == "*" { rights.may_anywhere(wanted) } else { rights.may(namespace, wanted) })
+    fn may(&self, namespace: &str, capability: Capability) -> bool {
+        self.has(
+            |permissions| {
+                if namespace == "*" { permissions.allows_anywhere(capability) } else { permissions.allows(namespace, capability) }
+            },
+        )
     }
 
     /// Builds a 403 error that names the missing permission.
-    pub(super) fn denied(&self, what: &str) -> Failure {
+    pub(super) fn denied(&self, missing: &str) -> Failure {
         let hint = match self {
-            Who::Holder(_, None) | Who::Unknown => "; no token was given (-token, FLOE_TOKEN); only root on a server can omit it",
-            Who::Node(_) => "; this machine is a client: run this on a server, or use a token (-token, FLOE_TOKEN)",
-            Who::Workload(..) => "; attach a policy to the job (floe acl policy apply -namespace NAME -job ID)",
-            Who::Operator(_) | Who::Holder(_, Some(_)) => "",
+            Principal::User(_, None) | Principal::Unknown => "; no token was given (-token, FLOE_TOKEN); only root on a server can omit it",
+            Principal::Node(_) => "; this machine is a client: run this on a server, or use a token (-token, FLOE_TOKEN)",
+            Principal::Workload(..) => "; attach a policy to the job (floe acl policy apply -namespace NAME -job ID)",
+            Principal::Operator(_) | Principal::User(_, Some(_)) => "",
         };
-        forbidden(&format!("Permission denied: this needs {what}{hint}"))
+        forbidden(&format!("Permission denied: this needs {missing}{hint}"))
     }
 }
 
-fn forbidden(words: &str) -> Failure {
-    Failure::text(StatusCode::FORBIDDEN, words)
+fn forbidden(message: &str) -> Failure {
+    Failure::text(StatusCode::FORBIDDEN, message)
 }
 
 /// Extracts a request's token. An empty token counts as none.
-pub(super) fn shown_token(headers: &HeaderMap) -> Option<&str> {
+pub(super) fn request_token(headers: &HeaderMap) -> Option<&str> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || text(header::AUTHORIZATION.as_str())?.strip_prefix("Bearer ");
     text(TOKEN_HEADER).or_else(|| text(super::consul::TOKEN_HEADER)).or_else(bearer).map(str::trim).filter(|token| !token.is_empty())
@@ -248,7 +254,7 @@ pub(super) fn shown_token(headers: &HeaderMap) -> Option<&str> {
 
 /// Looks up a token by the hash of its secret. A miss is retried with a linearizable read, because another server may have just created the
 /// token.
-async fn find(server: &Server, hash: &str) -> Result<(State, Arc<Token>), Failure> {
+async fn find_token(server: &Server, hash: &str) -> Result<(State, Arc<Token>), Failure> {
     let view = server.view();
     if let Some(token) = view.token_by_hash(hash).cloned() {
         return Ok((view, token));
@@ -260,7 +266,7 @@ async fn find(server: &Server, hash: &str) -> Result<(State, Arc<Token>), Failur
 
 /// The permission that a request requires, and the object that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Need<'r> {
+pub(super) struct RequiredPermission<'r> {
     pub(super) permission: Permission,
     object: &'r str,
 }
@@ -269,31 +275,31 @@ pub(super) struct Need<'r> {
 #[derive(Clone, Default)]
 pub(super) struct TargetNamespace {
     /// From the query, or from the object in the path. Empty for objects outside namespaces.
-    of_route: String,
+    from_route: String,
     /// The first namespace that the handler checked, which may come from the body or from a stored object.
-    of_handler: Arc<OnceLock<String>>,
+    from_handler: Arc<OnceLock<String>>,
 }
 
 impl TargetNamespace {
     pub(super) fn get(&self) -> &str {
-        self.of_handler.get().unwrap_or(&self.of_route)
+        self.from_handler.get().unwrap_or(&self.from_route)
     }
 
-    fn settle(&self, namespace: &Namespace) {
-        self.of_handler.get_or_init(|| namespace.to_string());
+    fn record(&self, namespace: &Namespace) {
+        self.from_handler.get_or_init(|| namespace.to_string());
     }
 }
 
 /// Returns the permission that the route table requires for a request.
-pub(super) fn need_of(route: &Route) -> Need<'_> {
-    Need { permission: route.spec().permission, object: route.object().unwrap_or_default() }
+pub(super) fn required_permission(route: &Route) -> RequiredPermission<'_> {
+    RequiredPermission { permission: route.spec().permission, object: route.object().unwrap_or_default() }
 }
 
 /// Removes the forwarding header unless the request comes from a server.
-pub(super) fn strip(agent: &Agent, request: &mut Request) {
+pub(super) fn strip_internal_headers(agent: &Agent, request: &mut Request) {
     let is_server = matches!(request.extensions().get::<Caller>(), Some(Caller::Member(peer)) if peer.role == Role::Server);
-    if agent.access.is_on() && !is_server {
-        request.headers_mut().remove(PASSED_ON);
+    if agent.access.is_enabled() && !is_server {
+        request.headers_mut().remove(FORWARDED);
     }
 }
 
@@ -302,14 +308,14 @@ pub(super) fn strip(agent: &Agent, request: &mut Request) {
 ///
 /// # Errors
 /// If the request must not be forwarded.
-pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Result<(), Failure> {
+pub(super) fn check_forwardable(principal: &Principal, route: &Route, request: &Request) -> Result<(), Failure> {
     // The server checks that the identity belongs to a task on this node.
-    if who.is_operator() || identity::for_variables(route, request.headers()).is_some() {
+    if principal.is_operator() || identity::for_variables(route, request.headers()).is_some() {
         return Ok(());
     }
     let spec = route.spec();
     match spec.permission {
-        Permission::LocalOrMember if !is_near(request) => return Err(who.denied(NEAR)),
+        Permission::LocalOrMember if !is_local_or_member(request) => return Err(principal.denied(LOCAL_OR_MEMBER)),
         permission if permission.is_privileged() => {
             return Err(forbidden("Permission denied: this agent is a client and does not forward operator requests; use a server agent"));
         }
@@ -324,7 +330,7 @@ pub(super) fn check_passing(who: &Who, route: &Route, request: &Request) -> Resu
     Ok(())
 }
 
-impl Need<'_> {
+impl RequiredPermission<'_> {
     /// Whether the permission depends on an object that `state` does not have.
     pub(super) fn lacks_object(&self, state: &State) -> bool {
         matches!(self.permission, Permission::Alloc(_) | Permission::Eval(_) | Permission::Deployment(_))
@@ -343,19 +349,20 @@ impl Need<'_> {
 
     /// The namespace of the request, as far as it is known before the handler runs.
     pub(super) fn namespace(&self, state: &State, query: &Query) -> TargetNamespace {
-        let of_route = match self.permission {
+        let from_route = match self.permission {
             Permission::Namespace(_) | Permission::Variable(_) => query.namespace().to_string(),
             _ => self.object_namespace(state).map(Namespace::to_string).unwrap_or_default(),
         };
-        TargetNamespace { of_route, of_handler: Arc::default() }
+        TargetNamespace { from_route, from_handler: Arc::default() }
     }
 
     /// The capability that each row of a list requires as well.
     pub(super) fn capability(&self) -> Option<Capability> {
         match &self.permission {
-            Permission::Namespace(wanted) | Permission::Alloc(wanted) | Permission::Eval(wanted) | Permission::Deployment(wanted) => {
-                Some(*wanted)
-            }
+            Permission::Namespace(capability)
+            | Permission::Alloc(capability)
+            | Permission::Eval(capability)
+            | Permission::Deployment(capability) => Some(*capability),
             // A node's rows are allocations, which belong to jobs.
             Permission::Area(Area::Node, Level::Read) => Some(Capability::ReadJob),
             _ => None,
@@ -363,51 +370,57 @@ impl Need<'_> {
     }
 
     /// Whether a client agent can grant the request without any ACL state.
-    pub(super) fn is_met_anywhere(&self, who: &Who, request: &Request) -> bool {
-        who.is_operator() || self.permission == Permission::Public || self.permission == Permission::LocalOrMember && is_near(request)
+    pub(super) fn is_met_without_state(&self, principal: &Principal, request: &Request) -> bool {
+        principal.is_operator()
+            || self.permission == Permission::Public
+            || self.permission == Permission::LocalOrMember && is_local_or_member(request)
     }
 
     /// Checks that the principal has the permission.
     ///
     /// # Errors
     /// Names the missing permission.
-    pub(super) fn check(&self, who: &Who, is_near: bool, (state, query): (&State, &Query)) -> Result<(), Failure> {
-        if who.is_operator() {
+    pub(super) fn check(&self, principal: &Principal, is_local_or_member: bool, (state, query): (&State, &Query)) -> Result<(), Failure> {
+        if principal.is_operator() {
             return Ok(());
         }
-        let in_namespace = |namespace: String, wanted: Capability| {
-            if who.may(&namespace, wanted) { Ok(()) } else { Err(who.denied(&format!("{wanted} in namespace {namespace:?}"))) }
+        let in_namespace = |namespace: String, capability: Capability| {
+            if principal.may(&namespace, capability) {
+                Ok(())
+            } else {
+                Err(principal.denied(&format!("{capability} in namespace {namespace:?}")))
+            }
         };
         let id = self.object;
         match self.permission {
             Permission::Public | Permission::Handler => Ok(()),
-            Permission::LocalOrMember if is_near => Ok(()),
+            Permission::LocalOrMember if is_local_or_member => Ok(()),
             // The body may name the namespace, and the handler checks that one.
             Permission::Namespace(
-                wanted @ (Capability::RegisterJob
+                capability @ (Capability::RegisterJob
                 | Capability::PlanJob
                 | Capability::ParseJob
                 | Capability::HostVolumeCreate
                 | Capability::HostVolumeRegister),
-            ) if query.get("namespace").is_none() && who.may("*", wanted) => Ok(()),
-            Permission::Namespace(wanted) => in_namespace(query.namespace().to_string(), wanted),
+            ) if query.get("namespace").is_none() && principal.may("*", capability) => Ok(()),
+            Permission::Namespace(capability) => in_namespace(query.namespace().to_string(), capability),
             // A missing object is reported only to callers who have the capability in the default namespace.
-            Permission::Alloc(wanted) | Permission::Eval(wanted) | Permission::Deployment(wanted) => {
-                in_namespace(self.object_namespace(state).map_or(DEFAULT_NAMESPACE, Namespace::as_str).to_owned(), wanted)
+            Permission::Alloc(capability) | Permission::Eval(capability) | Permission::Deployment(capability) => {
+                in_namespace(self.object_namespace(state).map_or(DEFAULT_NAMESPACE, Namespace::as_str).to_owned(), capability)
             }
             Permission::Area(area, level) => {
                 let name = format!("{area:?}").to_lowercase();
-                if who.has(|r| r.may_area(area, level)) { Ok(()) } else { Err(who.denied(&format!("{name}:{level}"))) }
+                if principal.has(|r| r.allows_area(area, level)) { Ok(()) } else { Err(principal.denied(&format!("{name}:{level}"))) }
             }
             // The body may name the namespace, and the handler checks again.
             Permission::Variable(VariableCapability::Write)
-                if query.get("namespace").is_none() && who.has(|r| r.may_variable_anywhere(id, VariableCapability::Write)) =>
+                if query.get("namespace").is_none() && principal.has(|r| r.allows_variable_anywhere(id, VariableCapability::Write)) =>
             {
                 Ok(())
             }
-            Permission::Variable(wanted) => who.check_variable(query.namespace().as_str(), id, wanted),
-            Permission::LocalOrMember => Err(who.denied(NEAR)),
-            Permission::Management => Err(who.denied("a management token")),
+            Permission::Variable(capability) => principal.check_variable(query.namespace().as_str(), id, capability),
+            Permission::LocalOrMember => Err(principal.denied(LOCAL_OR_MEMBER)),
+            Permission::Management => Err(principal.denied("a management token")),
         }
     }
 }
@@ -416,10 +429,10 @@ impl Need<'_> {
 ///
 /// # Errors
 /// Names the missing capability.
-pub(super) fn check_exec(agent: &Agent, who: &Who, id: &AllocId) -> Result<(), Failure> {
+pub(super) fn check_exec(agent: &Agent, principal: &Principal, id: &AllocId) -> Result<(), Failure> {
     // A client agent has already refused callers that it cannot authenticate.
-    let Some(server) = agent.server.as_ref().filter(|_| !who.is_operator()) else {
-        return if who.is_operator() { Ok(()) } else { Err(who.denied("a server")) };
+    let Some(server) = agent.server.as_ref().filter(|_| !principal.is_operator()) else {
+        return if principal.is_operator() { Ok(()) } else { Err(principal.denied("a server")) };
     };
     let view = server.view();
     let alloc = view.alloc(id);
@@ -427,21 +440,21 @@ pub(super) fn check_exec(agent: &Agent, who: &Who, id: &AllocId) -> Result<(), F
     let is_raw = |job: &Arc<Job>| job.task_groups.iter().flat_map(|g| &g.tasks).any(|task| task.driver == RAW_EXEC);
     // A command that runs next to an unisolated task has root privileges on the node.
     let needs_node = alloc.and_then(|a| a.job.as_ref()).is_some_and(is_raw).then_some(Capability::AllocNodeExec);
-    let missing = [Some(Capability::AllocExec), needs_node].into_iter().flatten().find(|wanted| !who.may(namespace, *wanted));
-    missing.map_or(Ok(()), |wanted| Err(who.denied(&format!("{wanted} in namespace {namespace:?}"))))
+    let missing = [Some(Capability::AllocExec), needs_node].into_iter().flatten().find(|capability| !principal.may(namespace, *capability));
+    missing.map_or(Ok(()), |capability| Err(principal.denied(&format!("{capability} in namespace {namespace:?}"))))
 }
 
-impl Who {
-    fn check_variable(&self, namespace: &str, path: &str, wanted: VariableCapability) -> Result<(), Failure> {
-        if self.has(|r| r.may_variable(namespace, path, wanted)) {
+impl Principal {
+    fn check_variable(&self, namespace: &str, path: &str, capability: VariableCapability) -> Result<(), Failure> {
+        if self.has(|r| r.allows_variable(namespace, path, capability)) {
             return Ok(());
         }
-        Err(self.denied(&format!("{wanted} on the variable {path:?} of namespace {namespace:?}")))
+        Err(self.denied(&format!("{capability} on the variable {path:?} of namespace {namespace:?}")))
     }
 }
 
 /// Whether the caller is on this machine or is a cluster member.
-pub(super) fn is_near(request: &Request) -> bool {
+pub(super) fn is_local_or_member(request: &Request) -> bool {
     let is_member = matches!(request.extensions().get::<Caller>(), Some(Caller::Member(_)));
     is_member || request.extensions().get::<Peer>().is_some_and(|peer| peer.0.ip().to_canonical().is_loopback())
 }
@@ -449,13 +462,13 @@ pub(super) fn is_near(request: &Request) -> bool {
 impl Ctx {
     /// Whether the caller may see objects in a namespace.
     pub(super) fn may_see(&self, namespace: &Namespace) -> bool {
-        self.capability.is_none_or(|wanted| self.who.may(namespace.as_str(), wanted))
+        self.capability.is_none_or(|capability| self.principal.may(namespace.as_str(), capability))
     }
 
     /// Whether the caller may see an allocation.
     pub(super) fn may_see_alloc(&self, alloc: &Allocation) -> bool {
-        match &self.who {
-            Who::Node(own) => alloc.node_id == *own,
+        match &self.principal {
+            Principal::Node(own) => alloc.node_id == *own,
             _ => self.may_see(&alloc.namespace),
         }
     }
@@ -465,33 +478,33 @@ impl Ctx {
     /// # Errors
     /// If the caller lacks the capability in that namespace.
     pub(super) fn check_namespace(&self, namespace: &Namespace) -> Result<(), Failure> {
-        self.namespace.settle(namespace);
-        self.capability.map_or(Ok(()), |wanted| self.check_capability(namespace, wanted))
+        self.namespace.record(namespace);
+        self.capability.map_or(Ok(()), |capability| self.check_capability(namespace, capability))
     }
 
     /// Like [`Ctx::check_namespace`], for a capability beyond the one that the route requires.
     ///
     /// # Errors
     /// If the caller lacks the capability in that namespace.
-    pub(super) fn check_capability(&self, namespace: &Namespace, wanted: Capability) -> Result<(), Failure> {
-        if self.who.may(namespace.as_str(), wanted) {
+    pub(super) fn check_capability(&self, namespace: &Namespace, capability: Capability) -> Result<(), Failure> {
+        if self.principal.may(namespace.as_str(), capability) {
             return Ok(());
         }
-        Err(self.who.denied(&format!("{wanted} in namespace {:?}", namespace.as_str())))
+        Err(self.principal.denied(&format!("{capability} in namespace {:?}", namespace.as_str())))
     }
 
     /// Like [`Ctx::check_namespace`], for a variable.
     ///
     /// # Errors
     /// If the caller lacks the capability on that variable.
-    pub(super) fn check_variable(&self, namespace: &Namespace, path: &str, wanted: VariableCapability) -> Result<(), Failure> {
-        self.namespace.settle(namespace);
-        self.who.check_variable(namespace.as_str(), path, wanted)
+    pub(super) fn check_variable(&self, namespace: &Namespace, path: &str, capability: VariableCapability) -> Result<(), Failure> {
+        self.namespace.record(namespace);
+        self.principal.check_variable(namespace.as_str(), path, capability)
     }
 
     /// Whether the caller may see a variable in a list.
     pub(super) fn may_list_variable(&self, namespace: &Namespace, path: &str) -> bool {
-        self.who.has(|rights| rights.may_variable(namespace.as_str(), path, VariableCapability::List))
+        self.principal.has(|permissions| permissions.allows_variable(namespace.as_str(), path, VariableCapability::List))
     }
 
     /// Checks that the submitter may use the job's volumes and plugins.
@@ -501,10 +514,10 @@ impl Ctx {
     pub(super) fn check_mounts(&self, job: &Job) -> Result<(), Failure> {
         super::csi::check_job(self, job)?;
         let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values()).filter(|v| v.volume_type == HOST_VOLUME);
-        let mut forbidden = volumes.filter(|v| !self.who.has(|rights| rights.may_mount(&v.source, v.read_only)));
+        let mut forbidden = volumes.filter(|v| !self.principal.has(|permissions| permissions.allows_mount(&v.source, v.read_only)));
         forbidden.next().map_or(Ok(()), |v| {
-            let way = if v.read_only { "mount-readonly" } else { "mount-readwrite" };
-            Err(self.who.denied(&format!("{way} on the host volume {:?}", v.source)))
+            let mode = if v.read_only { "mount-readonly" } else { "mount-readwrite" };
+            Err(self.principal.denied(&format!("{mode} on the host volume {:?}", v.source)))
         })
     }
 }

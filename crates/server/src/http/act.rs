@@ -1,9 +1,8 @@
 //! Restarts and signals running tasks, on the local node or through the agent that runs them.
 
 use super::{
-    Ctx,
-    answer::{Failure, Reply},
-    proxy,
+    Ctx, proxy,
+    reply::{Failure, Reply},
 };
 use axum::http::{Method, StatusCode};
 use floe_api::{
@@ -13,31 +12,31 @@ use floe_api::{
 use floe_model::AllocId;
 
 pub(super) async fn restart(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    let wish = if ctx.body.is_empty() { AllocRestartRequest::default() } else { ctx.decode::<AllocRestartRequest>()?.value };
-    if wish.all_tasks && !wish.task_name.is_empty() {
+    let request = if ctx.body.is_empty() { AllocRestartRequest::default() } else { ctx.decode::<AllocRestartRequest>()?.value };
+    if request.all_tasks && !request.task_name.is_empty() {
         return Err(Failure::bad("AllTasks and TaskName are mutually exclusive: omit one"));
     }
-    act(ctx, id, "restart", wish.task_name, if wish.all_tasks { TaskAction::RestartAll } else { TaskAction::Restart }).await
+    act(ctx, id, "restart", request.task_name, if request.all_tasks { TaskAction::RestartAll } else { TaskAction::Restart }).await
 }
 
 pub(super) async fn signal(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    let wish = ctx.decode::<AllocSignalRequest>()?.value;
-    act(ctx, id, "signal", wish.task, TaskAction::Signal(wish.signal)).await
+    let request = ctx.decode::<AllocSignalRequest>()?.value;
+    act(ctx, id, "signal", request.task, TaskAction::Signal(request.signal)).await
 }
 
 async fn act(ctx: &Ctx, id: String, verb: &str, task: String, action: TaskAction) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
     let path = format!("/v1/client/allocation/{}/{verb}", floe_api::client::escape(id.as_str()));
-    if let Some(answer) = proxy::to_node_of(ctx, &id, Method::PUT, &path).await? {
-        return Ok(Reply::Raw(answer));
+    if let Some(response) = proxy::to_node_of(ctx, &id, Method::PUT, &path).await? {
+        return Ok(Reply::Raw(response));
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     let task = Some(task).filter(|task| !task.is_empty());
     match node.act(ActRequest { alloc: id, task, action }).await {
         Ok(()) => Reply::plain(&serde_json::json!({})),
         // The allocation is on another node, and a server knows which.
-        Err(ActError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.passed_on => {
-            proxy::ask_server(ctx, Method::PUT, &path).await.map(Reply::Raw)
+        Err(ActError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
+            proxy::call_server(ctx, Method::PUT, &path).await.map(Reply::Raw)
         }
         Err(error) => Err(failure(&error)),
     }

@@ -1,9 +1,8 @@
 //! Agent endpoints: identity, health and cluster membership.
 
 use super::{
-    Agent, Ctx,
-    answer::{Failure, Reply},
-    builds, proxy,
+    Agent, Ctx, builds, proxy,
+    reply::{Failure, Reply},
 };
 use crate::server::Server;
 use axum::http::{Method, StatusCode};
@@ -11,7 +10,7 @@ use floe_api::types::{AgentHealth, AgentMember, AgentSelf, PartHealth, ServerMem
 use floe_consensus::Server as Peer;
 use floe_control::autopilot::Health;
 use floe_model::StringMap;
-use floe_pki::Lag;
+use floe_pki::ClockLag;
 use std::{collections::BTreeMap, sync::PoisonError};
 
 pub(super) fn leader(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -42,16 +41,16 @@ pub(super) async fn members(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let status = server.consensus().status();
     let health = server.servers_health();
-    let other_leads = status.leader.as_ref().is_some_and(|leader| leader.id != status.id);
-    if other_leads && !ctx.passed_on {
+    let has_other_leader = status.leader.as_ref().is_some_and(|leader| leader.id != status.id);
+    if has_other_leader && !ctx.forwarded {
         return proxy::to_leader(ctx, Method::GET, "/v1/agent/members").await.map(Reply::Raw);
     }
     let reported = builds::tags_of(ctx, &status.peers, &status.id).await;
     let members = status.peers.iter().map(|p| {
-        let own = reported.get(&p.server.id);
-        let status = liveness(&p.server, health.as_ref(), own.is_some()).to_owned();
-        let mut member = member(server, &p.server, own.and_then(|tags| tags.get("build")).map_or("", String::as_str));
-        member.tags = own.cloned().into_iter().flatten().chain(member.tags).collect();
+        let peer_tags = reported.get(&p.server.id);
+        let status = liveness(&p.server, health.as_ref(), peer_tags.is_some()).to_owned();
+        let mut member = member(server, &p.server, peer_tags.and_then(|tags| tags.get("build")).map_or("", String::as_str));
+        member.tags = peer_tags.cloned().into_iter().flatten().chain(member.tags).collect();
         AgentMember { status, ..member }
     });
     let members = members.collect();
@@ -63,9 +62,9 @@ pub(super) async fn members(ctx: &Ctx) -> Result<Reply, Failure> {
     })
 }
 
-fn liveness(peer: &Peer, health: Option<&Health<String>>, answers: bool) -> &'static str {
+fn liveness(peer: &Peer, health: Option<&Health<String>>, responded: bool) -> &'static str {
     let known = health.and_then(|h| h.servers.iter().find(|s| s.id == peer.id.as_str()));
-    if known.map_or(answers, |server| server.healthy) { "alive" } else { "failed" }
+    if known.map_or(responded, |server| server.healthy) { "alive" } else { "failed" }
 }
 
 fn member(server: &Server, peer: &Peer, version: &str) -> AgentMember {
@@ -98,31 +97,31 @@ fn member(server: &Server, peer: &Peer, version: &str) -> AgentMember {
 }
 
 /// The health message of a healthy server. Undecryptable root keys and clock skew are mentioned, but do not make it unhealthy.
-fn well(server: &Server, lag: Option<&Lag>) -> String {
-    let closed = server.root_keys().closed();
-    let mut but = Vec::new();
-    if let Some((id, why)) = closed.iter().next() {
-        but.push(format!("{} root keys cannot be decrypted on this server; the first, {id}: {why}", closed.len()));
+fn healthy_message(server: &Server, lag: Option<&ClockLag>) -> String {
+    let undecryptable = server.root_keys().undecryptable();
+    let mut warnings = Vec::new();
+    if let Some((id, reason)) = undecryptable.iter().next() {
+        warnings.push(format!("{} root keys cannot be decrypted on this server; the first, {id}: {reason}", undecryptable.len()));
     }
-    but.extend(lag.map(Lag::to_string));
-    if but.is_empty() { "ok".to_owned() } else { format!("ok, but {}", but.join("; and ")) }
+    warnings.extend(lag.map(ClockLag::to_string));
+    if warnings.is_empty() { "ok".to_owned() } else { format!("ok, but {}", warnings.join("; and ")) }
 }
 
 /// The health message of an unhealthy agent, with any clock skew that may be the cause.
-fn unwell(why: &str, lag: Option<&Lag>) -> String {
-    lag.map_or_else(|| why.to_owned(), |lag| format!("{why}; {lag}"))
+fn unhealthy_message(reason: &str, lag: Option<&ClockLag>) -> String {
+    lag.map_or_else(|| reason.to_owned(), |lag| format!("{reason}; {lag}"))
 }
 
 /// Returns the health of the agent's client and server.
 pub(super) fn health(agent: &Agent) -> AgentHealth {
-    let lag = agent.security.lag();
+    let lag = agent.security.clock_lag();
     let server = agent.server.as_ref().map(|s| match s.consensus().status().leader {
-        Some(_) => PartHealth { ok: true, message: well(s, lag.as_ref()) },
-        None => PartHealth { ok: false, message: unwell("No cluster leader", lag.as_ref()) },
+        Some(_) => PartHealth { ok: true, message: healthy_message(s, lag.as_ref()) },
+        None => PartHealth { ok: false, message: unhealthy_message("No cluster leader", lag.as_ref()) },
     });
     let client = agent.node.get().map(|node| match node.health() {
         health if health.ok => health,
-        health => PartHealth { message: unwell(&health.message, lag.as_ref()), ..health },
+        health => PartHealth { message: unhealthy_message(&health.message, lag.as_ref()), ..health },
     });
     AgentHealth { client, server }
 }
@@ -142,7 +141,7 @@ pub(super) fn health_reply(ctx: &Ctx) -> Result<Reply, Failure> {
 
 /// Makes the agent reload its configuration.
 pub(super) async fn reload(ctx: &Ctx) -> Result<Reply, Failure> {
-    Reply::plain(&ctx.agent.reloads.ask().await.map_err(Failure::bad)?)
+    Reply::plain(&ctx.agent.reloads.request().await.map_err(Failure::bad)?)
 }
 
 pub(super) async fn about(ctx: &Ctx) -> Result<Reply, Failure> {

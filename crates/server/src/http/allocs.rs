@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     jobs::job_outcome,
     page::Order,
+    reply::{Failure, Reply},
 };
 use floe_api::types::{AllocStopResponse, AllocationDetails, AllocationListStub};
 use floe_model::{AllocId, Allocation, DeploymentId, EvalId, NodeId};
@@ -12,7 +12,7 @@ use floe_state::{Change, Command, State, Table, rollout::RolloutChange};
 use std::sync::Arc;
 
 /// Lists allocation stubs, with the optional parts that the query requests.
-async fn stubs(ctx: &Ctx, order: Order, rows: impl FnOnce(&State) -> Result<Vec<Arc<Allocation>>, Failure>) -> Result<Reply, Failure> {
+async fn list_stubs(ctx: &Ctx, order: Order, rows: impl FnOnce(&State) -> Result<Vec<Arc<Allocation>>, Failure>) -> Result<Reply, Failure> {
     let resources = ctx.query.flag("resources").map_err(Failure::bad)?;
     let task_states = ctx.query.get("task_states").is_none() || ctx.query.flag("task_states").map_err(Failure::bad)?;
     ctx.list(&[Table::Allocs], order, rows, |_, alloc| {
@@ -29,8 +29,8 @@ async fn stubs(ctx: &Ctx, order: Order, rows: impl FnOnce(&State) -> Result<Vec<
 }
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    let wanted = |a: &&Arc<Allocation>| ctx.names_namespace(&a.namespace) && ctx.may_see_alloc(a) && ctx.wants_id(a.id.as_str());
-    stubs(ctx, Order::Oldest, |state| Ok(state.allocs().filter(wanted).cloned().collect())).await
+    let matches = |a: &&Arc<Allocation>| ctx.matches_namespace(&a.namespace) && ctx.may_see_alloc(a) && ctx.matches_prefix(a.id.as_str());
+    list_stubs(ctx, Order::Oldest, |state| Ok(state.allocs().filter(matches).cloned().collect())).await
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -53,18 +53,18 @@ pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
     let all = ctx.query.flag("all").map_err(Failure::bad)?;
-    stubs(ctx, Order::Id, |state| {
+    list_stubs(ctx, Order::Id, |state| {
         // Allocations of an earlier job with the same name are listed only on request.
         let created = state.job(&key).map_or(0, |j| j.create_index);
-        let shown = |a: &&Arc<Allocation>| all || a.job.as_ref().is_none_or(|j| j.create_index >= created);
-        Ok(state.allocs_of_job(&key).filter(shown).cloned().collect())
+        let is_listed = |a: &&Arc<Allocation>| all || a.job.as_ref().is_none_or(|j| j.create_index >= created);
+        Ok(state.allocs_of_job(&key).filter(is_listed).cloned().collect())
     })
     .await
 }
 
 pub(super) async fn of_eval(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = EvalId::from(id);
-    stubs(ctx, Order::Id, |state| {
+    list_stubs(ctx, Order::Id, |state| {
         let Some(eval) = state.eval(&id) else { return Ok(Vec::new()) };
         Ok(state.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == id).cloned().collect())
     })
@@ -73,7 +73,7 @@ pub(super) async fn of_eval(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 pub(super) async fn of_deployment(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = DeploymentId::from(id);
-    stubs(ctx, Order::Id, |state| {
+    list_stubs(ctx, Order::Id, |state| {
         let deployment = state.deployment(&id).ok_or_else(|| Failure::not_found("deployment"))?;
         Ok(state.allocs_of_job(&deployment.job_key()).filter(|a| a.deployment_id == id).cloned().collect())
     })

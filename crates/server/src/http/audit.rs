@@ -2,7 +2,7 @@
 
 use super::{
     Agent,
-    access::{TargetNamespace, Who},
+    access::{Principal, TargetNamespace},
 };
 use crate::{AuditLog, serve::Peer};
 use axum::{extract::Request, http::StatusCode};
@@ -31,7 +31,7 @@ pub(super) struct Record {
     log: Option<AuditLog>,
     fields: Map<String, Value>,
     namespace: TargetNamespace,
-    is_wanted: bool,
+    should_log: bool,
 }
 
 fn is_write(route: &Route) -> bool {
@@ -44,9 +44,9 @@ fn is_write(route: &Route) -> bool {
 }
 
 impl Record {
-    pub(super) fn begin(agent: &Agent, request: &Request) -> Self {
+    pub(super) fn new(agent: &Agent, request: &Request) -> Self {
         let mut record =
-            Self { log: agent.access.audit.clone(), fields: Map::new(), namespace: TargetNamespace::default(), is_wanted: false };
+            Self { log: agent.access.audit.clone(), fields: Map::new(), namespace: TargetNamespace::default(), should_log: false };
         if record.log.is_some() {
             record.set("method", request.method());
             record.set("path", request.uri().path());
@@ -66,22 +66,24 @@ impl Record {
     }
 
     pub(super) fn route(&mut self, route: &Route) {
-        self.is_wanted = is_write(route);
+        self.should_log = is_write(route);
         self.set("route", route.spec().name);
         self.set("object", route.object().unwrap_or_default());
     }
 
-    pub(super) fn caller(&mut self, agent: &Agent, who: &Who) {
+    pub(super) fn caller(&mut self, agent: &Agent, principal: &Principal) {
         let Some(_) = &self.log else { return };
-        let caller = match who {
-            Who::Holder(_, Some(token)) | Who::Operator(Some(token)) => {
+        let caller = match principal {
+            Principal::User(_, Some(token)) | Principal::Operator(Some(token)) => {
                 json!({"type": "token", "accessor": token.accessor, "name": token.name})
             }
-            Who::Workload(_, task) => json!({"type": "task", "namespace": task.namespace, "job": task.job, "task": task.task}),
-            Who::Node(id) => json!({"type": "node", "id": id}),
-            Who::Operator(None) if agent.access.is_on() => json!({"type": if self.fields.contains_key("via") { "server" } else { "root" }}),
-            Who::Operator(None) | Who::Holder(_, None) => json!({"type": "anonymous"}),
-            Who::Unknown => return,
+            Principal::Workload(_, task) => json!({"type": "task", "namespace": task.namespace, "job": task.job, "task": task.task}),
+            Principal::Node(id) => json!({"type": "node", "id": id}),
+            Principal::Operator(None) if agent.access.is_enabled() => {
+                json!({"type": if self.fields.contains_key("via") { "server" } else { "root" }})
+            }
+            Principal::Operator(None) | Principal::User(_, None) => json!({"type": "anonymous"}),
+            Principal::Unknown => return,
         };
         self.fields.insert("caller".to_owned(), caller);
     }
@@ -93,7 +95,7 @@ impl Record {
 
     /// Takes the object from the body, unless the path names it. Only the field that the handler reads counts.
     pub(super) fn body(&mut self, route: &Route, body: &[u8]) {
-        let is_needed = self.log.is_some() && self.is_wanted && !self.fields.contains_key("object");
+        let is_needed = self.log.is_some() && self.should_log && !self.fields.contains_key("object");
         let Some(named) = is_needed.then(|| wire::from_slice::<Named>(body).ok()).flatten().map(|decoded| decoded.value) else { return };
         let object = match route {
             Route::RegisterJob => named.job.unwrap_or_default().id,
@@ -106,11 +108,11 @@ impl Record {
 
     /// A second record of the same request, for a WebSocket whose caller authenticates after the upgrade.
     pub(super) fn fork(&self) -> Self {
-        Self { log: self.log.clone(), fields: self.fields.clone(), namespace: self.namespace.clone(), is_wanted: false }
+        Self { log: self.log.clone(), fields: self.fields.clone(), namespace: self.namespace.clone(), should_log: false }
     }
 
     pub(super) fn finish(mut self, status: StatusCode) {
-        self.is_wanted |= matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::SWITCHING_PROTOCOLS);
+        self.should_log |= matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::SWITCHING_PROTOCOLS);
         if self.log.is_some() {
             self.fields.insert("status".to_owned(), status.as_u16().into());
         }
@@ -119,7 +121,7 @@ impl Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
-        if let Some(log) = self.log.clone().filter(|_| self.is_wanted) {
+        if let Some(log) = self.log.clone().filter(|_| self.should_log) {
             let namespace = self.namespace.clone();
             self.set("namespace", namespace.get());
             let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();

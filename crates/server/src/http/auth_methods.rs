@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    acl::{path_id, refuse_without_control},
-    answer::{Failure, Reply},
+    acl::{path_id, require_acls},
     page::{Key, Order, Row},
+    reply::{Failure, Reply},
     variables,
 };
 use crate::sso::{binding, jwt, provider};
@@ -34,7 +34,7 @@ impl Row for Arc<BindingRule> {
 
 /// A mistyped field would drop a restriction, so unknown fields are errors.
 fn decode<T: DeserializeOwned>(ctx: &Ctx) -> Result<T, Failure> {
-    refuse_without_control(ctx)?;
+    require_acls(ctx)?;
     if ctx.body.len() > MAX_RULES_BYTES {
         return Err(Failure::bad(format!("the body has {} bytes, and at most {MAX_RULES_BYTES} are allowed", ctx.body.len())));
     }
@@ -42,15 +42,15 @@ fn decode<T: DeserializeOwned>(ctx: &Ctx) -> Result<T, Failure> {
     decoded.unknown.first().map_or(Ok(decoded.value), |field| Err(Failure::bad(format!("unknown field {field}"))))
 }
 
-fn keep<T: Clone + Default + PartialEq>(field: &mut T, old: &T) {
+fn inherit_if_unset<T: Clone + Default + PartialEq>(field: &mut T, old: &T) {
     if *field == T::default() {
         field.clone_from(old);
     }
 }
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    refuse_without_control(ctx)?;
-    let rows = |state: &State| Ok(state.auth_methods().filter(|method| ctx.wants_id(&method.name)).cloned().collect());
+    require_acls(ctx)?;
+    let rows = |state: &State| Ok(state.auth_methods().filter(|method| ctx.matches_prefix(&method.name)).cloned().collect());
     ctx.list(&[Table::AuthMethods], Order::Id, rows, |_, method: &Arc<AuthMethod>| AuthMethodListStub {
         name: method.name.clone(),
         kind: method.kind.clone(),
@@ -62,20 +62,20 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
-    refuse_without_control(ctx)?;
+    require_acls(ctx)?;
     ctx.read(Change::AuthMethod(name.clone()), METHOD, |state| state.auth_method(&name).map(|row| (row.modify_index, row.clone()))).await
 }
 
 pub(super) async fn put(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     let mut method = decode::<AuthMethod>(ctx)?;
     method.name = path_id(name, method.name)?;
-    let (server, state) = (ctx.server()?, ctx.present_state().await?);
+    let (server, state) = (ctx.server()?, ctx.current_state().await?);
     if let Some(old) = state.auth_method(&method.name) {
-        keep(&mut method.kind, &old.kind);
-        keep(&mut method.token_locality, &old.token_locality);
-        keep(&mut method.token_name_format, &old.token_name_format);
-        keep(&mut method.max_token_ttl, &old.max_token_ttl);
-        keep(&mut method.config, &old.config);
+        inherit_if_unset(&mut method.kind, &old.kind);
+        inherit_if_unset(&mut method.token_locality, &old.token_locality);
+        inherit_if_unset(&mut method.token_name_format, &old.token_name_format);
+        inherit_if_unset(&mut method.max_token_ttl, &old.max_token_ttl);
+        inherit_if_unset(&mut method.config, &old.config);
     }
     check_method(&method).map_err(Failure::bad)?;
     let (key, name) = (method.secret_key(), method.name.clone());
@@ -84,7 +84,7 @@ pub(super) async fn put(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
         "" | REDACTED_SECRET => None,
         _ => {
             let secret = std::mem::replace(&mut method.config.client_secret, REDACTED_SECRET.to_owned());
-            Some(variables::seal(server, &key, &StringMap::from([("secret".to_owned(), secret)])).await?)
+            Some(variables::encrypt(server, &key, &StringMap::from([("secret".to_owned(), secret)])).await?)
         }
     };
     let (index, _) = ctx.change_auth(AuthChange::PutMethod(Box::new(method), secret)).await?;
@@ -112,26 +112,26 @@ pub(super) async fn delete(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn rules(ctx: &Ctx) -> Result<Reply, Failure> {
-    refuse_without_control(ctx)?;
-    let rows = |state: &State| Ok(state.binding_rules().filter(|rule| ctx.wants_id(&rule.id)).cloned().collect());
+    require_acls(ctx)?;
+    let rows = |state: &State| Ok(state.binding_rules().filter(|rule| ctx.matches_prefix(&rule.id)).cloned().collect());
     ctx.list(&[Table::BindingRules], Order::Id, rows, |_, rule: &Arc<BindingRule>| rule.clone()).await
 }
 
 pub(super) async fn rule(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    refuse_without_control(ctx)?;
+    require_acls(ctx)?;
     ctx.read(Change::BindingRule(id.clone()), RULE, |state| state.binding_rule(&id).map(|row| (row.modify_index, row.clone()))).await
 }
 
 pub(super) async fn put_rule(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let mut rule = decode::<BindingRule>(ctx)?;
     rule.id = path_id(id, rule.id)?;
-    let state = ctx.present_state().await?;
+    let state = ctx.current_state().await?;
     if !rule.id.is_empty() {
         let old = state.binding_rule(&rule.id).ok_or_else(|| Failure::not_found(RULE))?;
-        keep(&mut rule.auth_method, &old.auth_method);
-        keep(&mut rule.bind_type, &old.bind_type);
+        inherit_if_unset(&mut rule.auth_method, &old.auth_method);
+        inherit_if_unset(&mut rule.bind_type, &old.bind_type);
         if rule.bind_type != "management" {
-            keep(&mut rule.bind_name, &old.bind_name);
+            inherit_if_unset(&mut rule.bind_name, &old.bind_name);
         }
     }
     rule.check().map_err(Failure::bad)?;

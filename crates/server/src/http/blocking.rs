@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Meta, Reply},
+    reply::{Failure, Meta, Reply},
 };
 use axum::http::StatusCode;
 use floe_state::{Change, State, Table, Topic};
@@ -15,34 +15,34 @@ impl Ctx {
     pub(crate) async fn read<T: Serialize>(
         &self,
         row: Change,
-        what: &str,
+        object: &str,
         find: impl Fn(&State) -> Option<(u64, T)>,
     ) -> Result<Reply, Failure> {
-        self.read_topics(row.table(), vec![Topic::Row(row)], what, find).await
+        self.read_topics(row.table(), vec![Topic::Row(row)], object, find).await
     }
 
     /// Like [`Ctx::read`], for a value whose index depends on whole tables. The first table is the value's own.
     pub(crate) async fn read_across<T: Serialize>(
         &self,
         tables: &[Table],
-        what: &str,
+        object: &str,
         find: impl Fn(&State) -> Option<(u64, T)>,
     ) -> Result<Reply, Failure> {
-        self.read_topics(tables.first().copied(), tables.iter().copied().map(Topic::Table).collect(), what, find).await
+        self.read_topics(tables.first().copied(), tables.iter().copied().map(Topic::Table).collect(), object, find).await
     }
 
     async fn read_topics<T: Serialize>(
         &self,
         table: Option<Table>,
         topics: Vec<Topic>,
-        what: &str,
+        object: &str,
         find: impl Fn(&State) -> Option<(u64, T)>,
     ) -> Result<Reply, Failure> {
         let index = |state: &State| find(state).map_or_else(|| table.map_or(0, |table| state.table_index(table)), |(index, _)| index);
         let (state, meta) = self.state_after(topics, index).await?;
         match find(&state) {
             Some((_, value)) => Reply::read(&value, meta),
-            None => Err(Failure::not_found(what).with_meta(meta)),
+            None => Err(Failure::not_found(object).with_meta(meta)),
         }
     }
 
@@ -51,18 +51,18 @@ impl Ctx {
     /// `index_of` is evaluated again only when one of `topics` changes.
     pub(crate) async fn state_after(&self, topics: Vec<Topic>, index_of: impl Fn(&State) -> u64) -> Result<(State, Meta), Failure> {
         let server = self.server()?;
-        let after = self.query.number("index").map_err(Failure::bad)?.unwrap_or(0);
+        let min_index = self.query.number("index").map_err(Failure::bad)?.unwrap_or(0);
         let wait = self.query.wait().map_err(Failure::bad)?.to_std();
         let stale = self.query.flag("stale").map_err(Failure::bad)?;
-        let mut changes = server.consensus().subscribe(if after == 0 { Vec::new() } else { topics });
+        let mut changes = server.consensus().subscribe(if min_index == 0 { Vec::new() } else { topics });
         // Jitter keeps clients that started together from returning together.
         let deadline = self.received + wait + jitter(wait);
         let mut state = if stale { server.view() } else { linearizable(server).await? };
         loop {
             // Every row counts as changed at a restore, even one that is older than what the client has seen.
             let index = index_of(&state).max(state.restored().index);
-            if index > after || after == 0 || tokio::time::Instant::now() >= deadline {
-                let meta = self.meta(index.max(after))?;
+            if index > min_index || min_index == 0 || tokio::time::Instant::now() >= deadline {
+                let meta = self.meta(index.max(min_index))?;
                 return Ok((state, meta));
             }
             tokio::select! {
@@ -75,7 +75,7 @@ impl Ctx {
     }
 
     /// Returns the current state: linearizable, or this server's local copy if the query has `stale`.
-    pub(super) async fn present_state(&self) -> Result<State, Failure> {
+    pub(super) async fn current_state(&self) -> Result<State, Failure> {
         let server = self.server()?;
         if self.query.flag("stale").map_err(Failure::bad)? { Ok(server.view()) } else { linearizable(server).await }
     }

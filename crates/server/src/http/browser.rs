@@ -11,8 +11,8 @@
 
 use super::{
     Agent,
-    access::{Who, shown_token},
-    answer::Failure,
+    access::{Principal, request_token},
+    reply::Failure,
 };
 use axum::{
     Router,
@@ -87,15 +87,15 @@ fn is_unrestricted(request: &Request) -> bool {
 
 async fn require_token(agent: &Agent, request: &mut Request) -> Result<(), Failure> {
     let refusal = || Failure::text(StatusCode::FORBIDDEN, UNVERIFIED_HOST);
-    if !agent.access.is_on() {
+    if !agent.access.is_enabled() {
         return Err(refusal());
     }
     if request.uri().path() == EXCHANGE_PATH {
         return Ok(());
     }
-    match shown_token(request.headers()).map(str::to_owned) {
+    match request_token(request.headers()).map(str::to_owned) {
         // A client agent cannot check tokens.
-        Some(token) if matches!(Who::shows(agent, Some(&token)).await?, Who::Unknown) => Err(refusal()),
+        Some(token) if matches!(Principal::from_token(agent, Some(&token)).await?, Principal::Unknown) => Err(refusal()),
         Some(_) => Ok(()),
         None if request.method() == Method::GET
             && matches!(Route::parse(floe_api::Method::Get, request.uri().path()), Ok(Route::ExecAllocation(_))) =>

@@ -10,23 +10,23 @@ use http_body_util::{BodyExt, Limited};
 use std::{collections::BTreeMap, time::Duration};
 
 /// Timeout for a peer's response. All peers are queried concurrently.
-const WITHIN: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// Size limit of a peer's response, which includes its whole configuration.
-const MAX_ANSWER: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// Returns the build of each server that reports one.
-pub(super) async fn of(ctx: &Ctx, peers: &[Peer], own: &ServerId) -> BTreeMap<ServerId, String> {
-    tags_of(ctx, peers, own).await.into_iter().filter_map(|(id, mut tags)| Some((id, tags.remove("build")?))).collect()
+pub(super) async fn versions(ctx: &Ctx, peers: &[Peer], own_id: &ServerId) -> BTreeMap<ServerId, String> {
+    tags_of(ctx, peers, own_id).await.into_iter().filter_map(|(id, mut tags)| Some((id, tags.remove("build")?))).collect()
 }
 
 /// The member tags that each of these servers reports about itself; none for one that does not respond.
-pub(super) async fn tags_of(ctx: &Ctx, peers: &[Peer], own: &ServerId) -> BTreeMap<ServerId, StringMap> {
+pub(super) async fn tags_of(ctx: &Ctx, peers: &[Peer], own_id: &ServerId) -> BTreeMap<ServerId, StringMap> {
     let channels = ctx.agent.servers.channels();
-    let ask = async |peer: &Peer| {
-        let tags = if peer.server.id == *own { Some(own_tags(ctx).await) } else { ask(channels, &peer.server.address.rpc).await };
+    let query = async |peer: &Peer| {
+        let tags = if peer.server.id == *own_id { Some(own_tags(ctx).await) } else { fetch_tags(channels, &peer.server.address.rpc).await };
         Some((peer.server.id.clone(), tags?))
     };
-    join_all(peers.iter().map(ask)).await.into_iter().flatten().collect()
+    join_all(peers.iter().map(query)).await.into_iter().flatten().collect()
 }
 
 /// The tags that only this server knows: its build, NixOS generation, clock and ingress warnings, and on the leader its newest scheduled
@@ -45,14 +45,14 @@ pub(super) async fn own_tags(ctx: &Ctx) -> StringMap {
     tags
 }
 
-async fn ask(channels: &Channels, address: &str) -> Option<StringMap> {
-    let answer = async {
-        let response = proxy::read(channels, address, "/v1/agent/self", WITHIN).await.ok()?;
-        let body = Limited::new(response.into_body(), MAX_ANSWER).collect().await.ok()?.to_bytes();
+async fn fetch_tags(channels: &Channels, address: &str) -> Option<StringMap> {
+    let request = async {
+        let response = proxy::read(channels, address, "/v1/agent/self", TIMEOUT).await.ok()?;
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.ok()?.to_bytes();
         let about: AgentSelf = serde_json::from_slice(&body).ok()?;
         Some(about.member.tags).filter(|tags| tags.contains_key("build"))
     };
-    tokio::time::timeout(WITHIN, answer).await.ok().flatten()
+    tokio::time::timeout(TIMEOUT, request).await.ok().flatten()
 }
 
 #[cfg(test)]
@@ -63,14 +63,14 @@ mod tests {
     use serde_json::json;
 
     #[tokio::test]
-    async fn another_server_says_its_own_build_or_nothing_is_said_of_it() {
+    async fn peer_reports_its_build_unless_unreachable() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("its address").to_string();
         let about = Json(json!({ "config": { "name": "old" }, "member": { "Tags": { "build": "0.0.9" } } }));
         let server = Router::new().route("/v1/agent/self", get(async move || about));
         tokio::spawn(async move { axum::serve(listener, server).await });
         let channels = Channels::new(Security::Plain);
-        assert_eq!(ask(&channels, &address).await, Some(StringMap::from([("build".to_owned(), "0.0.9".to_owned())])));
-        assert_eq!(ask(&channels, "127.0.0.1:1").await, None);
+        assert_eq!(fetch_tags(&channels, &address).await, Some(StringMap::from([("build".to_owned(), "0.0.9".to_owned())])));
+        assert_eq!(fetch_tags(&channels, "127.0.0.1:1").await, None);
     }
 }

@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     files::failure,
     proxy,
+    reply::{Failure, Reply},
 };
 use axum::http::{Method, StatusCode};
 use floe_api::node::NodeError;
@@ -20,8 +20,8 @@ pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     match node.alloc_checks(id).await {
         Ok(checks) => Reply::plain(&checks),
         // A server knows which node has it.
-        Err(NodeError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.passed_on => {
-            proxy::ask_server(ctx, Method::GET, &path).await.map(Reply::Raw)
+        Err(NodeError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
+            proxy::call_server(ctx, Method::GET, &path).await.map(Reply::Raw)
         }
         Err(error) => Err(failure(&error)),
     }

@@ -2,8 +2,8 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     blocking::linearizable,
+    reply::{Failure, Reply},
     scheduler_config::check_accepts_jobs,
 };
 use crate::ServerError;
@@ -39,19 +39,19 @@ pub(super) async fn dispatch(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     }
     let payload = STANDARD.decode(request.payload.as_deref().unwrap_or_default());
     let payload = payload.map_err(|error| Failure::bad(format!("Payload is not base64: {error}")))?;
-    launch(ctx, &id, arguments(ctx, request, &payload).map_err(Failure::bad)?).await
+    launch(ctx, &id, dispatch_cause(ctx, request, &payload).map_err(Failure::bad)?).await
 }
 
 /// Dispatches with the request body as the payload, for webhooks.
 pub(super) async fn dispatch_payload(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    launch(ctx, &id, arguments(ctx, JobDispatchRequest::default(), &ctx.body).map_err(Failure::bad)?).await
+    launch(ctx, &id, dispatch_cause(ctx, JobDispatchRequest::default(), &ctx.body).map_err(Failure::bad)?).await
 }
 
 pub(super) async fn force(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     launch(ctx, &id, LaunchCause::Force).await
 }
 
-fn arguments(ctx: &Ctx, request: JobDispatchRequest, payload: &[u8]) -> Result<LaunchCause, String> {
+fn dispatch_cause(ctx: &Ctx, request: JobDispatchRequest, payload: &[u8]) -> Result<LaunchCause, String> {
     let JobDispatchRequest { meta, id_prefix_template: id_prefix, priority, .. } = request;
     if payload.len() > MAX_PAYLOAD_BYTES {
         return Err(format!("the payload has {} bytes; the limit is {MAX_PAYLOAD_BYTES}: pass a reference to the data", payload.len()));
@@ -70,7 +70,7 @@ fn arguments(ctx: &Ctx, request: JobDispatchRequest, payload: &[u8]) -> Result<L
         meta,
         id_prefix,
         priority: (priority > 0).then_some(priority),
-        idempotency_token: ctx.request.as_ref().map(|request| request.id.clone()).unwrap_or_default(),
+        idempotency_token: ctx.request_id.as_ref().map(|request| request.id.clone()).unwrap_or_default(),
     }))
 }
 

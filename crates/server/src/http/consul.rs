@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Meta, Reply},
+    reply::{Failure, Meta, Reply},
 };
 use axum::http::{StatusCode, Uri};
 use floe_api::{
@@ -54,8 +54,8 @@ pub(super) async fn catalog(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
 pub(super) async fn health(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     let only_passing = ctx.query.flag("passing").map_err(Failure::bad)?;
     let (instances, meta) = instances(ctx, Some(&name)).await?;
-    let wanted = instances.iter().filter(|instance| !only_passing || instance.health() == CheckStatus::Passing);
-    reply(ctx, &wanted.map(|instance| ConsulHealthEntry::from(&**instance)).collect::<Vec<_>>(), meta)
+    let selected = instances.iter().filter(|instance| !only_passing || instance.health() == CheckStatus::Passing);
+    reply(ctx, &selected.map(|instance| ConsulHealthEntry::from(&**instance)).collect::<Vec<_>>(), meta)
 }
 
 pub(super) async fn checks(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -69,28 +69,28 @@ async fn instances(ctx: &Ctx, name: Option<&str>) -> Result<(Vec<Arc<ServiceRegi
         return Err(Failure::bad(format!("not supported yet: query parameter {parameter}")));
     }
     let namespace = ctx.query.namespace();
-    let one = name.filter(|_| namespace != "*");
+    let single = name.filter(|_| namespace != "*");
     let row = |name| Topic::Row(Change::Service { namespace: namespace.clone(), name });
-    let topics = match one {
+    let topics = match single {
         Some(name) => service_name::aliases(name).chain([name.to_owned()]).map(row).collect(),
         None => vec![Topic::Table(Table::Services)],
     };
     let (state, meta) = ctx.state_after(topics, |state: &State| state.table_index(Table::Services)).await?;
-    let mut found = match one {
+    let mut found = match single {
         Some(name) => state.resolve_service(&namespace, name),
         None => state.services().filter(|instance| name.is_none_or(|name| instance.service_name == name)).cloned().collect(),
     };
     let datacenter = datacenter(&state, ctx.query.get("dc"))?;
     found.retain(|instance| {
         let has_tags = ctx.query.all("tag").all(|tag| tag.is_empty() || instance.tags.iter().any(|own| own == tag));
-        has_tags && ctx.wants_namespace(&instance.namespace) && datacenter.is_none_or(|name| instance.datacenter == name)
+        has_tags && ctx.selects_namespace(&instance.namespace) && datacenter.is_none_or(|name| instance.datacenter == name)
     });
     Ok((found, meta))
 }
 
 /// The datacenter that a query selects; `None` for the whole cluster. As in Consul, an unknown one is an error rather than empty.
-fn datacenter<'a>(state: &State, asked: Option<&'a str>) -> Result<Option<&'a str>, Failure> {
-    match asked {
+fn datacenter<'a>(state: &State, requested: Option<&'a str>) -> Result<Option<&'a str>, Failure> {
+    match requested {
         None | Some("") => Ok(None),
         Some(name) if state.nodes().any(|node| node.datacenter == name) => Ok(Some(name)),
         Some(DEFAULT_DATACENTER) => Ok(None),
@@ -103,11 +103,11 @@ fn datacenter<'a>(state: &State, asked: Option<&'a str>) -> Result<Option<&'a st
 fn reply(ctx: &Ctx, value: &impl Serialize, meta: Meta) -> Result<Reply, Failure> {
     let mut response = Reply::read(value, meta)?.into_response(ctx.query.flag("pretty").map_err(Failure::bad)?);
     let headers = response.headers_mut();
-    for (own, of_consul) in
+    for (name, consul_name) in
         [(INDEX_HEADER, "x-consul-index"), (KNOWN_LEADER_HEADER, "x-consul-knownleader"), (LAST_CONTACT_HEADER, "x-consul-lastcontact")]
     {
-        if let Some(value) = headers.get(own).cloned() {
-            headers.insert(of_consul, value);
+        if let Some(value) = headers.get(name).cloned() {
+            headers.insert(consul_name, value);
         }
     }
     Ok(Reply::Raw(response))

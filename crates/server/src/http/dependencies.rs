@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use floe_model::Job;
 use floe_state::Table;
@@ -22,7 +22,7 @@ pub(super) async fn check(ctx: &Ctx, job: &Job) -> Result<Vec<String>, Failure> 
     if external.is_empty() {
         return Ok(Vec::new());
     }
-    let state = ctx.present_state().await?;
+    let state = ctx.current_state().await?;
     let mut warnings = std::collections::BTreeSet::new();
     for dependency in external {
         match state.dependency_target(job, dependency).filter(|target| !target.stop).map(|target| dependency.problem(target)) {

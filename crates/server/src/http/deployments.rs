@@ -2,16 +2,16 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     page::Order,
+    reply::{Failure, Reply},
 };
 use floe_model::{Deployment, DeploymentId};
 use floe_state::{Change, State, Table};
 use std::sync::Arc;
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    let wanted = |d: &&Arc<Deployment>| ctx.wants_namespace(&d.namespace) && ctx.wants_id(d.id.as_str());
-    let rows = |state: &State| Ok(state.deployments().filter(wanted).cloned().collect());
+    let matches = |d: &&Arc<Deployment>| ctx.selects_namespace(&d.namespace) && ctx.matches_prefix(d.id.as_str());
+    let rows = |state: &State| Ok(state.deployments().filter(matches).cloned().collect());
     ctx.list(&[Table::Deployments], Order::Oldest, rows, |_, d: &Arc<Deployment>| d.clone()).await
 }
 

@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use floe_api::{
     Filter,
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 pub(super) async fn count(ctx: &Ctx) -> Result<Reply, Failure> {
     let (state, meta) = ctx.state_after(vec![Topic::Table(Table::Evals)], |state| state.table_index(Table::Evals)).await?;
-    let visible = state.evals().filter(|eval| ctx.wants_namespace(&eval.namespace) && ctx.wants_id(eval.id.as_str()));
+    let visible = state.evals().filter(|eval| ctx.selects_namespace(&eval.namespace) && ctx.matches_prefix(eval.id.as_str()));
     let count = matching(visible, ctx.query.get("filter").unwrap_or_default())?.len() as u64;
     Reply::read(&EvalCountResponse { count }, meta)
 }
@@ -24,7 +24,7 @@ pub(super) async fn delete(ctx: &Ctx) -> Result<Reply, Failure> {
     if eval_ids.is_empty() == filter.is_empty() {
         return Err(Failure::bad("set either EvalIDs or Filter"));
     }
-    let state = ctx.present_state().await?;
+    let state = ctx.current_state().await?;
     if !state.scheduler_config().pause_eval_broker {
         return Err(Failure::bad(
             "the eval broker is enabled, and must be paused first: floe operator scheduler set-config -pause-eval-broker=true",
@@ -36,9 +36,9 @@ pub(super) async fn delete(ctx: &Ctx) -> Result<Reply, Failure> {
         }
     }
     let ids =
-        if filter.is_empty() { eval_ids } else { matching(state.evals().filter(|eval| ctx.wants_namespace(&eval.namespace)), &filter)? };
+        if filter.is_empty() { eval_ids } else { matching(state.evals().filter(|eval| ctx.selects_namespace(&eval.namespace)), &filter)? };
     let (mut count, mut index) = (0, state.index());
-    for batch in ids.chunks(floe_control::garbage::BATCH) {
+    for batch in ids.chunks(floe_control::garbage::BATCH_SIZE) {
         let command = Command::Rollout(Box::new(RolloutChange::DeleteEvals(batch.to_vec())));
         if let (written, Outcome::Evals(deleted)) = ctx.server()?.propose(command).await? {
             (count, index) = (count + deleted.len() as u64, written);
@@ -52,7 +52,7 @@ fn matching<'a>(evals: impl Iterator<Item = &'a Arc<Evaluation>>, filter: &str) 
         return Ok(evals.map(|eval| eval.id.clone()).collect());
     }
     let filter = Filter::parse(filter).map_err(Failure::bad)?;
-    super::page::aside(|| {
+    super::page::run_blocking(|| {
         let (mut selection, mut ids) = (filter.selection(), Vec::new());
         for eval in evals {
             ids.extend(selection.keeps(&**eval).map_err(Failure::bad)?.then(|| eval.id.clone()));

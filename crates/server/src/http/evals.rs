@@ -2,26 +2,26 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     page::Order,
+    reply::{Failure, Reply},
 };
 use floe_model::{EvalId, Evaluation};
 use floe_state::{Change, Table};
 use std::sync::Arc;
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    let given = |name: &str| ctx.query.get(name).filter(|v| !v.is_empty());
-    let (job, status) = (given("job"), given("status"));
-    let wanted = |e: &&Arc<Evaluation>| {
-        ctx.wants_namespace(&e.namespace)
-            && ctx.wants_id(e.id.as_str())
+    let param = |name: &str| ctx.query.get(name).filter(|v| !v.is_empty());
+    let (job, status) = (param("job"), param("status"));
+    let matches = |e: &&Arc<Evaluation>| {
+        ctx.selects_namespace(&e.namespace)
+            && ctx.matches_prefix(e.id.as_str())
             && job.is_none_or(|j| e.job_id == *j)
             && status.is_none_or(|s| e.status.as_str() == s)
     };
     ctx.list(
         &[Table::Evals],
         Order::Oldest,
-        |state| Ok(state.evals().filter(wanted).cloned().collect()),
+        |state| Ok(state.evals().filter(matches).cloned().collect()),
         |_, e: &Arc<Evaluation>| e.clone(),
     )
     .await

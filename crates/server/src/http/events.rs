@@ -2,8 +2,8 @@
 
 use super::{
     Agent, Ctx,
-    access::{Shown, Who},
-    answer::{Failure, Reply},
+    access::{Principal, RequestCredentials},
+    reply::{Failure, Reply},
     viewer::{Guard, READ_JOB, Viewer},
 };
 use crate::server::{
@@ -19,7 +19,7 @@ use std::{collections::VecDeque, convert::Infallible, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// An idle stream sends a heartbeat at this interval.
-const HEARTBEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// After a stream catches up, it pauses this long per open stream. That bounds the socket writes per second of all streams together.
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(250);
 /// Maximum number of bytes that a stream passes to its connection at once.
@@ -66,16 +66,16 @@ fn authorize(viewer: &Viewer, selection: &Selection) -> Result<(), Failure> {
 }
 
 pub(super) async fn stream(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (server, viewer, selection) = (ctx.server()?.clone(), Viewer::of(ctx), selection(ctx)?);
+    let (server, viewer, selection) = (ctx.server()?.clone(), Viewer::new(ctx), selection(ctx)?);
     authorize(&viewer, &selection)?;
     let is_live = ctx.query.flag("live").map_err(Failure::bad)?;
-    let present = if is_live { ctx.present_state().await?.index() } else { server.view().index() };
+    let current_index = if is_live { ctx.current_state().await?.index() } else { server.view().index() };
     let start = match ctx.query.number("index").map_err(Failure::bad)?.unwrap_or(0) {
-        0 if is_live => Start::At(present + 1),
+        0 if is_live => Start::At(current_index + 1),
         0 => Start::Recent,
         index => Start::At(index),
     };
-    let (meta, stopped) = (ctx.meta(present)?, server.stopping().clone().cancelled_owned());
+    let (meta, stopped) = (ctx.meta(current_index)?, server.stopping().clone().cancelled_owned());
     let stream = Stream {
         reader: server.events().read(selection, start),
         server,
@@ -97,7 +97,7 @@ pub(super) async fn stream(ctx: &Ctx) -> Result<Reply, Failure> {
 struct Stream {
     server: Server,
     agent: Agent,
-    credentials: Shown,
+    credentials: RequestCredentials,
     viewer: Viewer,
     reader: Reader,
     /// The unsent part of one line. Its events are shared with other streams.
@@ -118,11 +118,11 @@ impl Stream {
             }
             // Permissions are at least as new as the events that they filter.
             let limit = self.server.view().index();
-            self.viewer.who = Box::pin(Who::asks(&self.agent, self.credentials.clone())).await.ok()?;
+            self.viewer.principal = Box::pin(Principal::authenticate(&self.agent, self.credentials.clone())).await.ok()?;
             authorize(&self.viewer, &self.reader.selection).ok()?;
             let chunk = self.fill(limit);
             if !chunk.is_empty() || Instant::now() >= self.heartbeat_at {
-                self.heartbeat_at = Instant::now() + HEARTBEAT;
+                self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
                 return Some(if chunk.is_empty() { "{}\n".into() } else { chunk.into() });
             }
         }
@@ -155,9 +155,9 @@ impl Stream {
         let mut parts = VecDeque::new();
         for event in events.iter().filter(|event| self.reader.selection.matches(event)) {
             let header = &event.header;
-            if guards(&header.topic).any(|guard| self.viewer.sees(guard, header.namespace.as_str(), &header.key)) {
-                let lead: Bytes = if parts.is_empty() { format!("{{\"Index\":{index},\"Events\":[").into() } else { ",".into() };
-                parts.extend([lead, event.json()]);
+            if guards(&header.topic).any(|guard| self.viewer.can_see(guard, header.namespace.as_str(), &header.key)) {
+                let prefix: Bytes = if parts.is_empty() { format!("{{\"Index\":{index},\"Events\":[").into() } else { ",".into() };
+                parts.extend([prefix, event.json()]);
             }
         }
         if !parts.is_empty() {

@@ -9,12 +9,12 @@
 
 use super::{
     Agent,
-    access::{Who, check_exec},
-    answer::Failure,
+    access::{Principal, check_exec},
     browser::TokenRequired,
     files::failure,
     grant::Grant,
     proxy,
+    reply::Failure,
 };
 use crate::serve::Peer;
 use axum::{
@@ -41,26 +41,26 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::io::StreamReader;
 
 /// How often the user's connection is pinged.
-const PING_EVERY: Duration = Duration::from_secs(15);
+const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a user may be silent. A live connection responds to every ping.
-const SILENCE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many input frames are buffered for the process.
-const WAITING: usize = 16;
+const INPUT_BUFFER: usize = 16;
 /// How long a user may take to send the handshake frame, if one is expected.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a refused user to close the connection.
-const GOODBYE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the node may take to start the process.
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum length of a WebSocket close reason.
 const MAX_REASON_BYTES: usize = 120;
 /// Header that identifies the caller to the node.
-const ASKED_BY: &str = "x-floe-asked-by";
+const CALLER_HEADER: &str = "x-floe-asked-by";
 
 type Output = BoxStream<'static, Result<ExecOutput, String>>;
 
 /// Handles an exec request for `alloc`: either a WebSocket upgrade, or a stream forwarded by a server.
-pub(super) async fn answer(
+pub(super) async fn handle(
     agent: Agent,
     request: Request,
     alloc: String,
@@ -72,68 +72,68 @@ pub(super) async fn answer(
     let alloc = AllocId::from(alloc);
     let mut grant = grant.for_exec(&alloc);
     if request.extensions().get::<TokenRequired>().is_some() {
-        grant.who = Who::Unknown;
+        grant.principal = Principal::Unknown;
     }
     if !handshake {
-        check_exec(&agent, &grant.who, &alloc)?;
+        check_exec(&agent, &grant.principal, &alloc)?;
     }
     let (mut parts, body) = request.into_parts();
     super::check_region(&agent, query.get("region"))?;
-    let passed_on = parts.headers.contains_key(proxy::PASSED_ON);
-    let wish = parse(&query, alloc, asked_by(&parts, passed_on))?;
-    if parts.method == Method::POST && passed_on {
-        let input = lines(body).filter_map(|frame| std::future::ready(frame.ok())).boxed();
-        return Ok(lines_of(own(&agent, wish, input).await?));
+    let forwarded = parts.headers.contains_key(proxy::FORWARDED);
+    let exec = parse(&query, alloc, caller(&parts, forwarded))?;
+    if parts.method == Method::POST && forwarded {
+        let input = decode_frames(body).filter_map(|frame| std::future::ready(frame.ok())).boxed();
+        return Ok(frames_response(exec_local(&agent, exec, input).await?));
     }
     let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await.map_err(|refusal| {
-        let words = format!("this endpoint requires a websocket (use floe alloc exec): {}", refusal.body_text());
-        Failure::text(refusal.status(), words)
+        let detail = format!("this endpoint requires a websocket (use floe alloc exec): {}", refusal.body_text());
+        Failure::text(refusal.status(), detail)
     })?;
     let upgrade = upgrade.max_message_size(MAX_EXEC_FRAME_BYTES).max_frame_size(MAX_EXEC_FRAME_BYTES);
-    let (to_program, input) = mpsc::channel(WAITING);
+    let (input_tx, input) = mpsc::channel(INPUT_BUFFER);
     let input = stream::unfold(input, |mut input| async move { Some((input.recv().await?, input)) }).boxed();
     if handshake {
-        return Ok(upgrade.on_upgrade(move |socket| shake_hands(socket, agent, (wish, grant, record), (to_program, input))));
+        return Ok(upgrade.on_upgrade(move |socket| run_handshake(socket, agent, (exec, grant, record), (input_tx, input))));
     }
-    if agent.server.as_ref().is_some_and(|server| server.view().alloc(&wish.alloc).is_none()) {
+    if agent.server.as_ref().is_some_and(|server| server.view().alloc(&exec.alloc).is_none()) {
         // Nomad's clients expect this in a close frame.
-        let message = format!("Unknown allocation {:?}", wish.alloc.as_str());
+        let message = format!("Unknown allocation {:?}", exec.alloc.as_str());
         return Ok(upgrade.on_upgrade(async move |socket| close(socket, &message).await));
     }
     // Start before the upgrade, so that a failure is an ordinary HTTP error.
-    let output = begin(&agent, wish, input).await?;
-    Ok(upgrade.on_upgrade(move |socket| converse(socket, to_program, output, grant)))
+    let output = start(&agent, exec, input).await?;
+    Ok(upgrade.on_upgrade(move |socket| relay(socket, input_tx, output, grant)))
 }
 
-fn parse(query: &Query, alloc: AllocId, asked_by: String) -> Result<ExecRequest, Failure> {
+fn parse(query: &Query, alloc: AllocId, caller: String) -> Result<ExecRequest, Failure> {
     let text =
         query.get("command").filter(|c| !c.is_empty()).ok_or_else(|| Failure::bad("must provide a command: a JSON list of strings"))?;
     let command: Vec<String> =
         serde_json::from_str(text).map_err(|e| Failure::bad(format!("query parameter command is not a JSON list of strings: {e}")))?;
     let task = query.get("task").filter(|t| !t.is_empty()).map(str::to_owned);
-    Ok(ExecRequest { alloc, task, command, terminal: query.flag("tty").map_err(Failure::bad)?, asked_by })
+    Ok(ExecRequest { alloc, task, command, terminal: query.flag("tty").map_err(Failure::bad)?, asked_by: caller })
 }
 
-fn asked_by(parts: &Parts, passed_on: bool) -> String {
-    let told = parts.headers.get(ASKED_BY).filter(|_| passed_on).and_then(|by| by.to_str().ok()).map(str::to_owned);
-    told.unwrap_or_else(|| parts.extensions.get::<Peer>().map_or_else(|| "unknown".to_owned(), |peer| peer.0.to_string()))
+fn caller(parts: &Parts, forwarded: bool) -> String {
+    let from_header = parts.headers.get(CALLER_HEADER).filter(|_| forwarded).and_then(|value| value.to_str().ok()).map(str::to_owned);
+    from_header.unwrap_or_else(|| parts.extensions.get::<Peer>().map_or_else(|| "unknown".to_owned(), |peer| peer.0.to_string()))
 }
 
 /// Starts the command on the allocation's node.
-async fn begin(agent: &Agent, wish: ExecRequest, input: BoxStream<'static, ExecInput>) -> Result<Output, Failure> {
-    match proxy::node_of(agent, &wish.alloc)? {
-        Some(node) => elsewhere(agent, &node, wish, input).await,
-        None => own(agent, wish, input).await,
+async fn start(agent: &Agent, exec: ExecRequest, input: BoxStream<'static, ExecInput>) -> Result<Output, Failure> {
+    match proxy::node_of(agent, &exec.alloc)? {
+        Some(node) => exec_remote(agent, &node, exec, input).await,
+        None => exec_local(agent, exec, input).await,
     }
 }
 
 /// Starts the command on the local node.
-async fn own(agent: &Agent, wish: ExecRequest, input: BoxStream<'static, ExecInput>) -> Result<Output, Failure> {
+async fn exec_local(agent: &Agent, exec: ExecRequest, input: BoxStream<'static, ExecInput>) -> Result<Output, Failure> {
     let node = agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
-    let output = node.exec(wish, input).await.map_err(|error| match &error {
+    let output = node.exec(exec, input).await.map_err(|error| match &error {
         NodeError::UnknownAlloc(_) if agent.server.is_none() => {
-            let words = format!("{error}, and a client-only agent does not forward exec requests: use a server agent");
-            Failure::text(StatusCode::NOT_FOUND, words)
+            let message = format!("{error}, and a client-only agent does not forward exec requests: use a server agent");
+            Failure::text(StatusCode::NOT_FOUND, message)
         }
         _ => failure(&error),
     })?;
@@ -141,39 +141,39 @@ async fn own(agent: &Agent, wish: ExecRequest, input: BoxStream<'static, ExecInp
 }
 
 /// Starts the command through another node's agent.
-async fn elsewhere(
+async fn exec_remote(
     agent: &Agent,
     node: &floe_model::Node,
-    wish: ExecRequest,
+    exec: ExecRequest,
     input: BoxStream<'static, ExecInput>,
 ) -> Result<Output, Failure> {
-    let command = serde_json::to_string(&wish.command).map_err(Failure::bad)?;
+    let command = serde_json::to_string(&exec.command).map_err(Failure::bad)?;
     let escape = floe_api::client::escape;
-    let task = wish.task.as_deref().map(|task| format!("&task={}", escape(task))).unwrap_or_default();
-    let alloc = escape(wish.alloc.as_str());
-    let path = format!("/v1/client/allocation/{alloc}/exec?command={}&tty={}{task}", escape(&command), wish.terminal);
-    let frames = input.map(|frame| Ok::<_, std::io::Error>(axum::body::Bytes::from(line(&frame))));
-    let by = format!("{} via a server", wish.asked_by);
-    let headers = [(ASKED_BY, by.as_str())];
-    let answer = proxy::stream_to_node(agent, node, (&path, &headers), Body::from_stream(frames), START).await?;
-    if !answer.status().is_success() {
-        let status = answer.status();
-        let words = axum::body::to_bytes(answer.into_body(), floe_api::MAX_BODY_BYTES).await.unwrap_or_default();
-        return Err(Failure::text(status, String::from_utf8_lossy(&words).into_owned()));
+    let task = exec.task.as_deref().map(|task| format!("&task={}", escape(task))).unwrap_or_default();
+    let alloc = escape(exec.alloc.as_str());
+    let path = format!("/v1/client/allocation/{alloc}/exec?command={}&tty={}{task}", escape(&command), exec.terminal);
+    let frames = input.map(|frame| Ok::<_, std::io::Error>(axum::body::Bytes::from(encode_frame(&frame))));
+    let caller = format!("{} via a server", exec.asked_by);
+    let headers = [(CALLER_HEADER, caller.as_str())];
+    let response = proxy::stream_to_node(agent, node, (&path, &headers), Body::from_stream(frames), START_TIMEOUT).await?;
+    if !response.status().is_success() {
+        let status = response.status();
+        let message = axum::body::to_bytes(response.into_body(), floe_api::MAX_BODY_BYTES).await.unwrap_or_default();
+        return Err(Failure::text(status, String::from_utf8_lossy(&message).into_owned()));
     }
-    Ok(lines(answer.into_body()).boxed())
+    Ok(decode_frames(response.into_body()).boxed())
 }
 
-fn line(frame: &impl Serialize) -> Vec<u8> {
+fn encode_frame(frame: &impl Serialize) -> Vec<u8> {
     // Frames hold only strings and numbers, so serialization cannot fail.
-    let mut line = serde_json::to_vec(frame).unwrap_or_default();
-    line.push(b'\n');
-    line
+    let mut encode_frame = serde_json::to_vec(frame).unwrap_or_default();
+    encode_frame.push(b'\n');
+    encode_frame
 }
 
 /// Streams frames as a response body.
-fn lines_of(output: Output) -> Response {
-    let lines = output.map(|frame| frame.map(|frame| Bytes::from(line(&frame))).map_err(std::io::Error::other));
+fn frames_response(output: Output) -> Response {
+    let lines = output.map(|frame| frame.map(|frame| Bytes::from(encode_frame(&frame))).map_err(std::io::Error::other));
     let mut response = Response::new(Body::from_stream(lines));
     // The router exempts this content type from compression, which would buffer the stream.
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -181,30 +181,30 @@ fn lines_of(output: Output) -> Response {
 }
 
 /// Decodes frames from a body. Ends with the body, or after the first invalid frame.
-fn lines<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futures::Stream<Item = Result<T, String>> + Send + 'static {
+fn decode_frames<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futures::Stream<Item = Result<T, String>> + Send + 'static {
     use tokio_util::codec::{FramedRead, LinesCodec};
-    let bytes = StreamReader::new(body.into_data_stream().map(|piece| piece.map_err(std::io::Error::other)));
-    let lines = FramedRead::new(bytes, LinesCodec::new_with_max_length(2 * MAX_EXEC_FRAME_BYTES));
-    let frames = lines.map(|line| {
+    let bytes = StreamReader::new(body.into_data_stream().map(|chunk| chunk.map_err(std::io::Error::other)));
+    let decode_frames = FramedRead::new(bytes, LinesCodec::new_with_max_length(2 * MAX_EXEC_FRAME_BYTES));
+    let frames = decode_frames.map(|line| {
         let line = line.map_err(|e| format!("read a frame: {e}"))?;
         serde_json::from_str(&line).map_err(|e| format!("read a frame: {e}"))
     });
     // Nothing that follows a broken frame can be trusted.
     frames.scan(false, |broken, frame| {
-        let is_over = std::mem::replace(broken, frame.is_err());
-        std::future::ready((!is_over).then_some(frame))
+        let was_broken = std::mem::replace(broken, frame.is_err());
+        std::future::ready((!was_broken).then_some(frame))
     })
 }
 
 /// Authenticates the user from the first frame, `{"version":1,"auth_token":"..."}`, because browsers cannot set headers. Without a token in
 /// the frame, the request headers apply.
-async fn shake_hands(
+async fn run_handshake(
     mut socket: WebSocket,
     agent: Agent,
-    (wish, grant, mut record): (ExecRequest, Grant, super::audit::Record),
-    (to_program, input): (mpsc::Sender<ExecInput>, BoxStream<'static, ExecInput>),
+    (exec, grant, mut record): (ExecRequest, Grant, super::audit::Record),
+    (input_tx, input): (mpsc::Sender<ExecInput>, BoxStream<'static, ExecInput>),
 ) {
-    let first = tokio::time::timeout(HANDSHAKE, socket.recv()).await.ok().flatten();
+    let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, socket.recv()).await.ok().flatten();
     let hello = match first {
         Some(Ok(Message::Text(text))) => serde_json::from_str::<serde_json::Value>(&text).ok(),
         _ => None,
@@ -212,15 +212,15 @@ async fn shake_hands(
     let Some(hello) = hello.filter(|hello| hello.get("version").and_then(serde_json::Value::as_i64) == Some(1)) else {
         return close(socket, "the first frame must be {\"version\":1,\"auth_token\":\"...\"}").await;
     };
-    let shown = hello.get("auth_token").and_then(serde_json::Value::as_str).filter(|token| !token.is_empty());
+    let presented = hello.get("auth_token").and_then(serde_json::Value::as_str).filter(|token| !token.is_empty());
     let allowed = async {
-        let mut grant = match shown {
+        let mut grant = match presented {
             Some(token) => grant.with_token(token).await?,
             None => grant,
         };
-        record.caller(&agent, &grant.who);
+        record.caller(&agent, &grant.principal);
         grant.refresh().await?;
-        check_exec(&agent, &grant.who, &wish.alloc).map(|()| grant)
+        check_exec(&agent, &grant.principal, &exec.alloc).map(|()| grant)
     };
     let allowed = allowed.await;
     record.finish(allowed.as_ref().map_or_else(Failure::status, |_| StatusCode::SWITCHING_PROTOCOLS));
@@ -228,41 +228,41 @@ async fn shake_hands(
         Ok(grant) => grant,
         Err(failure) => return close(socket, &failure.to_string()).await,
     };
-    match begin(&agent, wish, input).await {
-        Ok(output) => converse(socket, to_program, output, grant).await,
+    match start(&agent, exec, input).await {
+        Ok(output) => relay(socket, input_tx, output, grant).await,
         Err(failure) => close(socket, &failure.to_string()).await,
     }
 }
 
-async fn close(mut socket: WebSocket, why: &str) {
-    let mut end = why.len().min(MAX_REASON_BYTES);
-    while !why.is_char_boundary(end) {
+async fn close(mut socket: WebSocket, message: &str) {
+    let mut end = message.len().min(MAX_REASON_BYTES);
+    while !message.is_char_boundary(end) {
         end -= 1;
     }
-    let reason = why.get(..end).unwrap_or_default().into();
-    let left = async {
+    let reason = message.get(..end).unwrap_or_default().into();
+    let closed = async {
         // The send fails if the user has already disconnected.
         let _ = socket.send(Message::Close(Some(CloseFrame { code: close_code::ERROR, reason }))).await;
         while let Some(Ok(_)) = socket.recv().await {}
     };
-    drop(tokio::time::timeout(GOODBYE, left).await);
+    drop(tokio::time::timeout(CLOSE_TIMEOUT, closed).await);
 }
 
 /// Relays frames until the process exits, or the user disconnects or loses permission. Dropping the streams ends the process.
-async fn converse(socket: WebSocket, to_program: mpsc::Sender<ExecInput>, output: Output, grant: Grant) {
+async fn relay(socket: WebSocket, input_tx: mpsc::Sender<ExecInput>, output: Output, grant: Grant) {
     let (mut to_user, mut from_user) = socket.split();
-    let heard = Heard::default();
+    let idle = IdleTimer::default();
     let failure = {
-        let tell = async {
-            tell(&mut to_user, output).await;
+        let send_output = async {
+            forward_output(&mut to_user, output).await;
             // The user may still be reading, and disconnects when done. Closing while the user is sending would reset the connection and
             // lose the data in flight.
             std::future::pending().await
         };
         tokio::select! {
-            () = hear(&mut from_user, to_program, &heard) => return,
-            () = heard.silence() => return,
-            () = tell => return,
+            () = forward_input(&mut from_user, input_tx, &idle) => return,
+            () = idle.expired() => return,
+            () = send_output => return,
             failure = grant.revoked() => failure,
         }
     };
@@ -274,26 +274,30 @@ async fn converse(socket: WebSocket, to_program: mpsc::Sender<ExecInput>, output
 /// The time since which the user has been silent. `None` while input waits for the process: that may take arbitrarily long, and the socket
 /// is not read meanwhile.
 #[derive(Default)]
-struct Heard(std::sync::Mutex<Option<Instant>>);
+struct IdleTimer(std::sync::Mutex<Option<Instant>>);
 
-impl Heard {
+impl IdleTimer {
     fn set(&self, since: Option<Instant>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
     /// Resolves when the user has been silent for too long.
-    async fn silence(&self) {
-        while self.0.lock().unwrap_or_else(PoisonError::into_inner).is_none_or(|since| since.elapsed() <= SILENCE) {
-            tokio::time::sleep(PING_EVERY).await;
+    async fn expired(&self) {
+        while self.0.lock().unwrap_or_else(PoisonError::into_inner).is_none_or(|since| since.elapsed() <= IDLE_TIMEOUT) {
+            tokio::time::sleep(PING_INTERVAL).await;
         }
     }
 }
 
 /// Forwards the user's input until the user disconnects.
-async fn hear(mut from_user: impl Stream<Item = Result<Message, axum::Error>> + Unpin, to_program: mpsc::Sender<ExecInput>, heard: &Heard) {
+async fn forward_input(
+    mut from_user: impl Stream<Item = Result<Message, axum::Error>> + Unpin,
+    input_tx: mpsc::Sender<ExecInput>,
+    idle: &IdleTimer,
+) {
     loop {
-        heard.set(Some(Instant::now()));
+        idle.set(Some(Instant::now()));
         let Some(Ok(message)) = from_user.next().await else { return };
-        heard.set(None);
+        idle.set(None);
         let frame = match &message {
             Message::Text(text) => serde_json::from_str::<ExecInput>(text),
             Message::Binary(bytes) => serde_json::from_slice(bytes),
@@ -304,19 +308,19 @@ async fn hear(mut from_user: impl Stream<Item = Result<Message, axum::Error>> + 
         let Ok(frame) = frame else { return };
         if frame != ExecInput::default() {
             // A process that no longer reads input may still produce output.
-            let _ = to_program.send(frame).await;
+            let _ = input_tx.send(frame).await;
         }
     }
 }
 
 /// Sends the process's output to the user, until either side ends.
-async fn tell(mut to_user: impl Sink<Message> + Unpin, mut output: Output) {
-    let mut ping = tokio::time::interval_at(Instant::now() + PING_EVERY, PING_EVERY);
+async fn forward_output(mut to_user: impl Sink<Message> + Unpin, mut output: Output) {
+    let mut ping = tokio::time::interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {
         let message = tokio::select! {
             frame = output.next() => match frame {
-                Some(Ok(frame)) => Message::Text(String::from_utf8_lossy(&line(&frame)).trim_end().into()),
-                Some(Err(why)) => Message::Close(Some(CloseFrame { code: close_code::ERROR, reason: why.chars().take(30).collect::<String>().into() })),
+                Some(Ok(frame)) => Message::Text(String::from_utf8_lossy(&encode_frame(&frame)).trim_end().into()),
+                Some(Err(error)) => Message::Close(Some(CloseFrame { code: close_code::ERROR, reason: error.chars().take(30).collect::<String>().into() })),
                 None => Message::Close(Some(CloseFrame { code: close_code::NORMAL, reason: "".into() })),
             },
             _ = ping.tick() => Message::Ping(Bytes::new()),
@@ -334,26 +338,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_program_may_take_its_time_with_what_it_is_told() {
+    async fn slow_process_does_not_time_out_the_user() {
         let input = || Ok(Message::text(serde_json::to_string(&ExecInput::stdin("x")).unwrap()));
-        let (to_program, mut program) = mpsc::channel(1);
-        let heard = Heard::default();
-        let mut hear = std::pin::pin!(hear(stream::iter([input(), input()]).chain(stream::pending()), to_program, &heard));
-        assert!(futures::poll!(hear.as_mut()).is_pending());
-        assert_eq!(*heard.0.lock().unwrap(), None, "nobody listens to the user now, so they are not silent");
-        assert!(program.recv().await.is_some());
-        assert!(futures::poll!(hear.as_mut()).is_pending());
-        assert!(heard.0.lock().unwrap().is_some(), "all is passed on: it is the user's turn");
+        let (input_tx, mut input_rx) = mpsc::channel(1);
+        let idle = IdleTimer::default();
+        let mut forward_input = std::pin::pin!(forward_input(stream::iter([input(), input()]).chain(stream::pending()), input_tx, &idle));
+        assert!(futures::poll!(forward_input.as_mut()).is_pending());
+        assert_eq!(*idle.0.lock().unwrap(), None, "the idle timer pauses while the socket is not read");
+        assert!(input_rx.recv().await.is_some());
+        assert!(futures::poll!(forward_input.as_mut()).is_pending());
+        assert!(idle.0.lock().unwrap().is_some(), "the idle timer resumes once all input is forwarded");
     }
 
     #[tokio::test]
     async fn nothing_is_read_after_a_broken_frame() {
         let body = Body::from("{\"stdin\":{\"close\":true}}\n{}\nnonsense\n{}\n");
-        let frames: Vec<Result<ExecInput, String>> = lines(body).collect().await;
+        let frames: Vec<Result<ExecInput, String>> = decode_frames(body).collect().await;
         assert_eq!(frames.len(), 3);
         assert_eq!(frames.first(), Some(&Ok(ExecInput::end())));
         assert!(frames.last().unwrap().is_err());
         let long = Body::from(vec![b'x'; 2 * MAX_EXEC_FRAME_BYTES + 2]);
-        assert!(lines::<ExecInput>(long).collect::<Vec<_>>().await.last().unwrap().is_err());
+        assert!(decode_frames::<ExecInput>(long).collect::<Vec<_>>().await.last().unwrap().is_err());
     }
 }

@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     files::failure,
     proxy,
+    reply::{Failure, Reply},
 };
 use axum::http::{Method, StatusCode};
 use floe_control::garbage::{Thresholds, collect};
@@ -15,7 +15,7 @@ pub(super) async fn everywhere(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let mut last = Vec::new();
     loop {
-        let commands = collect(&server.view(), server.now(), Thresholds::NOTHING);
+        let commands = collect(&server.view(), server.now(), Thresholds::ZERO);
         // Stop if the previous round made no progress.
         if commands.is_empty() || commands == last {
             return Reply::plain(&serde_json::json!({}));
@@ -30,21 +30,21 @@ pub(super) async fn everywhere(ctx: &Ctx) -> Result<Reply, Failure> {
 pub(super) async fn alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
     let path = format!("/v1/client/allocation/{}/gc", floe_api::client::escape(id.as_str()));
-    if let Some(answer) = proxy::to_node_of(ctx, &id, Method::PUT, &path).await? {
-        return Ok(Reply::Raw(answer));
+    if let Some(response) = proxy::to_node_of(ctx, &id, Method::PUT, &path).await? {
+        return Ok(Reply::Raw(response));
     }
-    here(ctx, Some(id)).await
+    collect_local(ctx, Some(id)).await
 }
 
 pub(super) async fn all(ctx: &Ctx) -> Result<Reply, Failure> {
-    let wanted = ctx.query.get("node_id").filter(|id| !id.is_empty()).map(NodeId::from);
-    if let Some(answer) = proxy::to_node_named(ctx, wanted.as_ref(), Method::PUT, "/v1/client/gc").await? {
-        return Ok(Reply::Raw(answer));
+    let node_id = ctx.query.get("node_id").filter(|id| !id.is_empty()).map(NodeId::from);
+    if let Some(response) = proxy::to_node_named(ctx, node_id.as_ref(), Method::PUT, "/v1/client/gc").await? {
+        return Ok(Reply::Raw(response));
     }
-    here(ctx, None).await
+    collect_local(ctx, None).await
 }
 
-async fn here(ctx: &Ctx, only: Option<AllocId>) -> Result<Reply, Failure> {
+async fn collect_local(ctx: &Ctx, only: Option<AllocId>) -> Result<Reply, Failure> {
     let node =
         ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks; name a node: node_id"))?;
     node.collect_folders(only).await.map_err(|e| failure(&e))?;

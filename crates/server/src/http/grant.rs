@@ -4,8 +4,8 @@
 
 use super::{
     Agent,
-    access::{Shown, Who, check_exec, is_near, need_of},
-    answer::Failure,
+    access::{Principal, RequestCredentials, check_exec, is_local_or_member, required_permission},
+    reply::Failure,
 };
 use axum::{
     body::{Body, HttpBody},
@@ -24,11 +24,11 @@ const EXPIRY_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// An authenticated caller and its request.
 pub(super) struct Grant {
     agent: Agent,
-    credentials: Shown,
+    credentials: RequestCredentials,
     route: Route,
     query: Query,
-    is_near: bool,
-    pub(super) who: Who,
+    is_local_or_member: bool,
+    pub(super) principal: Principal,
     /// `principal` reflects every change up to this index.
     index: u64,
 }
@@ -41,19 +41,23 @@ impl Grant {
     /// Identifies the caller. [`Grant::authorize`] checks its permission.
     pub(super) async fn authenticate(
         agent: &Agent,
-        (credentials, is_near): (Shown, bool),
+        (credentials, is_local_or_member): (RequestCredentials, bool),
         route: Route,
         query: Query,
     ) -> Result<Self, Failure> {
         let index = applied_index(agent);
         // Health must be readable also when no server can check a token.
-        let who = if route.spec().permission == Permission::Public { Who::Unknown } else { Who::asks(agent, credentials.clone()).await? };
-        Ok(Self { agent: agent.clone(), credentials, route, query, is_near, who, index })
+        let principal = if route.spec().permission == Permission::Public {
+            Principal::Unknown
+        } else {
+            Principal::authenticate(agent, credentials.clone()).await?
+        };
+        Ok(Self { agent: agent.clone(), credentials, route, query, is_local_or_member, principal, index })
     }
 
     /// Extracts the credentials, and whether the sender is local or a cluster member.
-    pub(super) fn origin(request: &Request) -> (Shown, bool) {
-        (Shown::by(request), is_near(request))
+    pub(super) fn origin(request: &Request) -> (RequestCredentials, bool) {
+        (RequestCredentials::from_request(request), is_local_or_member(request))
     }
 
     /// The same caller, running a command in `alloc`.
@@ -63,26 +67,26 @@ impl Grant {
 
     /// The same request, with a token that arrived after its headers.
     pub(super) async fn with_token(self, token: &str) -> Result<Self, Failure> {
-        Self::authenticate(&self.agent, (Shown::of_token(token), self.is_near), self.route, self.query).await
+        Self::authenticate(&self.agent, (RequestCredentials::from_token(token), self.is_local_or_member), self.route, self.query).await
     }
 
     /// Whether the route is one that every workload identity may use.
     pub(super) fn is_implicit(&self) -> bool {
-        matches!((&self.who, &self.route), (Who::Workload(..), Route::Services | Route::Service(_)))
+        matches!((&self.principal, &self.route), (Principal::Workload(..), Route::Services | Route::Service(_)))
     }
 
     /// Checks the permission that the route table declares.
     pub(super) fn authorize(&self, state: &State) -> Result<(), Failure> {
         match &self.route {
-            Route::ExecAllocation(id) => check_exec(&self.agent, &self.who, &id.as_str().into()),
-            route if self.is_implicit() || self.who.asks_for_its_node(route, state) => Ok(()),
-            route => need_of(route).check(&self.who, self.is_near, (state, &self.query)),
+            Route::ExecAllocation(id) => check_exec(&self.agent, &self.principal, &id.as_str().into()),
+            route if self.is_implicit() || self.principal.is_own_node_request(route, state) => Ok(()),
+            route => required_permission(route).check(&self.principal, self.is_local_or_member, (state, &self.query)),
         }
     }
 
     /// Whether the caller's permissions come from the replicated state.
     fn is_revocable(&self) -> bool {
-        matches!(self.who, Who::Operator(Some(_)) | Who::Holder(..) | Who::Workload(..))
+        matches!(self.principal, Principal::Operator(Some(_)) | Principal::User(..) | Principal::Workload(..))
     }
 
     /// Catches up with the state. Returns whether the caller's permissions changed, and fails if they no longer cover the request.
@@ -93,9 +97,9 @@ impl Grant {
     async fn check_again(&mut self) -> Result<bool, Failure> {
         let Some(server) = self.agent.server.clone() else { return Ok(false) };
         let index = server.view().index();
-        let who = Box::pin(Who::asks(&self.agent, self.credentials.clone())).await?;
-        let has_changed = !who.has_same_permissions(&self.who);
-        (self.who, self.index) = (who, index);
+        let principal = Box::pin(Principal::authenticate(&self.agent, self.credentials.clone())).await?;
+        let has_changed = !principal.has_same_permissions(&self.principal);
+        (self.principal, self.index) = (principal, index);
         if has_changed {
             self.authorize(&server.view())?;
         }
@@ -106,8 +110,9 @@ impl Grant {
     pub(super) async fn changed(&mut self) -> Result<(), Failure> {
         let Some(server) = self.agent.server.clone().filter(|_| self.is_revocable()) else { return std::future::pending().await };
         let mut topics = vec![Topic::Table(Table::AclPolicies), Topic::Table(Table::AclRoles)];
-        topics.extend(self.who.token().map(|token| Topic::Row(Change::Token(token.accessor.clone()))));
-        let can_expire = matches!(self.who, Who::Workload(..)) || self.who.token().is_some_and(|token| token.expires.is_some());
+        topics.extend(self.principal.token().map(|token| Topic::Row(Change::Token(token.accessor.clone()))));
+        let can_expire =
+            matches!(self.principal, Principal::Workload(..)) || self.principal.token().is_some_and(|token| token.expires.is_some());
         let mut changes = server.consensus().subscribe(topics);
         let mut has_changed = self.refresh().await?;
         while !has_changed {

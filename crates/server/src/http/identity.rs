@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    access::shown_token,
-    answer::{Failure, Reply},
+    access::request_token,
     blocking::linearizable,
+    reply::{Failure, Reply},
 };
 use crate::Server;
 use axum::http::{HeaderMap, StatusCode};
@@ -57,7 +57,7 @@ pub(super) async fn verify(server: &Server, token: &str) -> Result<Verified, Fai
 /// The workload identity of a request for variables, which a client forwards for its own tasks.
 pub(crate) fn for_variables<'h>(route: &Route, headers: &'h HeaderMap) -> Option<&'h str> {
     let is_for_variables = matches!(route, Route::Variables) || matches!(route.spec().permission, Permission::Variable(_));
-    shown_token(headers).filter(|token| is_for_variables && is_jwt(token))
+    request_token(headers).filter(|token| is_for_variables && is_jwt(token))
 }
 
 /// Refuses a token unless it is valid and belongs to a task on `node`.

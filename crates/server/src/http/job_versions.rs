@@ -2,8 +2,8 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     jobs::{find, job_outcome},
+    reply::{Failure, Reply},
     rollouts::check_id,
 };
 use floe_api::types::{JobRegisterResponse, JobRevertRequest, JobStabilityRequest, JobVersionUpdateResponse, TagVersionRequest};
@@ -23,7 +23,7 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let request = ctx.decode::<JobRevertRequest>()?.value;
     check_id("JobID", request.job_id.as_str(), &id)?;
     let version = request.job_version.ok_or_else(|| Failure::bad("JobVersion must be specified"))?;
-    let (key, state) = (ctx.job_key(&id), ctx.present_state().await?);
+    let (key, state) = (ctx.job_key(&id), ctx.current_state().await?);
     let current = find(&state, &key)?;
     let is_repeated = ctx.is_repeated(&state);
     if let Some(expected) = request.enforce_prior_version.filter(|expected| *expected != current.version && !is_repeated) {
@@ -87,5 +87,5 @@ pub(super) async fn diff_base(ctx: &Ctx, key: &JobKey) -> Result<Option<Arc<Job>
     };
     let is_base =
         |job: &Arc<Job>| Some(job.version) == version || job.version_tag.as_ref().is_some_and(|own| Some(own.name.as_str()) == tag);
-    ctx.present_state().await?.job_versions(key).into_iter().find(is_base).map(Some).ok_or_else(|| Failure::bad(missing))
+    ctx.current_state().await?.job_versions(key).into_iter().find(is_base).map(Some).ok_or_else(|| Failure::bad(missing))
 }

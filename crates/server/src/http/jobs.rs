@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    access::Who,
-    answer::{Failure, Reply},
+    access::Principal,
     page::Order,
+    reply::{Failure, Reply},
 };
 use crate::{admission, job_network};
 use axum::http::StatusCode;
@@ -40,8 +40,9 @@ pub(crate) fn find<'s>(state: &'s State, key: &JobKey) -> Result<&'s Arc<Job>, F
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let with_meta = ctx.query.flag("meta").map_err(Failure::bad)?;
-    let rows =
-        |state: &State| Ok(state.jobs().filter(|j| ctx.wants_namespace(&j.namespace) && ctx.wants_id(j.id.as_str())).cloned().collect());
+    let rows = |state: &State| {
+        Ok(state.jobs().filter(|j| ctx.selects_namespace(&j.namespace) && ctx.matches_prefix(j.id.as_str())).cloned().collect())
+    };
     ctx.list(SUMMARY_TABLES, Order::Id, rows, |state, job: &Arc<Job>| {
         let mut stub = JobListStub::new(job, state.job_summary(&job.key()));
         stub.meta = with_meta.then(|| job.meta.clone());
@@ -51,7 +52,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 /// Takes the job from a request, resolves its namespace and checks the caller's permissions. `path_id` is the job ID in the path, if any.
-pub(super) fn submitted(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_id: Option<String>) -> Result<Job, Failure> {
+pub(super) fn submitted_job(ctx: &Ctx, job: Option<Job>, namespace: Namespace, path_id: Option<String>) -> Result<Job, Failure> {
     let mut job = job.ok_or_else(|| Failure::bad("Job must be specified"))?;
     if job.id.is_empty() {
         return Err(Failure::bad("Job ID hasn't been provided"));
@@ -74,7 +75,7 @@ pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Resul
     let needs_stored = floe_model::container_network::relies_on_default(job)
         || floe_model::service_name::relies_on_default(job)
         || floe_model::service::ingress::claims(job).next().is_some();
-    let state = if is_namespaced || needs_stored { ctx.present_state().await? } else { ctx.server()?.view() };
+    let state = if is_namespaced || needs_stored { ctx.current_state().await? } else { ctx.server()?.view() };
     let stored = state.job(&admission::key_of(job)).cloned();
     crate::job_scope::fill_defaults(job, &state, &ctx.server()?.config().region).map_err(Failure::bad)?;
     floe_model::service_name::keep_legacy(job, stored.as_deref(), state.cluster_version());
@@ -96,18 +97,18 @@ pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply
     super::scheduler_config::check_accepts_jobs(ctx)?;
     let decoded = ctx.decode::<JobRegisterRequest>()?;
     let request = decoded.value;
-    let mut job = submitted(ctx, request.job, request.namespace, path_id)?;
+    let mut job = submitted_job(ctx, request.job, request.namespace, path_id)?;
     if request.preserve_counts {
         admission::preserve_counts(&mut job, &ctx.server()?.view());
     }
     if request.preserve_resources {
-        admission::preserve_resources(&mut job, &ctx.present_state().await?);
+        admission::preserve_resources(&mut job, &ctx.current_state().await?);
     }
     let mut warnings = admit(ctx, &mut job, &decoded.unknown).await?;
-    if let Who::Holder(_, Some(token)) | Who::Operator(Some(token)) = &ctx.who {
+    if let Principal::User(_, Some(token)) | Principal::Operator(Some(token)) = &ctx.principal {
         job.nomad_token_id.clone_from(&token.accessor);
     }
-    let wanted = job.clone();
+    let requested = job.clone();
     let command = RegisterJob {
         job: Box::new(job),
         submission: request.submission,
@@ -116,7 +117,7 @@ pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply
     };
     let (index, outcome) = ctx.write(Command::RegisterJob(command)).await?;
     let (eval_id, job_modify_index) = job_outcome(outcome)?;
-    warnings.extend(kept_counts(&wanted, &ctx.server()?.view()));
+    warnings.extend(scaled_count_warnings(&requested, &ctx.server()?.view()));
     let response = JobRegisterResponse {
         eval_create_index: if eval_id.is_empty() { 0 } else { index },
         eval_id,
@@ -128,15 +129,15 @@ pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply
 }
 
 /// Warns about scaled groups whose current count differs from the count in the submitted job.
-fn kept_counts(wanted: &Job, state: &State) -> Vec<String> {
-    let Some(present) = state.job(&wanted.key()) else { return Vec::new() };
-    let groups = wanted.task_groups.iter().filter(|group| group.is_scaled());
+fn scaled_count_warnings(requested: &Job, state: &State) -> Vec<String> {
+    let Some(stored) = state.job(&requested.key()) else { return Vec::new() };
+    let groups = requested.task_groups.iter().filter(|group| group.is_scaled());
     let kept =
-        groups.filter_map(|group| Some((group, present.group(&group.name)?.count()))).filter(|(group, count)| group.count() != *count);
-    let words = |(group, count): (&TaskGroup, u32)| {
+        groups.filter_map(|group| Some((group, stored.group(&group.name)?.count()))).filter(|(group, count)| group.count() != *count);
+    let warning = |(group, count): (&TaskGroup, u32)| {
         format!("group {:?} keeps its scaled count {count} (the job specifies {}): floe job scale changes it", group.name, group.count())
     };
-    kept.map(words).collect()
+    kept.map(warning).collect()
 }
 
 pub(crate) fn job_outcome(outcome: Outcome) -> Result<(EvalId, u64), Failure> {
@@ -158,11 +159,11 @@ pub(super) fn parse(ctx: &Ctx) -> Result<Reply, Failure> {
         canonical::canonicalize(&mut job);
     }
     // Clients distinguish unset fields from their defaults by `null`.
-    let mut shown = serde_json::json!(job);
+    let mut json = serde_json::json!(job);
     for field in ["Namespace", "Region", "NodePool"] {
-        shown.get_mut(field).filter(|value| **value == "").map(serde_json::Value::take);
+        json.get_mut(field).filter(|value| **value == "").map(serde_json::Value::take);
     }
-    Reply::plain(&shown)
+    Reply::plain(&json)
 }
 
 pub(super) fn validate(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -205,7 +206,7 @@ pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         _ => return Err(Failure::bad(format!("eval_priority must be between 1 and {MAX_EVAL_PRIORITY}"))),
     };
     match ctx.delete(command).await? {
-        (index, Some(outcome)) => deregistered(outcome, index),
+        (index, Some(outcome)) => deregister_response(outcome, index),
         (index, None) => Reply::written(&JobDeregisterResponse { index, ..JobDeregisterResponse::default() }, index),
     }
 }
@@ -218,11 +219,11 @@ pub(super) async fn evaluate(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         Command::EvaluateJob { key }
     };
     let (index, outcome) = ctx.write(command).await?;
-    deregistered(outcome, index)
+    deregister_response(outcome, index)
 }
 
 /// Builds the response to both stop and evaluate, which have the same shape.
-fn deregistered(outcome: Outcome, index: u64) -> Result<Reply, Failure> {
+fn deregister_response(outcome: Outcome, index: u64) -> Result<Reply, Failure> {
     let (eval_id, job_modify_index) = job_outcome(outcome)?;
     Reply::written(&JobDeregisterResponse { eval_id, eval_create_index: index, job_modify_index, index }, index)
 }

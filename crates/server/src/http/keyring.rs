@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use crate::keyring::{self, KeyringError, NO_KEK};
 use axum::http::StatusCode;
@@ -25,13 +25,13 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     if state.root_keys().next().is_none() && server.keks().is_none() {
         return Err(Failure::bad(NO_KEK));
     }
-    let closed = server.root_keys().closed();
-    let mut keys: Vec<RootKeyMeta> = state.root_keys().map(|key| shown(&state, key, closed.get(&key.id))).collect();
+    let undecryptable = server.root_keys().undecryptable();
+    let mut keys: Vec<RootKeyMeta> = state.root_keys().map(|key| key_meta(&state, key, undecryptable.get(&key.id))).collect();
     keys.sort_by_key(|key| key.create_index);
     Reply::read(&keys, meta)
 }
 
-fn shown(state: &State, key: &WrappedKey, closed: Option<&String>) -> RootKeyMeta {
+fn key_meta(state: &State, key: &WrappedKey, decrypt_error: Option<&String>) -> RootKeyMeta {
     let publish_time = if let KeyState::Prepublished { publish } = key.state { publish.0 } else { 0 };
     RootKeyMeta {
         key_id: key.id.to_string(),
@@ -42,8 +42,8 @@ fn shown(state: &State, key: &WrappedKey, closed: Option<&String>) -> RootKeyMet
         create_index: key.create_index,
         modify_index: key.modify_index,
         wrapped_by: key.wraps.iter().map(|wrap| wrap.kek.clone()).collect(),
-        sealed: state.sealed_with(&key.id) as u64,
-        closed: closed.cloned().unwrap_or_default(),
+        sealed: state.count_encrypted_with(&key.id) as u64,
+        closed: decrypt_error.cloned().unwrap_or_default(),
     }
 }
 
@@ -52,8 +52,8 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let activation = activation(ctx)?;
     // Catch up first, so that this server's view of the active key is current.
-    let unread = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
-    server.consensus().linearizable().await.map_err(unread)?;
+    let read_failed = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
+    server.consensus().linearizable().await.map_err(read_failed)?;
     if activation == Activation::Full {
         // A prepublished key is as exposed as the keys that a full rotation retires, and would become active later.
         let is_prepublished = |key: &&std::sync::Arc<WrappedKey>| matches!(key.state, KeyState::Prepublished { .. });
@@ -62,10 +62,10 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
             server.propose(Command::Keyring(Box::new(KeyringChange::Delete { id, force: false }))).await?;
         }
     }
-    let (id, index) = keyring::make(server, activation).await.map_err(failure)?;
+    let (id, index) = keyring::create_root_key(server, activation).await.map_err(failure)?;
     let state = server.view();
     let key = state.root_key(&id).ok_or_else(|| Failure::not_found("root key"))?;
-    Reply::written(&KeyringRotateResponse { key: shown(&state, key, None) }, index)
+    Reply::written(&KeyringRotateResponse { key: key_meta(&state, key, None) }, index)
 }
 
 fn activation(ctx: &Ctx) -> Result<Activation, Failure> {
@@ -91,7 +91,7 @@ fn activation(ctx: &Ctx) -> Result<Activation, Failure> {
 pub(super) async fn remove(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let (id, state) = (KeyId::new(id), ctx.server()?.view());
-    let retired = state.root_key(&id).filter(|key| !force && key.state != KeyState::Active && state.sealed_with(&id) == 0);
+    let retired = state.root_key(&id).filter(|key| !force && key.state != KeyState::Active && state.count_encrypted_with(&id) == 0);
     if let Some(alloc) = retired.and_then(|key| state.token_holder(key)) {
         return Err(Failure::bad(format!(
             "root key {id} may have signed the workload identity of allocation {}: stop it first, or revoke such tokens with -force",

@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
     variables,
 };
 use floe_api::types::{VariableLock, VariableMetadata};
@@ -13,10 +13,10 @@ use floe_state::{
 };
 
 /// The default TTL and delay.
-const DEFAULT: Nanos = Nanos::from_secs(15);
+const DEFAULT_DURATION: Nanos = Nanos::from_secs(15);
 const MIN_TTL: Nanos = Nanos::from_secs(10);
 /// The maximum TTL and delay.
-const MAX: Nanos = Nanos::from_hours(24);
+const MAX_DURATION: Nanos = Nanos::from_hours(24);
 const MAX_ID_BYTES: usize = 128;
 
 #[derive(Clone, Copy)]
@@ -39,7 +39,7 @@ pub(super) fn operation(ctx: &Ctx) -> Result<Option<Operation>, Failure> {
 }
 
 /// Parses the `Lock` field of a request.
-pub(super) fn given(field: Option<Value>) -> Result<VariableLock, Failure> {
+pub(super) fn parse_lock(field: Option<Value>) -> Result<VariableLock, Failure> {
     let decoded = wire::from_value::<VariableLock>(field.unwrap_or_default()).map_err(|error| Failure::bad(format!("Lock: {error}")))?;
     match decoded.unknown.first() {
         Some(field) => Err(Failure::bad(format!("Lock: unknown field {field}"))),
@@ -48,22 +48,24 @@ pub(super) fn given(field: Option<Value>) -> Result<VariableLock, Failure> {
     }
 }
 
-fn shown(lock: &Lock) -> VariableLock {
+fn to_api_lock(lock: &Lock) -> VariableLock {
     VariableLock { id: lock.id.clone(), ttl: TextDuration(lock.ttl), delay: TextDuration(lock.delay) }
 }
 
 /// Returns a variable's lock, but only to a management token, because the lock ID allows releasing it.
 pub(super) fn visible(ctx: &Ctx, state: &State, key: &VariableKey) -> Option<VariableLock> {
-    state.lock(key, ctx.server().ok()?.now()).filter(|_| ctx.who.is_operator()).map(|lock| shown(lock))
+    state.lock(key, ctx.server().ok()?.now()).filter(|_| ctx.principal.is_operator()).map(|lock| to_api_lock(lock))
 }
 
-fn new_lock(ctx: &Ctx, key: VariableKey, wanted: VariableLock) -> Result<Lock, Failure> {
-    let [ttl, delay] = [wanted.ttl.0, wanted.delay.0].map(|duration| if duration.0 == 0 { DEFAULT } else { duration });
-    if !(MIN_TTL..=MAX).contains(&ttl) || !(Nanos(0)..=MAX).contains(&delay) {
-        return Err(Failure::bad(format!("Lock: TTL must be between {MIN_TTL} and {MAX}, and LockDelay between 0s and {MAX}")));
+fn new_lock(ctx: &Ctx, key: VariableKey, requested: VariableLock) -> Result<Lock, Failure> {
+    let [ttl, delay] = [requested.ttl.0, requested.delay.0].map(|duration| if duration.0 == 0 { DEFAULT_DURATION } else { duration });
+    if !(MIN_TTL..=MAX_DURATION).contains(&ttl) || !(Nanos(0)..=MAX_DURATION).contains(&delay) {
+        return Err(Failure::bad(format!(
+            "Lock: TTL must be between {MIN_TTL} and {MAX_DURATION}, and LockDelay between 0s and {MAX_DURATION}"
+        )));
     }
-    let id = match &ctx.request {
-        _ if !wanted.id.is_empty() => wanted.id,
+    let id = match &ctx.request_id {
+        _ if !requested.id.is_empty() => requested.id,
         // A repeated request must get the same ID.
         Some(request) => super::access::hash(&request.id),
         None => uuid::Uuid::new_v4().to_string(),
@@ -85,8 +87,8 @@ pub(super) async fn operate(
             if !keeps_items {
                 check_items(&items).map_err(Failure::bad)?;
             }
-            let (response, sealed) = (shown(&lock), variables::seal(server, &key, &items).await?);
-            variables::commit(ctx, command(LockChange::Acquire { lock, items: sealed, keeps_items }), key, items, Some(response)).await
+            let (response, encrypted) = (to_api_lock(&lock), variables::encrypt(server, &key, &items).await?);
+            variables::commit(ctx, command(LockChange::Acquire { lock, items: encrypted, keeps_items }), key, items, Some(response)).await
         }
         _ if lock.id.is_empty() => Err(Failure::bad("Lock.ID is missing: use the one that lock-acquire returned")),
         Operation::Release => variables::commit(ctx, command(LockChange::Release(key.clone(), lock.id)), key, StringMap::new(), None).await,
@@ -94,7 +96,7 @@ pub(super) async fn operate(
             let (index, _) = ctx.write(command(LockChange::Renew(key.clone(), lock.id.clone()))).await?;
             let state = server.view();
             let row = state.variable(&key).ok_or_else(|| Failure::not_found("variable"))?;
-            let lock = state.lock(&key, server.now()).filter(|held| held.id == lock.id).map(|held| shown(held));
+            let lock = state.lock(&key, server.now()).filter(|held| held.id == lock.id).map(|held| to_api_lock(held));
             Reply::written(&VariableMetadata { lock, ..variables::metadata(row) }, index)
         }
     }

@@ -5,8 +5,8 @@
 
 use super::{
     Ctx, acl,
-    answer::{Failure, Reply},
     blocking::linearizable,
+    reply::{Failure, Reply},
 };
 use crate::sso::{
     binding::Identity,
@@ -23,12 +23,12 @@ use sha2::{Digest, Sha256};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
-fn rejected(why: impl std::fmt::Display) -> Failure {
-    Failure::text(StatusCode::UNAUTHORIZED, format!("unable to validate provided token: {why}"))
+fn rejected(reason: impl std::fmt::Display) -> Failure {
+    Failure::text(StatusCode::UNAUTHORIZED, format!("unable to validate provided token: {reason}"))
 }
 
-fn provider_failed(why: String) -> Failure {
-    Failure::text(StatusCode::BAD_GATEWAY, why)
+fn provider_failed(reason: String) -> Failure {
+    Failure::text(StatusCode::BAD_GATEWAY, reason)
 }
 
 struct Login<'c> {
@@ -39,7 +39,7 @@ struct Login<'c> {
 
 impl<'c> Login<'c> {
     async fn new(ctx: &'c Ctx, name: &str, kind: &str) -> Result<Self, Failure> {
-        acl::refuse_without_control(ctx)?;
+        acl::require_acls(ctx)?;
         let state = linearizable(ctx.server()?).await?;
         let method = state.auth_method(name).filter(|method| method.kind == kind).cloned();
         let method = method.ok_or_else(|| Failure::bad(format!("{kind} auth method {name:?} not found: see floe acl auth-method list")))?;
@@ -64,16 +64,17 @@ impl<'c> Login<'c> {
     async fn verify(&self, token: &str) -> Result<Value, Failure> {
         let now = self.ctx.server()?.now();
         let verify = |provider: Arc<Provider>| jwt::verify(token, &provider.keys, &self.method.config, &provider.discovery.issuer, now);
-        let mut verdict = verify(self.provider(MAX_AGE).await?);
-        if verdict == Err(Rejection::Signature) {
-            verdict = verify(self.provider(MIN_AGE).await?);
+        let mut result = verify(self.provider(MAX_AGE).await?);
+        if result == Err(Rejection::Signature) {
+            result = verify(self.provider(MIN_AGE).await?);
         }
-        verdict.map_err(rejected)
+        result.map_err(rejected)
     }
 
     async fn client_secret(&self) -> Result<String, Failure> {
         let Some(row) = self.state.variable(&self.method.secret_key()) else { return Ok(String::new()) };
-        let items = super::items_of(self.ctx.server()?, row).await.map_err(|why| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, why))?;
+        let items =
+            super::read_items(self.ctx.server()?, row).await.map_err(|reason| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, reason))?;
         Ok(items.into_values().next().unwrap_or_default())
     }
 

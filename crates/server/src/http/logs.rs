@@ -1,9 +1,8 @@
 //! Task logs, from the local node or through the agent that has the allocation.
 
 use super::{
-    Ctx,
-    answer::{Failure, Reply},
-    proxy,
+    Ctx, proxy,
+    reply::{Failure, Reply},
 };
 use axum::{
     body::{Body, Bytes},
@@ -18,22 +17,22 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
     let request = parse(ctx, id.clone())?;
     let path = format!("/v1/client/fs/logs/{}", floe_api::client::escape(id.as_str()));
-    if let Some(answer) = proxy::to_node_of(ctx, &id, Method::GET, &path).await? {
-        return Ok(Reply::Raw(answer));
+    if let Some(remote) = proxy::to_node_of(ctx, &id, Method::GET, &path).await? {
+        return Ok(Reply::Raw(remote));
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     let plain = ctx.query.flag("plain").map_err(Failure::bad)?;
-    let pieces = match node.logs(request).await {
-        Ok(pieces) => pieces,
+    let chunks = match node.logs(request).await {
+        Ok(chunks) => chunks,
         // The allocation is on another node, and a server knows which.
-        Err(LogError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.passed_on => {
-            return proxy::ask_server(ctx, Method::GET, &format!("/v1/client/fs/logs/{}", floe_api::client::escape(id.as_str())))
+        Err(LogError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
+            return proxy::call_server(ctx, Method::GET, &format!("/v1/client/fs/logs/{}", floe_api::client::escape(id.as_str())))
                 .await
                 .map(Reply::Raw);
         }
         Err(error) => return Err(failure(&error)),
     };
-    let bytes = pieces.map(move |piece| piece.map(|p| if plain { p.data } else { frame(&p) })).map_err(std::io::Error::other);
+    let bytes = chunks.map(move |chunk| chunk.map(|p| if plain { p.data } else { frame(&p) })).map_err(std::io::Error::other);
     let mut response = Response::new(Body::from_stream(bytes));
     // The router exempts this content type from compression, which would buffer the stream.
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -59,8 +58,8 @@ fn parse(ctx: &Ctx, alloc: AllocId) -> Result<LogRequest, Failure> {
 }
 
 /// Encodes a chunk as the JSON frame that clients expect, with the data in base64.
-fn frame(piece: &LogPiece) -> Bytes {
-    let json = serde_json::json!({ "File": piece.file, "Offset": piece.offset, "Data": base64(&piece.data) });
+fn frame(chunk: &LogPiece) -> Bytes {
+    let json = serde_json::json!({ "File": chunk.file, "Offset": chunk.offset, "Data": base64(&chunk.data) });
     Bytes::from(json.to_string())
 }
 

@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     files::failure,
     proxy,
+    reply::{Failure, Reply},
 };
 use axum::http::{Method, StatusCode};
 use floe_api::node::NodeMetadataRequest;
@@ -14,20 +14,21 @@ use std::collections::BTreeMap;
 const PATH: &str = "/v1/client/metadata";
 
 pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
-    answer(ctx, Method::GET, NodeId::default(), BTreeMap::new()).await
+    serve(ctx, Method::GET, NodeId::default(), BTreeMap::new()).await
 }
 
 pub(super) async fn change(ctx: &Ctx) -> Result<Reply, Failure> {
     let NodeMetadataRequest { node_id, meta } = ctx.decode::<NodeMetadataRequest>()?.value;
-    answer(ctx, Method::PUT, node_id, meta).await
+    serve(ctx, Method::PUT, node_id, meta).await
 }
 
-async fn answer(ctx: &Ctx, method: Method, named: NodeId, more: BTreeMap<String, Option<String>>) -> Result<Reply, Failure> {
-    let wanted = Some(named).filter(|id| !id.is_empty()).or_else(|| ctx.query.get("node_id").map(NodeId::from)).filter(|id| !id.is_empty());
-    if let Some(answer) = proxy::to_node_named(ctx, wanted.as_ref(), method, PATH).await? {
-        return Ok(Reply::Raw(answer));
+async fn serve(ctx: &Ctx, method: Method, body_node_id: NodeId, changes: BTreeMap<String, Option<String>>) -> Result<Reply, Failure> {
+    let node_id =
+        Some(body_node_id).filter(|id| !id.is_empty()).or_else(|| ctx.query.get("node_id").map(NodeId::from)).filter(|id| !id.is_empty());
+    if let Some(serve) = proxy::to_node_named(ctx, node_id.as_ref(), method, PATH).await? {
+        return Ok(Reply::Raw(serve));
     }
-    let none = || Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks; name a node: node_id");
-    let node = ctx.agent.node.get().ok_or_else(none)?;
-    Reply::plain(&node.metadata(more).await.map_err(|e| failure(&e))?)
+    let no_node = || Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks; name a node: node_id");
+    let node = ctx.agent.node.get().ok_or_else(no_node)?;
+    Reply::plain(&node.metadata(changes).await.map_err(|e| failure(&e))?)
 }

@@ -2,8 +2,8 @@
 
 use super::{
     Ctx,
-    access::Who,
-    answer::{Failure, Reply},
+    access::Principal,
+    reply::{Failure, Reply},
 };
 use crate::backup::SnapshotStatus;
 use axum::{
@@ -30,13 +30,13 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         Some(other) => return Err(Failure::bad(format!("metrics format {other:?} must be json or prometheus"))),
     };
     // The route is public, so a token that cannot be checked only hides the workloads.
-    let who = Who::asks(&ctx.agent, ctx.credentials.clone()).await.unwrap_or(Who::Unknown);
+    let principal = Principal::authenticate(&ctx.agent, ctx.credentials.clone()).await.unwrap_or(Principal::Unknown);
     let is_visible = |namespace: &Namespace| {
-        ctx.agent.access.public_workload_metrics || who.has(|rights| rights.may(namespace.as_str(), Capability::ReadJob))
+        ctx.agent.access.public_workload_metrics || principal.has(|permissions| permissions.allows(namespace.as_str(), Capability::ReadJob))
     };
     let mut samples = Vec::new();
     if let Some(server) = &ctx.agent.server {
-        samples.extend(of_state(&server.view()));
+        samples.extend(state_samples(&server.view()));
         let counts = server.leader().counts().await;
         samples.extend([
             sample("nomad_nomad_broker_total_ready", "Evaluations ready for a scheduler worker", counts.broker.ready),
@@ -44,13 +44,13 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
             sample(
                 "nomad_nomad_broker_total_pending",
                 "Evaluations queued behind another evaluation of the same job",
-                counts.broker.behind,
+                counts.broker.pending,
             ),
             sample("nomad_nomad_broker_total_waiting", "Evaluations delayed until a later time", counts.broker.waiting),
             sample("nomad_nomad_blocked_evals_total_blocked", "Evaluations blocked until capacity is available", counts.blocked),
             sample("nomad_nomad_heartbeat_active", "Nodes whose heartbeats this leader tracks", counts.watched_nodes),
         ]);
-        samples.extend(server.snapshots().into_iter().flat_map(|(target, status)| of_snapshots(target, status, server.now())));
+        samples.extend(server.snapshots().into_iter().flat_map(|(target, status)| snapshot_samples(target, status, server.now())));
         let writes = server.writes();
         samples.push(sample(
             "nomad_raft_commitTime_count",
@@ -59,10 +59,14 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         ));
         samples.push(sample("nomad_raft_commitTime_sum", "Milliseconds that those writes took in total", writes.total.as_millis()));
         samples.push(sample("floe_root_keys", "Root keys in the keyring", server.view().root_keys().count()));
-        samples.push(sample("floe_root_keys_closed", "Root keys that this server cannot decrypt", server.root_keys().closed().len()));
+        samples.push(sample(
+            "floe_root_keys_closed",
+            "Root keys that this server cannot decrypt",
+            server.root_keys().undecryptable().len(),
+        ));
         let status = server.consensus().status();
         if status.leader.as_ref().is_some_and(|leader| leader.id == status.id) {
-            samples.extend(of_summaries(&server.view(), is_visible));
+            samples.extend(summary_samples(&server.view(), is_visible));
         }
         samples.push(sample("nomad_raft_appliedIndex", "Index of the last applied Raft log entry", server.view().log_index()));
         samples.push(sample("floe_raft_term", "Current Raft term", status.term));
@@ -90,22 +94,22 @@ fn sample<N: TryInto<u64>>(name: &'static str, help: &'static str, value: N) -> 
 }
 
 /// Snapshot agent metrics for one target. Only the leader knows the age of the newest snapshot.
-fn of_snapshots(target: &'static str, status: SnapshotStatus, now: Timestamp) -> Vec<Sample> {
+fn snapshot_samples(target: &'static str, status: SnapshotStatus, now: Timestamp) -> Vec<Sample> {
     let mut samples = vec![
-        sample("floe_snapshot_made_total", "Scheduled snapshots saved since this server started", status.made),
+        sample("floe_snapshot_made_total", "Scheduled snapshots saved since this server started", status.saved),
         sample("floe_snapshot_failures_total", "Scheduled snapshots that failed since this server started", status.failures),
         sample("floe_snapshot_size_bytes", "Size of the last snapshot that this server saved", status.bytes),
     ];
     if let Some(last) = status.last {
         let age = u64::try_from(now.since(last).as_millis() / 1000).unwrap_or(0);
         samples.push(sample("floe_snapshot_age_seconds", "Age of the newest snapshot, reported by the leader", age));
-        samples.push(sample("floe_snapshot_kept", "Retained snapshots, reported by the leader", status.kept));
+        samples.push(sample("floe_snapshot_kept", "Retained snapshots, reported by the leader", status.retained));
     }
     samples.iter_mut().for_each(|sample| sample.labels.push(("target", target.to_owned())));
     samples
 }
 
-fn of_state(state: &State) -> Vec<Sample> {
+fn state_samples(state: &State) -> Vec<Sample> {
     let mut jobs = BTreeMap::from([(JobStatus::Pending, 0u64), (JobStatus::Running, 0), (JobStatus::Dead, 0)]);
     for job in state.jobs() {
         *jobs.entry(job.status).or_default() += 1;
@@ -126,13 +130,13 @@ fn of_state(state: &State) -> Vec<Sample> {
 }
 
 /// Allocation counts by group. Finished child jobs are left out, because there can be thousands.
-fn of_summaries(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Vec<Sample> {
+fn summary_samples(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Vec<Sample> {
     let mut samples = Vec::new();
     for job in state.jobs().filter(|job| is_visible(&job.namespace) && (job.parent_id.is_empty() || job.status != JobStatus::Dead)) {
         for (group, counts) in state.job_summary(&job.key()).unwrap_or_default().summary {
             let mut labels = vec![("job", job.id.to_string()), ("namespace", job.namespace.to_string()), ("task_group", group)];
             labels.extend((!job.parent_id.is_empty()).then(|| ("parent_id", job.parent_id.clone())));
-            let of_group = [
+            let group_samples = [
                 sample("nomad_nomad_job_summary_queued", "Allocations of a group that wait for placement", counts.queued),
                 sample("nomad_nomad_job_summary_starting", "Starting allocations of a group", counts.starting),
                 sample("nomad_nomad_job_summary_running", "Running allocations of a group", counts.running),
@@ -141,7 +145,7 @@ fn of_summaries(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Vec<S
                 sample("nomad_nomad_job_summary_lost", "Lost allocations of a group", counts.lost),
                 sample("nomad_nomad_job_summary_unknown", "Allocations of a group on disconnected nodes", counts.unknown),
             ];
-            samples.extend(of_group.map(|sample| Sample { labels: labels.clone(), ..sample }));
+            samples.extend(group_samples.map(|sample| Sample { labels: labels.clone(), ..sample }));
         }
     }
     samples
@@ -206,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_rendered_with_labels_escaped() {
+    fn metrics_are_rendered_with_escaped_labels() {
         let labelled = Sample { name: "b", help: "help", labels: vec![("task", "a\"b{} 1".to_owned())], value: 1.5 };
         let text = render(vec![sample("a", "first", 3u64), labelled]).unwrap();
         assert!(text.contains("a 3.0\n") && text.contains("# TYPE a gauge"), "{text}");

@@ -10,7 +10,6 @@ mod act;
 mod actions;
 mod agent;
 mod allocs;
-mod answer;
 mod audit;
 mod auth_methods;
 mod authority;
@@ -48,6 +47,7 @@ mod packages;
 mod page;
 mod plan;
 pub(crate) mod proxy;
+mod reply;
 mod request_id;
 mod roles;
 mod rollouts;
@@ -73,8 +73,7 @@ use crate::{
     server::{Server, ServerError},
 };
 pub use access::AccessControl;
-use access::{Shown, TargetNamespace, Who, need_of};
-use answer::{Failure, Reply};
+use access::{Principal, RequestCredentials, TargetNamespace, required_permission};
 use axum::{
     Router,
     body::{Body, Bytes, HttpBody},
@@ -86,10 +85,11 @@ use floe_api::{
     Method, NodeApi, Query, Route, RouteError,
     route::{Permission, ServedBy},
 };
-use floe_model::{acl::Capability, host_volume::Wish};
+use floe_model::{acl::Capability, host_volume::VolumeOperation};
 use floe_rpc::{Security, Servers};
 use floe_state::{Command, Outcome, acl::AclRefusal, command::Refusal, requests::RequestId};
 use grant::Grant;
+use reply::{Failure, Reply};
 use std::{
     sync::{Arc, OnceLock, RwLock},
     time::Duration,
@@ -103,7 +103,7 @@ pub use browser::refuse_browsers;
 pub(crate) use plan::MAX_PLANS;
 pub use task_api::serve_task;
 pub use ui::{install_ui, user_router};
-pub(crate) use variables::{items_of, store_items};
+pub(crate) use variables::{read_items, store_items};
 pub use waiting::waiting_router;
 
 /// The parts of an agent that serve requests.
@@ -133,12 +133,12 @@ pub fn router(agent: Agent) -> Router {
     let compress = CompressionLayer::new()
         .gzip(true)
         .compress_when(DefaultPredicate::new().and(NotForContentType::const_new("application/octet-stream")));
-    Router::new().fallback(entry).with_state(agent).layer(compress)
+    Router::new().fallback(handle_request).with_state(agent).layer(compress)
 }
 
 /// Handles one request. For HEAD, the router sends the headers of the GET response.
-async fn entry(State(agent): State<Agent>, request: Request) -> Response {
-    let (mut record, method, uri) = (audit::Record::begin(&agent, &request), request.method().clone(), request.uri().clone());
+async fn handle_request(State(agent): State<Agent>, request: Request) -> Response {
+    let (mut record, method, uri) = (audit::Record::new(&agent, &request), request.method().clone(), request.uri().clone());
     let response = dispatch(agent, request, &mut record).await.unwrap_or_else(Failure::into_response);
     tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "request complete");
     record.finish(response.status());
@@ -151,12 +151,12 @@ pub(crate) struct Ctx {
     pub(crate) query: Query,
     pub(crate) body: Bytes,
     /// The caller's idempotency token for this write.
-    pub(crate) request: Option<RequestId>,
+    pub(crate) request_id: Option<RequestId>,
     /// Whether another agent forwarded the request to this one.
-    pub(crate) passed_on: bool,
-    who: Who,
+    pub(crate) forwarded: bool,
+    principal: Principal,
     /// Kept so that a stream can authenticate its caller again.
-    credentials: Shown,
+    credentials: RequestCredentials,
     /// The namespace capability that the route requires.
     capability: Option<Capability>,
     namespace: TargetNamespace,
@@ -164,46 +164,46 @@ pub(crate) struct Ctx {
     received: tokio::time::Instant,
 }
 
-async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record) -> Result<Response, Failure> {
-    access::strip(&agent, &mut request);
+async fn dispatch(agent: Agent, mut request_id: Request, record: &mut audit::Record) -> Result<Response, Failure> {
+    access::strip_internal_headers(&agent, &mut request_id);
     let method =
-        Method::parse(request.method().as_str()).ok_or_else(|| Failure::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"))?;
-    let uri = request.uri().clone();
+        Method::parse(request_id.method().as_str()).ok_or_else(|| Failure::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"))?;
+    let uri = request_id.uri().clone();
     if let Some(response) = plain_health(&agent, uri.path()) {
         return Ok(response);
     }
     let route = Route::parse(method, uri.path()).map_err(|error| match error {
         RouteError::NotFound => Failure::text(StatusCode::NOT_FOUND, format!("no such path: {}", uri.path())),
         RouteError::MethodNotAllowed => {
-            Failure::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed on {}", request.method(), uri.path()))
+            Failure::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed on {}", request_id.method(), uri.path()))
         }
         RouteError::NotSupportedYet => {
-            Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request.method().as_str(), uri.path()))
+            Failure::text(StatusCode::NOT_IMPLEMENTED, unsupported::message(request_id.method().as_str(), uri.path()))
         }
     })?;
-    let route = csi::refine(route, &request)?;
+    let route = csi::refine(route, &request_id)?;
     record.route(&route);
-    let need = need_of(&route);
+    let required = required_permission(&route);
     let query = Query::parse(&consul::query(&uri));
     let lenient_query = query.clone().unwrap_or_default();
     // A client agent does not read what it forwards, so it cannot know the namespace.
-    record.namespace(&agent.server.as_ref().map(|server| need.namespace(&server.view(), &lenient_query)).unwrap_or_default());
-    let grant = Grant::authenticate(&agent, Grant::origin(&request), route.clone(), lenient_query).await?;
-    let who = grant.who.clone();
-    record.caller(&agent, &who);
-    let connection = request.extensions().get::<Arc<crate::serve::Activity>>().cloned();
-    if let (Some(connection), Who::Operator(_) | Who::Holder(_, Some(_)) | Who::Workload(..)) = (&connection, &who) {
+    record.namespace(&agent.server.as_ref().map(|server| required.namespace(&server.view(), &lenient_query)).unwrap_or_default());
+    let grant = Grant::authenticate(&agent, Grant::origin(&request_id), route.clone(), lenient_query).await?;
+    let principal = grant.principal.clone();
+    record.caller(&agent, &principal);
+    let connection = request_id.extensions().get::<Arc<crate::serve::Activity>>().cloned();
+    if let (Some(connection), Principal::Operator(_) | Principal::User(_, Some(_)) | Principal::Workload(..)) = (&connection, &principal) {
         connection.authenticate();
     }
-    if agent.server.is_none() && !(answers_alone(&agent, &route) && need.is_met_anywhere(&who, &request)) {
-        if request.headers().contains_key(proxy::PASSED_ON) {
+    if agent.server.is_none() && !(serves_locally(&agent, &route) && required.is_met_without_state(&principal, &request_id)) {
+        if request_id.headers().contains_key(proxy::FORWARDED) {
             // Forwarding it again could loop forever.
-            let words = format!("this agent does not serve {} {} (yet)", request.method(), uri.path());
-            return Err(Failure::text(StatusCode::SERVICE_UNAVAILABLE, words));
+            let message = format!("this agent does not serve {} {} (yet)", request_id.method(), uri.path());
+            return Err(Failure::text(StatusCode::SERVICE_UNAVAILABLE, message));
         }
-        access::check_passing(&who, &route, &request)?;
-        let server_checks_token = need.permission != Permission::Public && access::shown_token(request.headers()).is_some();
-        let response = proxy::to_server(&agent, request, &who, route.max_body()).await?;
+        access::check_forwardable(&principal, &route, &request_id)?;
+        let server_checks_token = required.permission != Permission::Public && access::request_token(request_id.headers()).is_some();
+        let response = proxy::to_server(&agent, request_id, &principal, route.max_body()).await?;
         if let Some(connection) = connection.filter(|_| server_checks_token && response.status().is_success()) {
             connection.authenticate();
         }
@@ -211,37 +211,41 @@ async fn dispatch(agent: Agent, mut request: Request, record: &mut audit::Record
     }
     if let Route::ExecAllocation(id) = route {
         // The body, if any, streams for as long as the command runs.
-        return exec::answer(agent, request, id, grant, record.fork()).await;
+        return exec::handle(agent, request_id, id, grant, record.fork()).await;
     }
     let query = query.map_err(Failure::bad)?;
-    let token = request_id::token(&query, &request);
+    let token = request_id::token(&query, &request_id);
     let mut namespace = TargetNamespace::default();
     if let Some(server) = &agent.server {
         let mut view = server.view();
         // A lagging follower must not assume that a newly created object is in the default namespace.
-        if (!who.is_operator() || token.is_some()) && need.lacks_object(&view) {
+        if (!principal.is_operator() || token.is_some()) && required.lacks_object(&view) {
             view = blocking::linearizable(server).await?;
         }
-        namespace = need.namespace(&view, &query);
+        namespace = required.namespace(&view, &query);
         record.namespace(&namespace);
         grant.authorize(&view)?;
     }
     if let Route::RunAction(id) = route {
-        return actions::run(agent, request, id, grant).await;
+        return actions::run(agent, request_id, id, grant).await;
     }
-    let capability = need.capability().filter(|_| !grant.is_implicit());
+    let capability = required.capability().filter(|_| !grant.is_implicit());
     if query.get("filter").is_some_and(|f| !f.is_empty()) && !route.is_list() {
-        return Err(Failure::bad(format!("query parameter filter: {} {} does not return a filterable list", request.method(), uri.path())));
+        return Err(Failure::bad(format!(
+            "query parameter filter: {} {} does not return a filterable list",
+            request_id.method(),
+            uri.path()
+        )));
     }
     check_region(&agent, query.get("region"))?;
-    let request_line = format!("{} {uri}\n", request.method());
-    let credentials = Shown::by(&request);
-    let passed_on = request.headers().contains_key(proxy::PASSED_ON);
-    let body = read_body(request.into_body(), route.max_body()).await?;
+    let request_line = format!("{} {uri}\n", request_id.method());
+    let credentials = RequestCredentials::from_request(&request_id);
+    let forwarded = request_id.headers().contains_key(proxy::FORWARDED);
+    let body = read_body(request_id.into_body(), route.max_body()).await?;
     record.body(&route, &body);
-    let request = token.map(|token| request_id::of(token, &route, &request_line, &body)).transpose()?;
+    let request_id = token.map(|token| request_id::build(token, &route, &request_line, &body)).transpose()?;
     let received = tokio::time::Instant::now();
-    respond(Ctx { agent, query, credentials, body, request, passed_on, who, capability, namespace, received }, route, grant).await
+    respond(Ctx { agent, query, credentials, body, request_id, forwarded, principal, capability, namespace, received }, route, grant).await
 }
 
 /// Runs the handler. The result of a read is sent only if the caller's permissions did not change meanwhile; otherwise the read starts over.
@@ -252,7 +256,7 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Respons
     // The body may have taken a minute to arrive.
     grant.refresh().await?;
     loop {
-        ctx.who = grant.who.clone();
+        ctx.principal = grant.principal.clone();
         let reply = tokio::select! {
             biased;
             reply = run(&ctx, route.clone()) => reply,
@@ -271,11 +275,11 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Respons
 }
 
 /// There is only one region. A request for a different one must not be served here.
-fn check_region(agent: &Agent, wanted: Option<&str>) -> Result<(), Failure> {
+fn check_region(agent: &Agent, requested: Option<&str>) -> Result<(), Failure> {
     let own = agent.server.as_ref().map(|s| s.config().region.as_str());
-    match (wanted, own) {
-        (Some(wanted), Some(own)) if !wanted.is_empty() && wanted != own => {
-            let message = format!("No path to region: this server only serves {own:?}, but {wanted:?} was requested");
+    match (requested, own) {
+        (Some(requested), Some(own)) if !requested.is_empty() && requested != own => {
+            let message = format!("No path to region: this server only serves {own:?}, but {requested:?} was requested");
             Err(Failure::text(StatusCode::GATEWAY_TIMEOUT, message))
         }
         _ => Ok(()),
@@ -298,7 +302,7 @@ fn plain_health(agent: &Agent, path: &str) -> Option<Response> {
 }
 
 /// Whether a client agent serves this route itself.
-fn answers_alone(agent: &Agent, route: &Route) -> bool {
+fn serves_locally(agent: &Agent, route: &Route) -> bool {
     route.spec().served_by == ServedBy::Agent || route.is_of_node() && agent.node.get().is_some()
 }
 
@@ -312,8 +316,8 @@ async fn read_body(body: Body, limit: usize) -> Result<Bytes, Failure> {
         return Err(too_large());
     }
     let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, limit));
-    let late = |_| Failure::text(StatusCode::REQUEST_TIMEOUT, format!("the body took longer than {} s", BODY_TIMEOUT.as_secs()));
-    read.await.map_err(late)?.map_err(|error| {
+    let timed_out = |_| Failure::text(StatusCode::REQUEST_TIMEOUT, format!("the body took longer than {} s", BODY_TIMEOUT.as_secs()));
+    read.await.map_err(timed_out)?.map_err(|error| {
         if std::error::Error::source(&error).is_some_and(|s| s.to_string().contains("length limit")) {
             too_large()
         } else {

@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use crate::monitor::{Line, Reader};
 use axum::{body::Body, http::header, response::IntoResponse};
@@ -11,17 +11,17 @@ use floe_api::types::MonitorFrame;
 use serde_json::json;
 use std::{convert::Infallible, time::Duration};
 
-const HEARTBEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 fn check_target(ctx: &Ctx) -> Result<(), Failure> {
-    let given = |name| ctx.query.get(name).filter(|id| !id.is_empty());
+    let param = |name| ctx.query.get(name).filter(|id| !id.is_empty());
     let is_own_node = |id: &str| ctx.agent.node.get().is_some_and(|node| node.node_id() == *id);
     let is_own_server = |id: &str| {
         let Some(server) = &ctx.agent.server else { return false };
         let name = id.strip_suffix(&format!(".{}", server.config().region)).unwrap_or(id);
-        server.consensus().status().id.as_str() == id || server.config().name == name || id == "leader" && server.leads()
+        server.consensus().status().id.as_str() == id || server.config().name == name || id == "leader" && server.is_leader()
     };
-    if given("node_id").is_none_or(is_own_node) && given("server_id").is_none_or(is_own_server) {
+    if param("node_id").is_none_or(is_own_node) && param("server_id").is_none_or(is_own_server) {
         return Ok(());
     }
     Err(Failure::bad("not supported yet: monitoring another agent; send the request to that agent"))
@@ -45,11 +45,11 @@ pub(super) fn stream(ctx: &Ctx) -> Result<Reply, Failure> {
     let level = level.parse().map_err(|_| Failure::bad(format!("Unknown log level {level:?}: use error, warn, info, debug or trace")))?;
     let (as_json, is_plain) = (ctx.query.flag("log_json").map_err(Failure::bad)?, ctx.query.flag("plain").map_err(Failure::bad)?);
     let start = (Reader::new(level), Duration::ZERO);
-    let chunks = futures::stream::unfold(start, move |(mut reader, patience)| async move {
-        let next = tokio::time::timeout(patience, reader.next()).await;
+    let chunks = futures::stream::unfold(start, move |(mut reader, timeout)| async move {
+        let next = tokio::time::timeout(timeout, reader.next()).await;
         let text = next.map(|line| format(line.as_deref().map_err(|missed| *missed), as_json)).unwrap_or_default();
         let chunk = if is_plain { text } else { format!("{}\n", json!(MonitorFrame { data: BASE64.encode(text) })) };
-        Some((Ok::<_, Infallible>(chunk), (reader, HEARTBEAT)))
+        Some((Ok::<_, Infallible>(chunk), (reader, HEARTBEAT_INTERVAL)))
     });
     let kind = if is_plain { "text/plain; charset=utf-8" } else { "application/json" };
     // The encoding keeps the lines out of the compressor's buffer.

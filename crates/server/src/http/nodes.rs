@@ -2,8 +2,8 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     page::Order,
+    reply::{Failure, Reply},
 };
 use floe_api::types::{NodeDetails, NodeDrainRequest, NodeEligibilityRequest, NodeListStub, NodeUpdateResponse};
 use floe_model::{JobType, Node, NodeId, NodeStatus, node::SchedulingEligibility};
@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, sync::Arc};
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let resources = ctx.query.flag("resources").map_err(Failure::bad)?;
     let os = ctx.query.flag("os").map_err(Failure::bad)?;
-    let rows = |state: &State| Ok(state.nodes().filter(|n| ctx.wants_id(n.id.as_str())).cloned().collect());
+    let rows = |state: &State| Ok(state.nodes().filter(|n| ctx.matches_prefix(n.id.as_str())).cloned().collect());
     ctx.list(&[Table::Nodes], Order::Id, rows, |_, node: &Arc<Node>| {
         let mut stub = NodeListStub::from(&**node);
         if resources {
@@ -21,8 +21,8 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
             stub.reserved_resources = Some(node.reserved_resources.clone());
         }
         if os {
-            let wanted = node.attributes.iter().filter(|(key, _)| *key == "os.name" || key.starts_with("os.nixos."));
-            stub.attributes = Some(wanted.map(|(k, v)| (k.clone(), v.clone())).collect());
+            let os_attributes = node.attributes.iter().filter(|(key, _)| *key == "os.name" || key.starts_with("os.nixos."));
+            stub.attributes = Some(os_attributes.map(|(k, v)| (k.clone(), v.clone())).collect());
         }
         stub
     })
@@ -36,16 +36,16 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 /// Starts or cancels a drain.
 pub(super) async fn drain(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    let wish = ctx.decode::<NodeDrainRequest>()?.value;
-    let node = named(id, &wish.node_id)?;
+    let request = ctx.decode::<NodeDrainRequest>()?.value;
+    let node = target_node(id, &request.node_id)?;
     change(
         ctx,
-        match wish.drain_spec {
+        match request.drain_spec {
             // MarkEligible applies only when a drain is cancelled, but Nomad's CLI always sends it.
             Some(spec) => {
-                DrainChange::Begin { node, deadline: spec.deadline, ignore_system_jobs: spec.ignore_system_jobs, meta: wish.meta }
+                DrainChange::Begin { node, deadline: spec.deadline, ignore_system_jobs: spec.ignore_system_jobs, meta: request.meta }
             }
-            None => DrainChange::Cancel { node, eligible: wish.mark_eligible, meta: wish.meta },
+            None => DrainChange::Cancel { node, eligible: request.mark_eligible, meta: request.meta },
         },
     )
     .await
@@ -53,11 +53,11 @@ pub(super) async fn drain(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 /// Sets whether a node is eligible for scheduling.
 pub(super) async fn eligibility(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    let wish = ctx.decode::<NodeEligibilityRequest>()?.value;
-    let node = named(id, &wish.node_id)?;
-    let eligible = match wish.eligibility.as_str() {
-        word if word == SchedulingEligibility::Eligible.as_str() => true,
-        word if word == SchedulingEligibility::Ineligible.as_str() => false,
+    let request = ctx.decode::<NodeEligibilityRequest>()?.value;
+    let node = target_node(id, &request.node_id)?;
+    let eligible = match request.eligibility.as_str() {
+        value if value == SchedulingEligibility::Eligible.as_str() => true,
+        value if value == SchedulingEligibility::Ineligible.as_str() => false,
         other => return Err(Failure::bad(format!("Eligibility must be \"eligible\" or \"ineligible\", not {other:?}"))),
     };
     change(ctx, DrainChange::SetEligible { node, eligible }).await
@@ -65,7 +65,7 @@ pub(super) async fn eligibility(ctx: &Ctx, id: String) -> Result<Reply, Failure>
 
 /// Evaluates every system job, and every job that has an allocation on the node.
 pub(super) async fn evaluate(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    let (id, state) = (NodeId::from(id), ctx.present_state().await?);
+    let (id, state) = (NodeId::from(id), ctx.current_state().await?);
     let node = state.node(&id).ok_or_else(|| Failure::not_found("node"))?;
     let system = state.jobs().filter(|job| job.job_type == JobType::System && !job.stop).map(|job| job.key());
     let placed = state.allocs_of_node(&id).filter(|alloc| !alloc.is_terminal()).map(|alloc| alloc.job_key());
@@ -84,11 +84,11 @@ pub(super) async fn purge(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let update = NodeStatusUpdate { id: id.clone(), status: NodeStatus::Down, message: "Node purged".to_owned() };
     ctx.write(Command::UpdateNodeStatus { updates: vec![update] }).await?;
     let (index, outcome) = ctx.write(Command::DeleteNodes { ids: vec![id] }).await?;
-    updated(index, outcome)
+    update_response(index, outcome)
 }
 
 /// Returns the node ID in the path. An ID in the body must match it.
-fn named(path: String, body: &NodeId) -> Result<NodeId, Failure> {
+fn target_node(path: String, body: &NodeId) -> Result<NodeId, Failure> {
     if body.is_empty() || *body.as_str() == path {
         return Ok(path.into());
     }
@@ -97,10 +97,10 @@ fn named(path: String, body: &NodeId) -> Result<NodeId, Failure> {
 
 async fn change(ctx: &Ctx, change: DrainChange) -> Result<Reply, Failure> {
     let (index, outcome) = ctx.write(Command::Drain(Box::new(change))).await?;
-    updated(index, outcome)
+    update_response(index, outcome)
 }
 
-fn updated(index: u64, outcome: Outcome) -> Result<Reply, Failure> {
+fn update_response(index: u64, outcome: Outcome) -> Result<Reply, Failure> {
     let eval_ids = if let Outcome::Evals(ids) = outcome { ids } else { Vec::new() };
     let eval_create_index = if eval_ids.is_empty() { 0 } else { index };
     Reply::written(&NodeUpdateResponse { node_modify_index: index, eval_ids, eval_create_index, index }, index)

@@ -4,10 +4,10 @@
 
 use super::{
     Ctx,
-    access::{Who, hash},
+    access::{Principal, hash},
     acl,
-    answer::{Failure, Reply},
     blocking::linearizable,
+    reply::{Failure, Reply},
 };
 use axum::http::StatusCode;
 use floe_api::types::{self, AclToken, OneTimeTokenExchangeRequest, OneTimeTokenExchangeResponse, OneTimeTokenResponse};
@@ -35,11 +35,11 @@ fn mask(secret: &str, one_time_secret: &str) -> Option<String> {
 }
 
 pub(super) async fn create(ctx: &Ctx) -> Result<Reply, Failure> {
-    acl::refuse_without_control(ctx)?;
-    let (server, denied) = (ctx.server()?, || ctx.who.denied("an ACL token"));
-    let (accessor, token_secret) = match &ctx.who {
-        Who::Holder(_, Some(token)) | Who::Operator(Some(token)) => (token.accessor.clone(), ctx.credentials.secret()),
-        Who::Operator(None) if !ctx.credentials.is_from_client() => {
+    acl::require_acls(ctx)?;
+    let (server, denied) = (ctx.server()?, || ctx.principal.denied("an ACL token"));
+    let (accessor, token_secret) = match &ctx.principal {
+        Principal::User(_, Some(token)) | Principal::Operator(Some(token)) => (token.accessor.clone(), ctx.credentials.secret()),
+        Principal::Operator(None) if !ctx.credentials.is_from_client() => {
             let (created, name) = (server.now(), format!("session of root on {}", server.config().name));
             let (accessor, expires) = (Uuid::new_v4().to_string(), Some(created.plus(ROOT_SESSION)));
             let token = Token { accessor, name, kind: TokenKind::Management, created, expires, ..Token::default() };
@@ -57,7 +57,7 @@ pub(super) async fn create(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn exchange(ctx: &Ctx) -> Result<Reply, Failure> {
-    acl::refuse_without_control(ctx)?;
+    acl::require_acls(ctx)?;
     let secret = ctx.decode::<OneTimeTokenExchangeRequest>()?.value.secret;
     let (server, invalid) = (ctx.server()?, || Failure::text(StatusCode::FORBIDDEN, AuthRefusal::OneTimeInvalid.to_string()));
     let (state, now) = (linearizable(server).await?, server.now());
@@ -65,5 +65,5 @@ pub(super) async fn exchange(ctx: &Ctx) -> Result<Reply, Failure> {
     let secret_id = mask(&row.masked_secret, &secret).ok_or_else(invalid)?;
     let token = state.token_by_hash(&hash(&secret_id)).filter(|token| !token.is_expired(now)).ok_or_else(invalid)?;
     let (index, _) = ctx.change_auth(AuthChange::UseOneTime(row.hash.clone())).await?;
-    Reply::written(&OneTimeTokenExchangeResponse { token: AclToken { secret_id, ..acl::shown(&state, token) }, index }, index)
+    Reply::written(&OneTimeTokenExchangeResponse { token: AclToken { secret_id, ..acl::to_api_token(&state, token) }, index }, index)
 }

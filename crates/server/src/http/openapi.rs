@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use axum::{http::header::CONTENT_TYPE, response::IntoResponse};
 

@@ -1,9 +1,8 @@
 //! Operator endpoints: Raft membership, autopilot, node revocation and join tokens.
 
 use super::{
-    Ctx,
-    answer::{Failure, Reply},
-    builds, proxy,
+    Ctx, builds, proxy,
+    reply::{Failure, Reply},
 };
 use axum::http::{Method, StatusCode};
 use floe_api::types::{
@@ -18,7 +17,7 @@ use std::{collections::BTreeMap, time::Duration};
 /// Default lifetime of a join token.
 const TOKEN_LIFETIME: Nanos = Nanos::from_mins(60);
 /// How long to wait for this server to learn the current leader.
-const HEAR_OF_LEADER: Duration = Duration::from_secs(2);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum lifetime of a join token.
 const MAX_TOKEN_LIFETIME: Nanos = Nanos::from_mins(30 * 24 * 60);
 
@@ -39,9 +38,9 @@ pub(super) fn configuration(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
     let status = server.consensus().status();
     if status.is_removed && !ctx.query.flag("stale").map_err(Failure::bad)? {
-        let why = "this server was removed from the cluster and no longer knows its members: query another server (or use stale for the \
+        let reason = "this server was removed from the cluster and no longer knows its members: query another server (or use stale for the \
             last known members)";
-        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, why));
+        return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, reason));
     }
     let leader = status.leader.map(|l| l.id);
     let servers = server.consensus().members().into_iter().map(|m| raft_server(&m, leader.as_ref())).collect();
@@ -60,15 +59,15 @@ fn raft_server(member: &Member, leader: Option<&ServerId>) -> RaftServer {
 }
 
 /// Returns the member that the query selects by `id` or `address`.
-fn named(ctx: &Ctx) -> Result<Option<Member>, Failure> {
-    let given = |name| ctx.query.get(name).filter(|v| !v.is_empty());
+fn selected_member(ctx: &Ctx) -> Result<Option<Member>, Failure> {
+    let param = |name| ctx.query.get(name).filter(|v| !v.is_empty());
     let members = ctx.server()?.consensus().members();
-    let unknown = |what: &str| {
+    let unknown = |value: &str| {
         let known: Vec<String> = members.iter().map(|m| format!("{} ({} at {})", m.id, m.address.name, m.address.rpc)).collect();
-        let field = if given("id").is_some() { "id" } else { "address" };
-        Failure::bad(format!("{field} {what:?} was not found in the Raft configuration; its members are: {}", known.join(", ")))
+        let field = if param("id").is_some() { "id" } else { "address" };
+        Failure::bad(format!("{field} {value:?} was not found in the Raft configuration; its members are: {}", known.join(", ")))
     };
-    match (given("id"), given("address")) {
+    match (param("id"), param("address")) {
         (None, None) => Ok(None),
         (Some(id), None) => members.iter().find(|m| m.id.as_str() == id).cloned().map(Some).ok_or_else(|| unknown(id)),
         (None, Some(address)) => members.iter().find(|m| m.address.rpc == address).cloned().map(Some).ok_or_else(|| unknown(address)),
@@ -78,32 +77,32 @@ fn named(ctx: &Ctx) -> Result<Option<Member>, Failure> {
 
 /// Permanently removes a server.
 pub(super) async fn remove(ctx: &Ctx) -> Result<Reply, Failure> {
-    let member = named(ctx)?.ok_or_else(|| Failure::bad("specify the id or address of the server to remove"))?;
+    let member = selected_member(ctx)?.ok_or_else(|| Failure::bad("specify the id or address of the server to remove"))?;
     let consensus = ctx.server()?.consensus();
     let status = consensus.status();
     // Only the leader knows which servers are reachable.
-    if !ctx.passed_on && status.leader.as_ref().is_some_and(|leader| leader.id != status.id) {
-        let answer = proxy::to_leader(ctx, Method::DELETE, "/v1/operator/raft/peer").await?;
+    if !ctx.forwarded && status.leader.as_ref().is_some_and(|leader| leader.id != status.id) {
+        let response = proxy::to_leader(ctx, Method::DELETE, "/v1/operator/raft/peer").await?;
         if member.id != status.id {
-            see_change(consensus).await;
+            wait_for_change(consensus).await;
         }
-        return Ok(Reply::Raw(answer));
+        return Ok(Reply::Raw(response));
     }
     // Check first: a server that is revoked but cannot be removed would still count toward the quorum size.
-    consensus.may_remove(member.id.clone()).await.map_err(failure)?;
+    consensus.check_removal(member.id.clone()).await.map_err(failure)?;
     // Revoke before removing, so that the server cannot rejoin in between.
     ctx.server()?.propose(Command::RefuseAgent { id: member.id.to_string() }).await?;
     let is_another = member.id != *consensus.id();
     consensus.remove(member.id).await.map_err(failure)?;
     if is_another {
-        see_change(consensus).await;
+        wait_for_change(consensus).await;
     }
     Reply::plain(&serde_json::Value::Null)
 }
 
 /// Waits until this server has applied the leader's membership change, so that the next read here shows it. The change is committed even if
 /// the wait fails.
-async fn see_change(consensus: &Consensus) {
+async fn wait_for_change(consensus: &Consensus) {
     if let Err(error) = consensus.linearizable().await {
         tracing::debug!(%error, "a committed membership change may not be visible on this server yet");
     }
@@ -111,18 +110,18 @@ async fn see_change(consensus: &Consensus) {
 
 /// Re-adds a server that was permanently removed.
 pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
-    let given = |name: &str| ctx.query.get(name).filter(|v| !v.is_empty()).map(str::to_owned);
-    let (Some(id), Some(rpc)) = (given("id"), given("address")) else {
+    let param = |name: &str| ctx.query.get(name).filter(|v| !v.is_empty()).map(str::to_owned);
+    let (Some(id), Some(rpc)) = (param("id"), param("address")) else {
         return Err(Failure::bad("specify the id and address (host:port) of the server to re-add"));
     };
     if !rpc.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)) {
         return Err(Failure::bad(format!("{rpc:?} is not an RPC address: use host:port, as shown by list-peers")));
     }
     let server = ctx.server()?;
-    let unread = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
-    let state = server.consensus().linearizable().await.map_err(unread)?;
+    let read_failed = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
+    let state = server.consensus().linearizable().await.map_err(read_failed)?;
     let member = server.consensus().members().into_iter().find(|m| m.id.as_str() == id);
-    match (&member, state.is_server_refused(&id)) {
+    match (&member, state.is_server_revoked(&id)) {
         (_, true) => {}
         (Some(member), false) => {
             return Err(Failure::bad(format!("{id} is already a member: {} at {}", member.address.name, member.address.rpc)));
@@ -140,7 +139,7 @@ pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
         // The server reports its name and version when it connects. One with an outdated build shuts itself down.
         let address = ServerAddress::new(id.clone(), rpc);
         server.consensus().add_learner(ServerId::from(id.clone()), address).await.map_err(failure)?;
-        see_change(server.consensus()).await;
+        wait_for_change(server.consensus()).await;
     }
     server.propose(Command::AcceptServer { id }).await?;
     Reply::plain(&serde_json::Value::Null)
@@ -149,8 +148,8 @@ pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
 /// Permanently revokes a client, so that its certificate is no longer accepted.
 pub(super) async fn revoke(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let server = ctx.server()?;
-    if let Err(why) = id.parse::<floe_pki::AgentId>() {
-        return Err(Failure::bad(format!("revoke node {id:?}: {why}")));
+    if let Err(reason) = id.parse::<floe_pki::AgentId>() {
+        return Err(Failure::bad(format!("revoke node {id:?}: {reason}")));
     }
     if server.consensus().members().iter().any(|m| m.id.as_str() == id) {
         return Err(Failure::bad(format!(
@@ -163,25 +162,25 @@ pub(super) async fn revoke(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 /// Transfers leadership to another server.
 pub(super) async fn transfer(ctx: &Ctx) -> Result<Reply, Failure> {
-    let to = named(ctx)?;
+    let to = selected_member(ctx)?;
     let consensus = ctx.server()?.consensus();
-    let leader_now = || {
+    let current_leader = || {
         let leader = consensus.status().leader.map(|l| l.id);
         consensus.members().into_iter().find(|m| Some(&m.id) == leader.as_ref()).map(|m| raft_server(&m, leader.as_ref()))
     };
-    let from = leader_now();
+    let from = current_leader();
     consensus.transfer_leadership(to.map(|m| m.id)).await.map_err(failure)?;
     // This server may be the last to learn of the new leader.
     let mut leadership = consensus.leadership();
-    let _ = tokio::time::timeout(HEAR_OF_LEADER, leadership.wait_for(|l| l.leader.is_some())).await;
-    let to = leader_now();
+    let _ = tokio::time::timeout(LEADER_TIMEOUT, leadership.wait_for(|l| l.leader.is_some())).await;
+    let to = current_leader();
     let noop = from == to;
     Reply::plain(&LeadershipTransferResponse { from: from.unwrap_or_default(), to: to.unwrap_or_default(), noop })
 }
 
 fn failure(error: ChangeError) -> Failure {
-    let impossible = matches!(error, ChangeError::NotMember { .. } | ChangeError::NotVoter { .. } | ChangeError::LastVoter { .. });
-    Failure::text(if impossible { StatusCode::BAD_REQUEST } else { StatusCode::INTERNAL_SERVER_ERROR }, error.to_string())
+    let is_bad_request = matches!(error, ChangeError::NotMember { .. } | ChangeError::NotVoter { .. } | ChangeError::LastVoter { .. });
+    Failure::text(if is_bad_request { StatusCode::BAD_REQUEST } else { StatusCode::INTERNAL_SERVER_ERROR }, error.to_string())
 }
 
 /// Creates a token that lets one machine join.
@@ -197,10 +196,10 @@ pub(super) async fn join_token(ctx: &Ctx) -> Result<Reply, Failure> {
     if ttl < Nanos::ZERO || ttl > MAX_TOKEN_LIFETIME {
         return Err(Failure::bad(format!("TTL {ttl} must be more than 0 and at most {MAX_TOKEN_LIFETIME}")));
     }
-    let door = server.door().ok_or_else(|| {
+    let handler = server.join_handler().ok_or_else(|| {
         Failure::bad("this agent runs without TLS (-dev, or tls.rpc = false), on this machine only: other machines cannot join")
     })?;
-    let (token, hash) = door.draw_token(&server.view()).map_err(|(status, why)| Failure::text(status, why))?;
+    let (token, hash) = handler.generate_token(&server.view()).map_err(|(status, reason)| Failure::text(status, reason))?;
     let expires = Timestamp(server.now().0.saturating_add(ttl.0));
     server.propose(Command::CreateJoinToken { hash, role, expires }).await?;
     let servers = server.rpc_addresses();
@@ -215,9 +214,9 @@ pub(super) async fn health(ctx: &Ctx) -> Result<Reply, Failure> {
         return proxy::to_leader(ctx, Method::GET, "/v1/operator/autopilot/health").await.map(Reply::Raw);
     }
     // A new leader polls the servers within its first second.
-    let looked = tokio::time::timeout(HEAR_OF_LEADER, server.first_look_at_servers()).await.ok().flatten();
-    let health = looked.ok_or_else(|| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader"))?;
-    let builds = builds::of(ctx, &status.peers, &status.id).await;
+    let polled = tokio::time::timeout(LEADER_TIMEOUT, server.wait_for_servers_health()).await.ok().flatten();
+    let health = polled.ok_or_else(|| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader"))?;
+    let builds = builds::versions(ctx, &status.peers, &status.id).await;
     let servers: Vec<ServerHealth> = health.servers.iter().map(|h| server_health(h, &status, &builds)).collect();
     let reply = OperatorHealthReply {
         healthy: health.healthy,

@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use floe_api::{Filter, Query};
 use floe_model::{Allocation, Deployment, Evaluation, Job, Namespace, Node, ServiceRegistration, ids::DEFAULT_NAMESPACE};
@@ -69,22 +69,22 @@ struct Page {
 }
 
 /// Characters to escape in a pagination token, which travels in a header and in a query string.
-const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'/').remove(b'~');
+const TOKEN_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'/').remove(b'~');
 
 impl Page {
     fn parse(query: &Query, order: Order) -> Result<Page, Failure> {
-        let given = |name: &str| query.get(name).filter(|v| !v.is_empty());
-        let order = if order == Order::Oldest && given("prefix").is_some() { Order::Id } else { order };
+        let param = |name: &str| query.get(name).filter(|v| !v.is_empty());
+        let order = if order == Order::Oldest && param("prefix").is_some() { Order::Id } else { order };
         let size = match query.number("per_page").map_err(Failure::bad)?.unwrap_or(0) {
             0 => usize::MAX,
             size => usize::try_from(size.min(MAX_PER_PAGE)).unwrap_or(usize::MAX),
         };
         Ok(Page {
-            filter: given("filter").map(Filter::parse).transpose().map_err(Failure::bad)?,
+            filter: param("filter").map(Filter::parse).transpose().map_err(Failure::bad)?,
             order,
             reverse: query.flag("reverse").map_err(Failure::bad)?,
             size,
-            from: given("next_token").map(|token| parse_token(order, token)).transpose()?,
+            from: param("next_token").map(|token| parse_token(order, token)).transpose()?,
         })
     }
 
@@ -94,23 +94,23 @@ impl Page {
     }
 
     /// Returns the page's rendered rows, and the token of the next page.
-    fn cut<T: Row, U: Serialize>(&self, mut rows: Vec<T>, show: impl Fn(&T) -> U) -> Result<(Vec<U>, Option<String>), Failure> {
+    fn paginate<T: Row, U: Serialize>(&self, mut rows: Vec<T>, render: impl Fn(&T) -> U) -> Result<(Vec<U>, Option<String>), Failure> {
         rows.sort_by(|a, b| self.key(a.key()).cmp(&self.key(b.key())));
-        let falling = self.reverse != (self.order == Order::Newest);
-        if falling {
+        let descending = self.reverse != (self.order == Order::Newest);
+        if descending {
             rows.reverse();
         }
         // The token's row may have been deleted. The page then starts at its former position.
-        let begin = self.from.as_ref().map_or(0, |(created, namespace, id)| {
+        let start = self.from.as_ref().map_or(0, |(created, namespace, id)| {
             let from = Key { created: *created, namespace, id };
-            rows.partition_point(|row| if falling { self.key(row.key()) > from } else { self.key(row.key()) < from })
+            rows.partition_point(|row| if descending { self.key(row.key()) > from } else { self.key(row.key()) < from })
         });
         let mut selection = self.filter.as_ref().map(Filter::selection);
         let (mut kept, mut next) = (Vec::new(), None);
-        for row in rows.iter().skip(begin) {
-            let shown = show(row);
+        for row in rows.iter().skip(start) {
+            let rendered = render(row);
             if let Some(selection) = &mut selection
-                && !selection.keeps(&shown).map_err(Failure::bad)?
+                && !selection.keeps(&rendered).map_err(Failure::bad)?
             {
                 continue;
             }
@@ -118,7 +118,7 @@ impl Page {
                 next = Some(self.token(row.key()));
                 break;
             }
-            kept.push(shown);
+            kept.push(rendered);
         }
         selection.map_or(Ok(()), floe_api::filter::Selection::finish).map_err(Failure::bad)?;
         Ok((kept, next))
@@ -126,9 +126,9 @@ impl Page {
 
     /// Encodes the opaque token of a page that starts at `key`.
     fn token(&self, key: Key<'_>) -> String {
-        let id = utf8_percent_encode(key.id, PLAIN);
+        let id = utf8_percent_encode(key.id, TOKEN_ESCAPES);
         match self.order {
-            Order::Id => format!("{}.{id}", utf8_percent_encode(key.namespace, PLAIN)),
+            Order::Id => format!("{}.{id}", utf8_percent_encode(key.namespace, TOKEN_ESCAPES)),
             Order::Oldest | Order::Newest => format!("{}.{id}", key.created),
         }
     }
@@ -136,16 +136,16 @@ impl Page {
 
 fn parse_token(order: Order, token: &str) -> Result<(u64, String, String), Failure> {
     let bad = || Failure::bad(format!("invalid next_token {token:?}: it does not belong to this list and sort order"));
-    let plain = |text: &str| percent_decode_str(text).decode_utf8().map(|t| t.into_owned()).map_err(|_| bad());
+    let decode = |text: &str| percent_decode_str(text).decode_utf8().map(|t| t.into_owned()).map_err(|_| bad());
     let (first, id) = token.split_once('.').ok_or_else(bad)?;
     match order {
-        Order::Id => Ok((0, plain(first)?, plain(id)?)),
-        Order::Oldest | Order::Newest => Ok((first.parse().map_err(|_| bad())?, String::new(), plain(id)?)),
+        Order::Id => Ok((0, decode(first)?, decode(id)?)),
+        Order::Oldest | Order::Newest => Ok((first.parse().map_err(|_| bad())?, String::new(), decode(id)?)),
     }
 }
 
 /// Runs blocking work, which may take up to half a second, without holding up this thread's other requests.
-pub(super) fn aside<T>(work: impl FnOnce() -> T) -> T {
+pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         // There is no other worker thread to take over.
         RuntimeFlavor::CurrentThread => work(),
@@ -161,7 +161,7 @@ impl Ctx {
         tables: &[Table],
         order: Order,
         rows: impl FnOnce(&State) -> Result<Vec<T>, Failure>,
-        show: impl Fn(&State, &T) -> U,
+        render: impl Fn(&State, &T) -> U,
     ) -> Result<Reply, Failure> {
         let page = Page::parse(&self.query, order)?;
         let topics = tables.iter().copied().map(Topic::Table).collect();
@@ -174,25 +174,25 @@ impl Ctx {
             meta.index = 0;
         }
         let rows = rows(&state).map_err(|failure| failure.with_meta(meta))?;
-        let cut = || page.cut(rows, |row| show(&state, row));
-        let (rows, next) = if page.filter.is_some() { aside(cut)? } else { cut()? };
+        let build_page = || page.paginate(rows, |row| render(&state, row));
+        let (rows, next) = if page.filter.is_some() { run_blocking(build_page)? } else { build_page()? };
         Ok(Reply::read(&rows, meta)?.with_next_token(next))
     }
 
     /// Whether a row's ID has the requested prefix.
-    pub(crate) fn wants_id(&self, id: &str) -> bool {
+    pub(crate) fn matches_prefix(&self, id: &str) -> bool {
         self.query.get("prefix").is_none_or(|prefix| id.starts_with(prefix))
     }
 
     /// Whether `namespace` is requested, and visible to the caller.
-    pub(crate) fn wants_namespace(&self, namespace: &Namespace) -> bool {
-        self.names_namespace(namespace) && self.may_see(namespace)
+    pub(crate) fn selects_namespace(&self, namespace: &Namespace) -> bool {
+        self.matches_namespace(namespace) && self.may_see(namespace)
     }
 
     /// Whether `namespace` is requested, regardless of the caller's permissions.
-    pub(crate) fn names_namespace(&self, namespace: &Namespace) -> bool {
-        let wanted = self.query.get("namespace").filter(|n| !n.is_empty()).unwrap_or(DEFAULT_NAMESPACE);
-        wanted == "*" || *namespace == *wanted
+    pub(crate) fn matches_namespace(&self, namespace: &Namespace) -> bool {
+        let requested = self.query.get("namespace").filter(|n| !n.is_empty()).unwrap_or(DEFAULT_NAMESPACE);
+        requested == "*" || *namespace == *requested
     }
 }
 
@@ -220,16 +220,16 @@ mod tests {
         Page::parse(&Query::parse(query).unwrap(), order).unwrap()
     }
 
-    fn ages(shown: &[Arc<Evaluation>]) -> Vec<u64> {
-        shown.iter().map(|e| e.create_index - 100).collect()
+    fn ages(rendered: &[Arc<Evaluation>]) -> Vec<u64> {
+        rendered.iter().map(|e| e.create_index - 100).collect()
     }
 
     /// Reads all pages of a list. With `shrinks`, deletes a row between every two pages.
-    fn all(query: &str, order: Order, shrinks: bool) -> Vec<u64> {
+    fn all_pages(query: &str, order: Order, shrinks: bool) -> Vec<u64> {
         let (mut rows, mut found, mut token) = (rows(10), Vec::new(), String::new());
         loop {
-            let (shown, next) = page(&format!("{query}&next_token={token}"), order).cut(rows.clone(), Arc::clone).unwrap();
-            found.extend(ages(&shown));
+            let (rendered, next) = page(&format!("{query}&next_token={token}"), order).paginate(rows.clone(), Arc::clone).unwrap();
+            found.extend(ages(&rendered));
             let Some(next) = next else { return found };
             assert!(next.is_ascii(), "{next:?} goes into a header");
             let (key, order) = (parse_token(order, &next).unwrap(), order);
@@ -241,54 +241,54 @@ mod tests {
     }
 
     #[test]
-    fn pages_together_are_the_list_in_every_order() {
-        let up: Vec<u64> = (0..10).collect();
-        let down: Vec<u64> = (0..10).rev().collect();
+    fn pages_cover_the_list_in_every_order() {
+        let ascending: Vec<u64> = (0..10).collect();
+        let descending: Vec<u64> = (0..10).rev().collect();
         for per_page in 1..12 {
             let q = |rest: &str| format!("per_page={per_page}{rest}");
-            assert_eq!(all(&q(""), Order::Oldest, false), up);
-            assert_eq!(all(&q("&reverse=true"), Order::Oldest, false), down);
-            assert_eq!(all(&q(""), Order::Newest, false), down);
-            assert_eq!(all(&q("&reverse"), Order::Newest, false), up);
-            assert_eq!(all(&q(""), Order::Id, false), down, "ids run against age");
-            assert_eq!(all(&q("&reverse"), Order::Id, false), up);
+            assert_eq!(all_pages(&q(""), Order::Oldest, false), ascending);
+            assert_eq!(all_pages(&q("&reverse=true"), Order::Oldest, false), descending);
+            assert_eq!(all_pages(&q(""), Order::Newest, false), descending);
+            assert_eq!(all_pages(&q("&reverse"), Order::Newest, false), ascending);
+            assert_eq!(all_pages(&q(""), Order::Id, false), descending, "ID order is the reverse of creation order");
+            assert_eq!(all_pages(&q("&reverse"), Order::Id, false), ascending);
         }
-        assert_eq!(ages(&page("prefix=x", Order::Oldest).cut(rows(3), Arc::clone).unwrap().0), [2, 1, 0], "a prefix sorts by id");
+        assert_eq!(ages(&page("prefix=x", Order::Oldest).paginate(rows(3), Arc::clone).unwrap().0), [2, 1, 0], "a prefix sorts by id");
     }
 
     #[test]
-    fn pages_of_a_filtered_list_hold_only_what_passes_and_are_full() {
+    fn filtered_pages_are_full_and_hold_only_matches() {
         for per_page in 1..7 {
             for (reverse, expected) in [("", [1, 3, 5, 7, 9]), ("&reverse", [9, 7, 5, 3, 1])] {
-                assert_eq!(all(&format!("per_page={per_page}&filter=Priority==1{reverse}"), Order::Oldest, false), expected);
+                assert_eq!(all_pages(&format!("per_page={per_page}&filter=Priority==1{reverse}"), Order::Oldest, false), expected);
             }
         }
-        let (shown, next) = page("per_page=5&filter=Priority==1", Order::Oldest).cut(rows(10), Arc::clone).unwrap();
-        assert_eq!((shown.len(), next), (5, None), "no page follows when nothing of it would pass");
+        let (rendered, next) = page("per_page=5&filter=Priority==1", Order::Oldest).paginate(rows(10), Arc::clone).unwrap();
+        assert_eq!((rendered.len(), next), (5, None), "there is no next page if no further row matches");
     }
 
     #[test]
-    fn a_page_begins_at_the_place_of_a_row_that_went() {
+    fn page_starts_at_the_position_of_a_deleted_row() {
         for order in [Order::Oldest, Order::Newest, Order::Id] {
             for reverse in ["", "&reverse"] {
-                let found = all(&format!("per_page=3{reverse}"), order, true);
+                let found = all_pages(&format!("per_page=3{reverse}"), order, true);
                 let mut sorted = found.clone();
                 sorted.sort_unstable();
                 sorted.dedup();
-                assert_eq!((found.len(), sorted.len()), (8, 8), "two rows went, none comes twice: {found:?}");
+                assert_eq!((found.len(), sorted.len()), (8, 8), "two rows were deleted, and none is repeated: {found:?}");
             }
         }
     }
 
     #[test]
-    fn the_size_of_a_page_is_bounded() {
+    fn page_size_is_bounded() {
         assert_eq!(page("", Order::Id).size, usize::MAX);
         assert_eq!(page("per_page=10000", Order::Id).size, 10_000);
         assert_eq!(page("per_page=10001", Order::Id).size, 10_000);
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_parameters_are_rejected() {
         for query in ["per_page=x", "reverse=maybe", "filter=Name", "next_token=no-number.x", "next_token=x"] {
             assert!(Page::parse(&Query::parse(query).unwrap(), Order::Oldest).is_err(), "{query}");
         }

@@ -1,9 +1,8 @@
 //! `job plan`: runs the scheduler against a copy of the state, without writing anything.
 
 use super::{
-    Ctx,
-    answer::{Failure, Reply},
-    jobs,
+    Ctx, jobs,
+    reply::{Failure, Reply},
 };
 use axum::http::StatusCode;
 use floe_api::types::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
@@ -16,17 +15,17 @@ use std::time::Duration;
 /// Maximum number of concurrent plan requests. Each occupies a CPU core, and real evaluations take priority.
 pub(crate) const MAX_PLANS: usize = 2;
 /// How long a request waits for a permit.
-const TURN: Duration = Duration::from_secs(10);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobPlanRequest>()?;
     let JobPlanRequest { job, diff, namespace, .. } = decoded.value;
-    let mut job = jobs::submitted(ctx, job, namespace, Some(id))?;
+    let mut job = jobs::submitted_job(ctx, job, namespace, Some(id))?;
     let warnings = jobs::admit(ctx, &mut job, &decoded.unknown).await?;
     let server = ctx.server()?;
-    let turn = tokio::time::timeout(TURN, server.plans().acquire()).await;
-    let _turn = turn.map_err(|_| busy())?.map_err(|_| busy())?;
-    let state = ctx.present_state().await?;
+    let permit = tokio::time::timeout(PERMIT_TIMEOUT, server.plan_permits().acquire()).await;
+    let _permit = permit.map_err(|_| busy())?.map_err(|_| busy())?;
+    let state = ctx.current_state().await?;
     let meta = ctx.meta(state.index())?;
     let next_launch = floe_control::cron::next_launch(&job, server.now());
     let preview = preview(ctx, state.clone(), job).await?;
@@ -34,7 +33,7 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let visible = victims.filter(|alloc| ctx.check_capability(&alloc.namespace, floe_model::acl::Capability::ReadJob).is_ok());
     let preempted_allocs = visible.map(|alloc| (&**alloc).into()).collect();
     let response = JobPlanResponse {
-        job_modify_index: preview.present.as_ref().map_or(0, |present| present.job_modify_index),
+        job_modify_index: preview.current.as_ref().map_or(0, |stored| stored.job_modify_index),
         diff: diff.then(|| preview.diff()),
         annotations: Some(PlanAnnotations { desired_tg_updates: preview.desired(), preempted_allocs }),
         created_evals: preview.evals,
@@ -49,16 +48,16 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 /// Runs the scheduler on a blocking thread, because it may be slow and must not delay heartbeats.
 async fn preview(ctx: &Ctx, state: State, job: Job) -> Result<Preview, Failure> {
     let consensus = ctx.server()?.consensus();
-    let (now, seed) = (consensus.now(), consensus.draw());
-    let work = executor::blocking_or_lost(move || floe_scheduler::preview(&state, &job, now, seed));
-    let failed = |why: String| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("plan the job: {why}"));
+    let (now, seed) = (consensus.now(), consensus.random());
+    let work = executor::blocking_expendable(move || floe_scheduler::preview(&state, &job, now, seed));
+    let failed = |reason: String| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("plan the job: {reason}"));
     work.await.map_err(|e| failed(e.to_string()))?.map_err(|refusal| failed(refusal.to_string()))
 }
 
 fn busy() -> Failure {
     let text = format!(
         "this server is already planning {MAX_PLANS} jobs and none finished within {} s: try again, or use another server",
-        TURN.as_secs()
+        PERMIT_TIMEOUT.as_secs()
     );
     Failure::text(StatusCode::SERVICE_UNAVAILABLE, text)
 }

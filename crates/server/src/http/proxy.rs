@@ -3,8 +3,8 @@
 
 use super::{
     Agent, Ctx,
-    access::{AS_NODE, Who},
-    answer::Failure,
+    access::{AS_NODE, Principal},
+    reply::Failure,
 };
 use axum::{
     body::{Body, Bytes},
@@ -18,17 +18,17 @@ use http_body_util::{BodyExt, Full};
 use std::time::Duration;
 
 /// How long a peer may take to start its response. It exceeds the longest wait of a blocking query.
-const ANSWER: Duration = Duration::from_secs(6 * 60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
 
 /// Hop-by-hop headers, which are not forwarded.
 const HOP_BY_HOP: &[header::HeaderName] =
     &[header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, header::HOST, header::CONTENT_LENGTH];
 
 /// Marks a forwarded request, which the receiver must not forward again.
-pub(super) const PASSED_ON: &str = "x-floe-passed-on";
+pub(super) const FORWARDED: &str = "x-floe-passed-on";
 
 /// A request to another agent.
-struct Forward {
+struct ForwardedRequest {
     method: Method,
     path_and_query: String,
     headers: HeaderMap,
@@ -36,21 +36,21 @@ struct Forward {
 }
 
 /// Forwards a request to a server.
-pub(super) async fn to_server(agent: &Agent, request: Request, who: &Who, max_body: usize) -> Result<Response, Failure> {
+pub(super) async fn to_server(agent: &Agent, request: Request, principal: &Principal, max_body: usize) -> Result<Response, Failure> {
     let (parts, body) = request.into_parts();
     let path_and_query = parts.uri.path_and_query().map_or("/", |p| p.as_str()).to_owned();
     let body = super::read_body(body, max_body).await?;
     let mut headers = parts.headers;
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     headers.remove(AS_NODE);
-    if who.is_operator() && !super::access::shown_token(&headers).is_some_and(floe_model::identity::is_jwt) {
+    if principal.is_operator() && !super::access::request_token(&headers).is_some_and(floe_model::identity::is_jwt) {
         // Root's token is valid only on this machine.
         headers.remove(floe_api::TOKEN_HEADER);
         headers.remove(super::consul::TOKEN_HEADER);
         headers.remove(header::AUTHORIZATION);
-        headers.extend(as_node());
+        headers.extend(as_node_headers());
     }
-    ask_servers(agent, &Forward { method: parts.method, path_and_query, headers, body }).await
+    send_to_servers(agent, &ForwardedRequest { method: parts.method, path_and_query, headers, body }).await
 }
 
 /// Asks a server to validate a token.
@@ -58,12 +58,12 @@ pub(super) async fn authenticate(agent: &Agent, token: &str) -> Result<Response,
     let mut value = header::HeaderValue::from_str(&format!("Bearer {token}")).map_err(Failure::bad)?;
     value.set_sensitive(true);
     let (headers, path_and_query) = (HeaderMap::from_iter([(header::AUTHORIZATION, value)]), floe_api::rpc::AUTHENTICATE.to_owned());
-    ask_servers(agent, &Forward { method: Method::POST, path_and_query, headers, body: Bytes::new() }).await
+    send_to_servers(agent, &ForwardedRequest { method: Method::POST, path_and_query, headers, body: Bytes::new() }).await
 }
 
 /// Sends the current request's query and body to `path` on a server.
-pub(super) async fn ask_server(ctx: &Ctx, method: Method, path: &str) -> Result<Response, Failure> {
-    ask_servers(&ctx.agent, &again(ctx, method, path, as_node())).await
+pub(super) async fn call_server(ctx: &Ctx, method: Method, path: &str) -> Result<Response, Failure> {
+    send_to_servers(&ctx.agent, &from_ctx(ctx, method, path, as_node_headers())).await
 }
 
 /// Forwards the request to an allocation's node. Returns `None` if [`node_of`] does.
@@ -91,28 +91,28 @@ pub(super) async fn stream_to_node(
     node: &Node,
     (path, headers): (&str, &[(&str, &str)]),
     body: Body,
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Response, Failure> {
     let (address, channels) = (address_of(node)?, channels_to(node, &agent.security)?);
-    let mut request = Request::builder().method(Method::POST).uri(channels.uri(address, path)).header(PASSED_ON, "true");
+    let mut request = Request::builder().method(Method::POST).uri(channels.uri(address, path)).header(FORWARDED, "true");
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
     let request = request.body(StreamedBody::new(body.map_err(std::io::Error::other))).map_err(Failure::bad)?;
-    let answer = channels.stream(address, request, deadline).await;
-    let answer =
-        answer.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach node {} at {address}: {e}", node.name)))?;
-    Ok(answer.map(Body::new))
+    let response = channels.stream(address, request, timeout).await;
+    let response =
+        response.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach node {} at {address}: {e}", node.name)))?;
+    Ok(response.map(Body::new))
 }
 
 /// Forwards the request to the given node. Returns `None` if no node is given, or if it is the local one.
-pub(super) async fn to_node_named(ctx: &Ctx, wanted: Option<&NodeId>, method: Method, path: &str) -> Result<Option<Response>, Failure> {
-    let Some(id) = wanted.filter(|id| ctx.agent.node.get().is_none_or(|own| own.node_id() != **id)) else { return Ok(None) };
+pub(super) async fn to_node_named(ctx: &Ctx, node_id: Option<&NodeId>, method: Method, path: &str) -> Result<Option<Response>, Failure> {
+    let Some(id) = node_id.filter(|id| ctx.agent.node.get().is_none_or(|local| local.node_id() != **id)) else { return Ok(None) };
     let Some(server) = &ctx.agent.server else {
-        if ctx.passed_on {
+        if ctx.forwarded {
             return Err(Failure::not_found("node"));
         }
-        return ask_server(ctx, method, path).await.map(Some);
+        return call_server(ctx, method, path).await.map(Some);
     };
     let view = server.view();
     to_node(view.node(id).ok_or_else(|| Failure::not_found("node"))?, ctx, method, path).await.map(Some)
@@ -121,42 +121,45 @@ pub(super) async fn to_node_named(ctx: &Ctx, wanted: Option<&NodeId>, method: Me
 /// Forwards the request to the leader, for data that only the leader has.
 pub(super) async fn to_leader(ctx: &Ctx, method: Method, path: &str) -> Result<Response, Failure> {
     let leader = ctx.server()?.consensus().status().leader.map(|l| l.address.rpc);
-    let Some(address) = leader.filter(|_| !ctx.passed_on) else {
+    let Some(address) = leader.filter(|_| !ctx.forwarded) else {
         return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader"));
     };
-    let answer = send(ctx.agent.servers.channels(), &address, &again(ctx, method, path, passed_on()), ANSWER).await;
-    answer.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach the leader at {address}: {e}")))
+    let response = send(ctx.agent.servers.channels(), &address, &from_ctx(ctx, method, path, forwarded_headers()), RESPONSE_TIMEOUT).await;
+    response.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach the leader at {address}: {e}")))
 }
 
 /// Sends a GET to one specific server, which will not forward it.
-pub(super) async fn read(channels: &Channels, address: &str, path: &str, deadline: Duration) -> Result<Response, CallError> {
-    let forward = Forward { method: Method::GET, path_and_query: path.to_owned(), headers: passed_on(), body: Bytes::new() };
-    send(channels, address, &forward, deadline).await
+pub(super) async fn read(channels: &Channels, address: &str, path: &str, timeout: Duration) -> Result<Response, CallError> {
+    let forward =
+        ForwardedRequest { method: Method::GET, path_and_query: path.to_owned(), headers: forwarded_headers(), body: Bytes::new() };
+    send(channels, address, &forward, timeout).await
 }
 
 /// The header stating that this agent acts for its own node.
-fn as_node() -> HeaderMap {
+fn as_node_headers() -> HeaderMap {
     HeaderMap::from_iter([(header::HeaderName::from_static(AS_NODE), header::HeaderValue::from_static("true"))])
 }
 
-fn passed_on() -> HeaderMap {
-    HeaderMap::from_iter([(header::HeaderName::from_static(PASSED_ON), header::HeaderValue::from_static("true"))])
+fn forwarded_headers() -> HeaderMap {
+    HeaderMap::from_iter([(header::HeaderName::from_static(FORWARDED), header::HeaderValue::from_static("true"))])
 }
 
 /// Sends the current request's query and body to another node's agent.
 async fn to_node(node: &Node, ctx: &Ctx, method: Method, path: &str) -> Result<Response, Failure> {
     let address = address_of(node)?;
-    let answer = send(&channels_to(node, &ctx.agent.security)?, address, &again(ctx, method, path, passed_on()), ANSWER).await;
-    answer.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach node {} at {address}: {e}", node.name)))
+    let response =
+        send(&channels_to(node, &ctx.agent.security)?, address, &from_ctx(ctx, method, path, forwarded_headers()), RESPONSE_TIMEOUT).await;
+    response.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach node {} at {address}: {e}", node.name)))
 }
 
 /// Calls a server-only endpoint on another node's agent: GET, or POST if there is a body.
 pub(crate) async fn to_agent(agent: &Agent, node: &Node, path: &str, body: Option<Bytes>) -> Result<Response, Failure> {
     let address = address_of(node)?;
     let method = if body.is_some() { Method::POST } else { Method::GET };
-    let forward = Forward { method, path_and_query: path.to_owned(), headers: passed_on(), body: body.unwrap_or_default() };
-    let answer = send(&channels_to(node, &agent.security)?, address, &forward, ANSWER).await;
-    answer.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach node {} at {address}: {e}", node.name)))
+    let forward =
+        ForwardedRequest { method, path_and_query: path.to_owned(), headers: forwarded_headers(), body: body.unwrap_or_default() };
+    let response = send(&channels_to(node, &agent.security)?, address, &forward, RESPONSE_TIMEOUT).await;
+    response.map_err(|e| Failure::text(StatusCode::BAD_GATEWAY, format!("cannot reach node {} at {address}: {e}", node.name)))
 }
 
 fn address_of(node: &Node) -> Result<&str, Failure> {
@@ -176,19 +179,19 @@ fn channels_to(node: &Node, security: &Security) -> Result<Channels, Failure> {
     }
 }
 
-fn again(ctx: &Ctx, method: Method, path: &str, headers: HeaderMap) -> Forward {
-    Forward { method, path_and_query: format!("{path}{}", ctx.query.to_uri()), headers, body: ctx.body.clone() }
+fn from_ctx(ctx: &Ctx, method: Method, path: &str, headers: HeaderMap) -> ForwardedRequest {
+    ForwardedRequest { method, path_and_query: format!("{path}{}", ctx.query.to_uri()), headers, body: ctx.body.clone() }
 }
 
 /// Tries the servers in order until one is reachable.
-async fn ask_servers(agent: &Agent, forward: &Forward) -> Result<Response, Failure> {
-    let (mut last, mut reason) = ("this agent has no known servers".to_owned(), None);
+async fn send_to_servers(agent: &Agent, forward: &ForwardedRequest) -> Result<Response, Failure> {
+    let (mut last_error, mut reason) = ("this agent has no known servers".to_owned(), None);
     for server in agent.servers.all() {
-        match send(agent.servers.channels(), &server, forward, ANSWER).await {
+        match send(agent.servers.channels(), &server, forward, RESPONSE_TIMEOUT).await {
             Ok(response) => return Ok(response),
             Err(error) => {
-                agent.servers.failed(&server);
-                last = format!("cannot reach server {server}: {error}");
+                agent.servers.mark_failed(&server);
+                last_error = format!("cannot reach server {server}: {error}");
                 if !error.is_certainly_unsent() {
                     // The server may have accepted a write, so it must not be sent to another.
                     reason = Some(floe_api::Reason::InDoubt);
@@ -197,16 +200,16 @@ async fn ask_servers(agent: &Agent, forward: &Forward) -> Result<Response, Failu
             }
         }
     }
-    Err(Failure::text(StatusCode::BAD_GATEWAY, last).with_reason(reason))
+    Err(Failure::text(StatusCode::BAD_GATEWAY, last_error).with_reason(reason))
 }
 
-async fn send(channels: &Channels, address: &str, forward: &Forward, deadline: Duration) -> Result<Response, CallError> {
+async fn send(channels: &Channels, address: &str, forward: &ForwardedRequest, timeout: Duration) -> Result<Response, CallError> {
     let mut request = Request::builder().method(forward.method.clone()).uri(channels.uri(address, &forward.path_and_query));
     if let Some(headers) = request.headers_mut() {
         headers.clone_from(&forward.headers);
     }
     let unusable = |e: axum::http::Error| CallError::Connect { address: address.to_owned(), source: std::io::Error::other(e) };
-    let mut response = channels.call(address, request.body(Full::new(forward.body.clone())).map_err(unusable)?, deadline).await?;
+    let mut response = channels.call(address, request.body(Full::new(forward.body.clone())).map_err(unusable)?, timeout).await?;
     HOP_BY_HOP.iter().for_each(|name| drop(response.headers_mut().remove(name)));
     Ok(response.map(Body::new))
 }

@@ -1,6 +1,6 @@
 //! Idempotency tokens: a write that is repeated with the same token is applied once. Each namespace has its own tokens.
 
-use super::{Ctx, answer::Failure};
+use super::{Ctx, reply::Failure};
 use axum::extract::Request;
 use floe_api::{Query, Route};
 use floe_state::{
@@ -23,7 +23,7 @@ pub(super) fn token(query: &Query, request: &Request) -> Option<String> {
 }
 
 /// Identifies a write by its token and its content.
-pub(super) fn of(id: String, route: &Route, request_line: &str, body: &[u8]) -> Result<RequestId, Failure> {
+pub(super) fn build(id: String, route: &Route, request_line: &str, body: &[u8]) -> Result<RequestId, Failure> {
     if !route.takes_request_id() {
         return Err(Failure::bad("not supported yet: an idempotency token for this request"));
     }
@@ -50,7 +50,7 @@ fn scoped(request: &RequestId, namespace: &str, state: &State) -> RequestId {
 
 impl Ctx {
     fn stored_request_id(&self, state: &State) -> Option<RequestId> {
-        self.request.as_ref().map(|request| scoped(request, self.namespace.get(), state))
+        self.request_id.as_ref().map(|request| scoped(request, self.namespace.get(), state))
     }
 
     /// Whether `state` has the outcome of an earlier request with this token.

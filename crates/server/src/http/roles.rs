@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    acl::{path_id, refuse_without_control},
-    answer::{Failure, Reply},
+    acl::{path_id, require_acls},
     page::{Key, Order, Row},
+    reply::{Failure, Reply},
 };
 use floe_model::acl::AclRole;
 use floe_state::{Change, Command, Outcome, State, Table, auth::AuthChange};
@@ -21,7 +21,7 @@ impl Row for Arc<AclRole> {
 impl Ctx {
     /// Writes a change, and returns its index and the ID of the role or rule, if it wrote one.
     pub(super) async fn change_auth(&self, change: AuthChange) -> Result<(u64, String), Failure> {
-        refuse_without_control(self)?;
+        require_acls(self)?;
         Ok(match self.write(Command::Auth(Box::new(change))).await? {
             (index, Outcome::Id(id)) => (index, id),
             (index, _) => (index, String::new()),
@@ -30,18 +30,18 @@ impl Ctx {
 }
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    refuse_without_control(ctx)?;
-    let rows = |state: &State| Ok(state.roles().filter(|role| ctx.wants_id(&role.id)).cloned().collect());
+    require_acls(ctx)?;
+    let rows = |state: &State| Ok(state.roles().filter(|role| ctx.matches_prefix(&role.id)).cloned().collect());
     ctx.list(&[Table::AclRoles], Order::Id, rows, |_, role: &Arc<AclRole>| role.clone()).await
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    refuse_without_control(ctx)?;
+    require_acls(ctx)?;
     ctx.read(Change::Role(id.clone()), ROLE, |state| state.role(&id).map(|role| (role.modify_index, role.clone()))).await
 }
 
 pub(super) async fn read_by_name(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
-    refuse_without_control(ctx)?;
+    require_acls(ctx)?;
     ctx.read_across(&[Table::AclRoles], ROLE, |state| state.role_named(&name).map(|role| (role.modify_index, role.clone()))).await
 }
 

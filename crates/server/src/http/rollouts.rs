@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use axum::http::StatusCode;
 use floe_api::types::{DeploymentAllocHealthRequest, DeploymentPauseRequest, DeploymentPromoteRequest, DeploymentUpdateResponse};
@@ -20,8 +20,8 @@ pub(super) fn check_id(field: &str, in_body: &str, in_path: &str) -> Result<(), 
 /// Rejects actions on a terminal deployment, with a message that clients match on. A request with an idempotency token is left to the state
 /// machine, which knows whether the first attempt ended the deployment.
 fn check_active(ctx: &Ctx, id: &str, action: &str) -> Result<(), Failure> {
-    let has_ended = ctx.server()?.view().deployment(&id.into()).is_some_and(|deployment| !deployment.is_active());
-    if has_ended && ctx.request.is_none() { Err(Failure::bad(format!("can't {action} terminal deployment"))) } else { Ok(()) }
+    let is_terminal = ctx.server()?.view().deployment(&id.into()).is_some_and(|deployment| !deployment.is_active());
+    if is_terminal && ctx.request_id.is_none() { Err(Failure::bad(format!("can't {action} terminal deployment"))) } else { Ok(()) }
 }
 
 pub(super) async fn promote(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -31,19 +31,19 @@ pub(super) async fn promote(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     if !request.all && request.groups.is_empty() {
         return Err(Failure::bad("set All, or name the Groups to promote"));
     }
-    act(ctx, id, DeploymentAction::Promote(if request.all { Vec::new() } else { request.groups })).await
+    apply(ctx, id, DeploymentAction::Promote(if request.all { Vec::new() } else { request.groups })).await
 }
 
 pub(super) async fn pause(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let request = ctx.decode::<DeploymentPauseRequest>()?.value;
     check_id("DeploymentID", request.deployment_id.as_str(), &id)?;
     check_active(ctx, &id, if request.pause { "pause" } else { "resume" })?;
-    act(ctx, id, DeploymentAction::Pause(request.pause)).await
+    apply(ctx, id, DeploymentAction::Pause(request.pause)).await
 }
 
 pub(super) async fn fail(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     check_active(ctx, &id, "fail")?;
-    act(ctx, id, DeploymentAction::Fail).await
+    apply(ctx, id, DeploymentAction::Fail).await
 }
 
 pub(super) async fn set_health(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -57,18 +57,18 @@ pub(super) async fn set_health(ctx: &Ctx, id: String) -> Result<Reply, Failure> 
     if verdicts.is_empty() {
         return Err(Failure::bad("name at least one healthy or unhealthy allocation"));
     }
-    act(ctx, id, DeploymentAction::SetHealth(verdicts.into_iter().collect())).await
+    apply(ctx, id, DeploymentAction::SetHealth(verdicts.into_iter().collect())).await
 }
 
 /// Only multi-region deployments are ever blocked.
 pub(super) async fn unblock(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    let status = ctx.present_state().await?.deployment(&id.into()).ok_or_else(|| Failure::not_found("deployment"))?.status;
+    let status = ctx.current_state().await?.deployment(&id.into()).ok_or_else(|| Failure::not_found("deployment"))?.status;
     Err(Failure::bad(format!(
         "the deployment is {status}, not blocked: only multi-region deployments block, and federation is not supported"
     )))
 }
 
-async fn act(ctx: &Ctx, id: String, action: DeploymentAction) -> Result<Reply, Failure> {
+async fn apply(ctx: &Ctx, id: String, action: DeploymentAction) -> Result<Reply, Failure> {
     let (index, outcome) = ctx.write(Command::Rollout(Box::new(RolloutChange::Deployment(id.into(), action)))).await?;
     let Outcome::Deployment { eval_id, reverted_to: reverted_job_version } = outcome else {
         return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a deployment update: {outcome:?}")));

@@ -1,10 +1,9 @@
 //! Scaling endpoints: group counts and scaling policies. A policy is part of its job, and is not stored separately.
 
 use super::{
-    Ctx,
-    answer::{Failure, Reply},
-    jobs,
+    Ctx, jobs,
     page::{Key, Order, Row},
+    reply::{Failure, Reply},
 };
 use floe_api::types::{JobRegisterResponse, JobScaleRequest, JobScaleStatus, ScalingPolicyListStub, TARGET_GROUP, TaskGroupScaleStatus};
 use floe_model::{
@@ -20,23 +19,23 @@ const MAX_EVENT_BYTES: usize = 4 << 10;
 const STATUS_TABLES: &[Table] = &[Table::Jobs, Table::Allocs, Table::ScalingEvents];
 
 /// A group's scaling policy.
-struct OfGroup {
+struct GroupPolicy {
     id: String,
     job: Arc<Job>,
     policy: ScalingPolicy,
 }
 
-impl Row for OfGroup {
+impl Row for GroupPolicy {
     fn key(&self) -> Key<'_> {
         Key { created: self.job.create_index, namespace: "", id: &self.id }
     }
 }
 
-impl OfGroup {
+impl GroupPolicy {
     fn new(job: &Arc<Job>, group: &TaskGroup) -> Option<Self> {
         let id = policy_id(&Job::key(job), &group.name);
-        let of = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        let target = [of("Namespace", job.namespace.as_str()), of("Job", job.id.as_str()), of(TARGET_GROUP, &group.name)];
+        let entry = |key: &str, value: &str| (key.to_owned(), value.to_owned());
+        let target = [entry("Namespace", job.namespace.as_str()), entry("Job", job.id.as_str()), entry(TARGET_GROUP, &group.name)];
         let policy = ScalingPolicy {
             id: id.clone(),
             namespace: job.namespace.to_string(),
@@ -45,7 +44,7 @@ impl OfGroup {
             modify_index: job.job_modify_index,
             ..group.scaling.clone()?
         };
-        Some(OfGroup { id, job: job.clone(), policy })
+        Some(GroupPolicy { id, job: job.clone(), policy })
     }
 
     /// The policies of all jobs that are not stopped.
@@ -61,13 +60,15 @@ impl OfGroup {
 
 /// A job with the IDs and targets of its policies, which are derived and not stored.
 pub(super) fn with_policies(job: &Arc<Job>) -> Arc<Job> {
-    let mut shown = job.clone();
-    for (position, row) in job.task_groups.iter().enumerate().filter_map(|(position, group)| Some((position, OfGroup::new(job, group)?))) {
-        if let Some(group) = Arc::make_mut(&mut shown).task_groups.get_mut(position) {
+    let mut result = job.clone();
+    for (position, row) in
+        job.task_groups.iter().enumerate().filter_map(|(position, group)| Some((position, GroupPolicy::new(job, group)?)))
+    {
+        if let Some(group) = Arc::make_mut(&mut result).task_groups.get_mut(position) {
             group.scaling = Some(row.policy);
         }
     }
-    shown
+    result
 }
 
 /// Derives a policy's ID from its job and group, so that the ID is stable when the policy changes.
@@ -79,23 +80,23 @@ pub(super) fn policy_id(job: &JobKey, group: &str) -> String {
 }
 
 pub(super) async fn policies(ctx: &Ctx) -> Result<Reply, Failure> {
-    let asked = |name: &str| ctx.query.get(name).filter(|wanted| !wanted.is_empty()).map(str::to_owned);
-    let (job, kind) = (asked("job"), asked("type"));
-    let is_wanted = |row: &OfGroup| {
-        let of_job = job.as_ref().is_none_or(|wanted| row.job.id == **wanted);
-        let of_kind = kind.as_ref().is_none_or(|wanted| row.policy.policy_type == *wanted);
-        ctx.wants_namespace(&row.job.namespace) && ctx.wants_id(&row.id) && of_job && of_kind
+    let param = |name: &str| ctx.query.get(name).filter(|value| !value.is_empty()).map(str::to_owned);
+    let (job, kind) = (param("job"), param("type"));
+    let matches = |row: &GroupPolicy| {
+        let job_matches = job.as_ref().is_none_or(|value| row.job.id == **value);
+        let kind_matches = kind.as_ref().is_none_or(|value| row.policy.policy_type == *value);
+        ctx.selects_namespace(&row.job.namespace) && ctx.matches_prefix(&row.id) && job_matches && kind_matches
     };
-    let rows = |state: &State| Ok(OfGroup::all(state).filter(is_wanted).collect());
-    ctx.list(&[Table::Jobs], Order::Id, rows, |_, row: &OfGroup| row.stub()).await
+    let rows = |state: &State| Ok(GroupPolicy::all(state).filter(matches).collect());
+    ctx.list(&[Table::Jobs], Order::Id, rows, |_, row: &GroupPolicy| row.stub()).await
 }
 
 pub(super) async fn policy(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let check = |namespace: &Namespace| ctx.check_capability(namespace, Capability::ReadScalingPolicy);
-    let found = OfGroup::all(&ctx.server()?.view()).find(|row| row.id == id);
+    let found = GroupPolicy::all(&ctx.server()?.view()).find(|row| row.id == id);
     check(&found.map_or_else(|| Namespace::from(DEFAULT_NAMESPACE), |row| row.job.namespace.clone()))?;
     // During a blocking read the policy may appear later, in another namespace.
-    let find = |state: &State| OfGroup::all(state).find(|row| row.id == id && check(&row.job.namespace).is_ok());
+    let find = |state: &State| GroupPolicy::all(state).find(|row| row.id == id && check(&row.job.namespace).is_ok());
     ctx.read_across(&[Table::Jobs], "scaling policy", |state| find(state).map(|row| (row.job.modify_index, row.policy))).await
 }
 
@@ -111,7 +112,7 @@ pub(super) async fn status(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 fn status_of(state: &State, job: &Job) -> JobScaleStatus {
     let (key, events) = (job.key(), state.scaling_events(&job.key()));
-    let of_group = |group: &TaskGroup| {
+    let group_status = |group: &TaskGroup| {
         let mut status = TaskGroupScaleStatus { desired: i64::from(group.count()), ..TaskGroupScaleStatus::default() };
         for alloc in state.allocs_of_job(&key).filter(|a| a.task_group == group.name && !a.is_terminal()) {
             status.placed += 1;
@@ -128,7 +129,7 @@ fn status_of(state: &State, job: &Job) -> JobScaleStatus {
         job_create_index: job.create_index,
         job_modify_index: job.job_modify_index,
         job_stopped: job.stop,
-        task_groups: job.task_groups.iter().map(of_group).collect(),
+        task_groups: job.task_groups.iter().map(group_status).collect(),
     }
 }
 
@@ -154,8 +155,8 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         return Err(Failure::bad(format!("Message and Meta must have at most {MAX_EVENT_BYTES} bytes together")));
     }
     let enforce_index = (job_modify_index > 0).then_some(job_modify_index);
-    let wish = ScaleJob { key: ctx.job_key(&id), group, count, message, error, meta, enforce_index };
-    let (index, outcome) = ctx.write(Command::ScaleJob(Box::new(wish))).await?;
+    let request = ScaleJob { key: ctx.job_key(&id), group, count, message, error, meta, enforce_index };
+    let (index, outcome) = ctx.write(Command::ScaleJob(Box::new(request))).await?;
     let (eval_id, job_modify_index) = jobs::job_outcome(outcome)?;
     let eval_create_index = if eval_id.is_empty() { 0 } else { index };
     let response = JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings: String::new(), index };
@@ -164,11 +165,11 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 /// The machines and decisions of autoscaled node pools.
 pub(super) async fn pools(ctx: &Ctx) -> Result<Reply, Failure> {
-    let shown = |pool: &std::sync::Arc<floe_model::scaling::PoolScaling>| {
+    let redact = |pool: &std::sync::Arc<floe_model::scaling::PoolScaling>| {
         let mut pool = (**pool).clone();
         pool.machines.values_mut().for_each(|machine| machine.token_hash.clear());
         pool
     };
-    let all = |state: &State| Some((state.table_index(Table::PoolScaling), state.scaled_pools().map(shown).collect::<Vec<_>>()));
+    let all = |state: &State| Some((state.table_index(Table::PoolScaling), state.scaled_pools().map(redact).collect::<Vec<_>>()));
     ctx.read_across(&[Table::PoolScaling], "node pool", all).await
 }

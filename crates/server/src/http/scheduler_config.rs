@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use crate::ServerError;
 use axum::http::StatusCode;
@@ -34,7 +34,7 @@ pub(super) async fn update(ctx: &Ctx) -> Result<Reply, Failure> {
 
 /// Refuses new work while `RejectJobRegistration` is set, except from a management token.
 pub(super) fn check_accepts_jobs(ctx: &Ctx) -> Result<(), Failure> {
-    if ctx.server()?.view().scheduler_config().reject_job_registration && !(ctx.agent.access.is_on() && ctx.who.is_operator()) {
+    if ctx.server()?.view().scheduler_config().reject_job_registration && !(ctx.agent.access.is_enabled() && ctx.principal.is_operator()) {
         let message = "the scheduler configuration rejects job registration, dispatch and scaling: see floe operator scheduler get-config";
         return Err(Failure::text(StatusCode::FORBIDDEN, message));
     }

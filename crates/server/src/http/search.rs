@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
     scaling::policy_id,
     viewer::{Guard, READ_JOB, Viewer},
 };
@@ -61,25 +61,25 @@ struct Scope {
 }
 
 impl Scope {
-    async fn of(ctx: &Ctx, wanted: &str) -> Result<Scope, Failure> {
-        let mut contexts: Vec<_> = CONTEXTS.iter().filter(|context| ["", "all", context.0].contains(&wanted)).collect();
+    async fn new(ctx: &Ctx, requested: &str) -> Result<Scope, Failure> {
+        let mut contexts: Vec<_> = CONTEXTS.iter().filter(|context| ["", "all", context.0].contains(&requested)).collect();
         if contexts.is_empty() {
             let known = CONTEXTS.iter().map(|context| context.0).collect::<Vec<_>>().join(", ");
-            return Err(Failure::bad(format!("unknown search context {wanted:?}: use all, or one of {known}")));
+            return Err(Failure::bad(format!("unknown search context {requested:?}: use all, or one of {known}")));
         }
-        let (viewer, namespace) = (Viewer::of(ctx), ctx.query.namespace());
+        let (viewer, namespace) = (Viewer::new(ctx), ctx.query.namespace());
         viewer.check_any(contexts.iter().map(|context| context.1), namespace.as_str())?;
         contexts.retain(|context| viewer.check(context.1, namespace.as_str()).is_ok());
-        Ok(Scope { state: ctx.present_state().await?, viewer, namespace, contexts })
+        Ok(Scope { state: ctx.current_state().await?, viewer, namespace, contexts })
     }
 
     fn includes(&self, guard: Guard, namespace: &str, id: &str) -> bool {
-        (namespace.is_empty() || self.namespace == "*" || self.namespace == namespace) && self.viewer.sees(guard, namespace, id)
+        (namespace.is_empty() || self.namespace == "*" || self.namespace == namespace) && self.viewer.can_see(guard, namespace, id)
     }
 }
 
 /// Keeps the `limit` lowest items, plus one to detect truncation.
-fn keep<T: Ord>(best: &mut BTreeSet<T>, item: T, limit: usize) {
+fn insert_bounded<T: Ord>(best: &mut BTreeSet<T>, item: T, limit: usize) {
     best.insert(item);
     if best.len() > limit + 1 {
         best.pop_last();
@@ -88,13 +88,13 @@ fn keep<T: Ord>(best: &mut BTreeSet<T>, item: T, limit: usize) {
 
 pub(super) async fn prefix(ctx: &Ctx) -> Result<Reply, Failure> {
     let request = ctx.decode::<SearchRequest>()?.value;
-    let scope = Scope::of(ctx, &request.context).await?;
+    let scope = Scope::new(ctx, &request.context).await?;
     let mut response = SearchResponse::default();
     for &&Context(context, guard, objects) in &scope.contexts {
         let mut ids = BTreeSet::new();
         objects(&scope.state, &mut |namespace, id, _| {
             if id.starts_with(&request.prefix) && scope.includes(guard, namespace, id) {
-                keep(&mut ids, id.to_owned(), MAX_PREFIX_MATCHES);
+                insert_bounded(&mut ids, id.to_owned(), MAX_PREFIX_MATCHES);
             }
         });
         response.truncations.insert(context.to_owned(), ids.len() > MAX_PREFIX_MATCHES);
@@ -115,7 +115,7 @@ impl Ranking {
     fn offer(&mut self, context: &'static str, name: &str, scope: &[&str]) {
         if let Some(position) = name.to_lowercase().find(&self.text) {
             let scope = scope.iter().filter(|part| !part.is_empty()).map(ToString::to_string).collect();
-            keep(self.best.entry(context).or_default(), (position, name.len(), name.to_owned(), scope), MAX_FUZZY_MATCHES);
+            insert_bounded(self.best.entry(context).or_default(), (position, name.len(), name.to_owned(), scope), MAX_FUZZY_MATCHES);
         }
     }
 
@@ -138,7 +138,7 @@ impl Ranking {
 
 pub(super) async fn fuzzy(ctx: &Ctx) -> Result<Reply, Failure> {
     let request = ctx.decode::<FuzzySearchRequest>()?.value;
-    let scope = Scope::of(ctx, &request.context).await?;
+    let scope = Scope::new(ctx, &request.context).await?;
     if request.text.len() < MIN_FUZZY_BYTES {
         return Err(Failure::bad(format!("fuzzy search needs at least {MIN_FUZZY_BYTES} characters")));
     }

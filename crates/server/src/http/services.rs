@@ -2,9 +2,9 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     jobs::find,
     page::{Key, Order, Row},
+    reply::{Failure, Reply},
 };
 use floe_api::types::{ServiceListStub, ServiceStub};
 use floe_model::{AllocId, Namespace, ServiceRegistration};
@@ -24,7 +24,7 @@ impl Row for ServiceListStub {
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let rows = |state: &State| {
         let mut namespaces: BTreeMap<Namespace, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
-        for service in state.services().filter(|s| ctx.wants_namespace(&s.namespace)) {
+        for service in state.services().filter(|s| ctx.selects_namespace(&s.namespace)) {
             let tags = namespaces.entry(service.namespace.clone()).or_default().entry(service.service_name.clone()).or_default();
             tags.extend(service.tags.iter().cloned());
         }
@@ -45,7 +45,7 @@ pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     });
     let choice = choice.transpose()?;
     let namespace = ctx.query.namespace();
-    instances(ctx, |state| {
+    list_instances(ctx, |state| {
         let all: Vec<Arc<ServiceRegistration>> = if namespace == "*" {
             state.services().filter(|s| s.service_name == name && ctx.may_see(&s.namespace)).cloned().collect()
         } else {
@@ -60,7 +60,7 @@ pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
 
 pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = AllocId::from(id);
-    instances(ctx, |state| {
+    list_instances(ctx, |state| {
         state.alloc(&id).ok_or_else(|| Failure::not_found("alloc"))?;
         Ok(state.services_of_alloc(&id).cloned().collect())
     })
@@ -69,13 +69,13 @@ pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 pub(super) async fn of_job(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = ctx.job_key(&id);
-    instances(ctx, |state| {
+    list_instances(ctx, |state| {
         find(state, &key)?;
         Ok(state.allocs_of_job(&key).flat_map(|a| state.services_of_alloc(&a.id)).cloned().collect())
     })
     .await
 }
 
-async fn instances(ctx: &Ctx, rows: impl FnOnce(&State) -> Result<Vec<Arc<ServiceRegistration>>, Failure>) -> Result<Reply, Failure> {
+async fn list_instances(ctx: &Ctx, rows: impl FnOnce(&State) -> Result<Vec<Arc<ServiceRegistration>>, Failure>) -> Result<Reply, Failure> {
     ctx.list(&[Table::Services], Order::Id, rows, |_, instance| instance.clone()).await
 }

@@ -1,9 +1,8 @@
 //! Snapshot endpoints: save, restore and status.
 
 use super::{
-    Ctx,
-    answer::{Failure, Reply},
-    proxy,
+    Ctx, proxy,
+    reply::{Failure, Reply},
 };
 use crate::{
     Server,
@@ -19,7 +18,7 @@ use floe_api::{DIGEST_HEADER, snapshot_status::SnapshotTargetStatus, types::Snap
 use std::time::Duration;
 
 /// How long a restore response waits for the snapshot's root keys to be decrypted.
-const KEYS_WITHIN: Duration = Duration::from_secs(3);
+const DECRYPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The status of scheduled snapshots, which only the leader knows.
 pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -31,7 +30,7 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
     let targets = server.snapshots().into_iter().map(|(target, status)| SnapshotTargetStatus {
         target: target.to_owned(),
         last_snapshot_time: status.last,
-        retained: status.kept as u64,
+        retained: status.retained as u64,
         error: status.error,
     });
     Reply::plain(&targets.collect::<Vec<_>>())
@@ -68,21 +67,24 @@ pub(super) async fn restore(ctx: &Ctx) -> Result<Reply, Failure> {
     let before = server.consensus().linearizable().await.unwrap_or_else(|_| server.view());
     let restored = backup::restore(server.consensus(), ctx.body.clone(), force).await.map_err(restore_failure)?;
     let tokens = backup::restored_tokens_warning(&before, &server.view(), server.now());
-    let keys = Some(closed_keys(server).await).filter(|warning| !warning.is_empty());
+    let keys = Some(undecryptable_keys_warning(server).await).filter(|warning| !warning.is_empty());
     let warnings = keys.into_iter().chain(tokens).collect::<Vec<_>>().join("\n");
     let response = SnapshotRestoreResponse { content_digest: restored.digest.to_string(), index: restored.index, warnings };
     Reply::written(&response, restored.index)
 }
 
 /// Returns a warning about restored root keys that this server cannot decrypt; empty if there are none.
-async fn closed_keys(server: &Server) -> String {
+async fn undecryptable_keys_warning(server: &Server) -> String {
     // A key that fails after the timeout is reported in the log and in the server's health.
-    let _ = tokio::time::timeout(KEYS_WITHIN, server.root_keys().tried(&server.view())).await;
-    let mut closed = server.root_keys().closed();
+    let _ = tokio::time::timeout(DECRYPT_TIMEOUT, server.root_keys().wait_for_attempts(&server.view())).await;
+    let mut undecryptable = server.root_keys().undecryptable();
     // Keys from before the restore may still be listed.
-    closed.retain(|id, _| server.view().root_key(id).is_some());
-    closed.iter().next().map_or_else(String::new, |(id, why)| {
-        format!("{} root keys cannot be decrypted by this server, nor can the variables they encrypt; the first, {id}: {why}", closed.len())
+    undecryptable.retain(|id, _| server.view().root_key(id).is_some());
+    undecryptable.iter().next().map_or_else(String::new, |(id, reason)| {
+        format!(
+            "{} root keys cannot be decrypted by this server, nor can the variables they encrypt; the first, {id}: {reason}",
+            undecryptable.len()
+        )
     })
 }
 
@@ -90,7 +92,7 @@ fn restore_failure(error: RestoreError) -> Failure {
     match error {
         RestoreError::Unreadable(_) => Failure::bad(error),
         RestoreError::Write(error) => error.into(),
-        RestoreError::Read(_) | RestoreError::NoCluster | RestoreError::Strange(_) => {
+        RestoreError::Read(_) | RestoreError::NoCluster | RestoreError::UnexpectedOutcome(_) => {
             Failure::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
         }
         RestoreError::Stopping => Failure::text(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),

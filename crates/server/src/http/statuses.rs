@@ -2,8 +2,8 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     page::{Key, Order, Row},
+    reply::{Failure, Reply},
     viewer::{READ_JOB, Viewer},
 };
 use floe_api::statuses::{AllocHealth, AllocOverview, DeploymentOverview, JobOverview, JobStatusesRequest};
@@ -14,14 +14,14 @@ use std::{
     sync::Arc,
 };
 
-struct Listed {
+struct JobRow {
     job: Arc<Job>,
     /// Includes the namespace, because one log entry can modify jobs with the same ID in several namespaces.
     id: String,
     children: Vec<JobStatus>,
 }
 
-impl Row for Listed {
+impl Row for JobRow {
     fn key(&self) -> Key<'_> {
         Key { created: self.job.modify_index, namespace: "", id: &self.id }
     }
@@ -35,7 +35,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let include_children = request.include_children || ctx.query.flag("include_children").map_err(Failure::bad)?;
     let named =
         request.jobs.iter().map(|job| (if job.namespace.is_empty() { DEFAULT_NAMESPACE } else { job.namespace.as_str() }, job.id.as_str()));
-    let (named, viewer, namespace) = (named.collect::<BTreeSet<_>>(), Viewer::of(ctx), ctx.query.namespace());
+    let (named, viewer, namespace) = (named.collect::<BTreeSet<_>>(), Viewer::new(ctx), ctx.query.namespace());
     viewer.check(READ_JOB, if named.is_empty() { namespace.as_str() } else { "*" })?;
     let rows = |state: &State| {
         let mut children = BTreeMap::<_, Vec<_>>::new();
@@ -45,9 +45,9 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
         let mut rows = Vec::new();
         for job in state.jobs().filter(|job| include_children || job.parent_id.is_empty()) {
             let key @ (namespace, id) = (job.namespace.as_str(), job.id.as_str());
-            let is_wanted = if named.is_empty() { ctx.names_namespace(&job.namespace) } else { named.contains(&key) };
-            if is_wanted && ctx.wants_id(id) && viewer.sees(READ_JOB, namespace, id) {
-                rows.push(Listed {
+            let is_selected = if named.is_empty() { ctx.matches_namespace(&job.namespace) } else { named.contains(&key) };
+            if is_selected && ctx.matches_prefix(id) && viewer.can_see(READ_JOB, namespace, id) {
+                rows.push(JobRow {
                     job: job.clone(),
                     id: format!("{namespace}/{id}"),
                     children: children.remove(&key).unwrap_or_default(),
@@ -59,7 +59,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     ctx.list(&[Table::Jobs, Table::Allocs, Table::Deployments], Order::Newest, rows, overview).await
 }
 
-fn overview(state: &State, Listed { job, children, .. }: &Listed) -> JobOverview {
+fn overview(state: &State, JobRow { job, children, .. }: &JobRow) -> JobOverview {
     let key = Job::key(job);
     JobOverview {
         id: job.id.clone(),

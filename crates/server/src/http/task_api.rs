@@ -2,9 +2,9 @@
 
 use super::{
     Agent,
-    access::{Who, shown_token},
-    answer::Failure,
+    access::{Principal, request_token},
     identity, proxy,
+    reply::Failure,
 };
 use crate::serve::{HEADER_TIMEOUT, MAX_HEADER_BYTES};
 use axum::{
@@ -31,19 +31,19 @@ pub async fn serve_task(agent: Agent, stream: UnixStream) {
 }
 
 async fn require_token(State(agent): State<Agent>, request: Request, next: Next) -> Response {
-    let verdict = authenticate(Extension(agent), request.headers().clone()).await;
-    if verdict.status().is_success() { next.run(request).await } else { verdict }
+    let response = authenticate(Extension(agent), request.headers().clone()).await;
+    if response.status().is_success() { next.run(request).await } else { response }
 }
 
 /// Responds with success if the headers have a valid token. A client agent asks a server to check it.
 pub(crate) async fn authenticate(Extension(agent): Extension<Agent>, headers: HeaderMap) -> Response {
-    let Some(token) = shown_token(&headers) else {
+    let Some(token) = request_token(&headers) else {
         let message = "the task API needs a token: add identity { env = true } to the task, and send NOMAD_TOKEN as a bearer token";
         return (StatusCode::UNAUTHORIZED, message).into_response();
     };
     let checked = match &agent.server {
         None => return proxy::authenticate(&agent, token).await.unwrap_or_else(Failure::into_response),
-        Some(_) if agent.access.is_on() => Who::shows(&agent, Some(token)).await.map(drop),
+        Some(_) if agent.access.is_enabled() => Principal::from_token(&agent, Some(token)).await.map(drop),
         Some(server) => identity::verify(server, token).await.map(drop),
     };
     checked.map_or_else(Failure::into_response, IntoResponse::into_response)

@@ -2,8 +2,8 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     page::{Key, Order, Row},
+    reply::{Failure, Reply},
 };
 use floe_api::types::{JobListStub, NodeListStub};
 use floe_model::{
@@ -44,18 +44,19 @@ fn name_of(path: String, body: &str) -> Result<String, Failure> {
 }
 
 fn sees_namespace(ctx: &Ctx, name: &Namespace) -> bool {
-    ctx.who.has(|rights| rights.sees_namespace(name.as_str()))
+    ctx.principal.has(|permissions| permissions.sees_namespace(name.as_str()))
 }
 
 pub(super) async fn namespaces(ctx: &Ctx) -> Result<Reply, Failure> {
-    let rows = |state: &State| Ok(state.namespaces().filter(|n| ctx.wants_id(n.name.as_str()) && sees_namespace(ctx, &n.name)).collect());
+    let rows =
+        |state: &State| Ok(state.namespaces().filter(|n| ctx.matches_prefix(n.name.as_str()) && sees_namespace(ctx, &n.name)).collect());
     ctx.list(&[Table::Namespaces], Order::Id, rows, |_, namespace: &Arc<NamespaceSpec>| namespace.clone()).await
 }
 
 pub(super) async fn namespace(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     let name = Namespace::from(name);
     if !sees_namespace(ctx, &name) {
-        return Err(ctx.who.denied(&format!("a capability in namespace {name:?}")));
+        return Err(ctx.principal.denied(&format!("a capability in namespace {name:?}")));
     }
     ctx.read_across(&[Table::Namespaces], "Namespace", |state| state.namespace(&name).map(|n| (n.modify_index, n))).await
 }
@@ -71,11 +72,11 @@ pub(super) async fn delete_namespace(ctx: &Ctx, name: String) -> Result<Reply, F
     write(ctx, TenancyChange::DeleteNamespace(name.into())).await
 }
 
-fn check_pool(ctx: &Ctx, name: &str, wanted: PoolCapability) -> Result<(), Failure> {
-    if ctx.who.has(|rights| rights.may_pool(name, wanted)) {
+fn check_pool(ctx: &Ctx, name: &str, capability: PoolCapability) -> Result<(), Failure> {
+    if ctx.principal.has(|permissions| permissions.allows_pool(name, capability)) {
         Ok(())
     } else {
-        Err(ctx.who.denied(&format!("{wanted} on node pool {name:?}")))
+        Err(ctx.principal.denied(&format!("{capability} on node pool {name:?}")))
     }
 }
 
@@ -84,8 +85,8 @@ fn find_pool(state: &State, name: &str) -> Result<Arc<NodePool>, Failure> {
 }
 
 pub(super) async fn pools(ctx: &Ctx) -> Result<Reply, Failure> {
-    let is_shown = |pool: &Arc<NodePool>| ctx.wants_id(&pool.name) && check_pool(ctx, &pool.name, PoolCapability::Read).is_ok();
-    let rows = |state: &State| Ok(state.node_pools().into_values().filter(is_shown).collect());
+    let is_visible = |pool: &Arc<NodePool>| ctx.matches_prefix(&pool.name) && check_pool(ctx, &pool.name, PoolCapability::Read).is_ok();
+    let rows = |state: &State| Ok(state.node_pools().into_values().filter(is_visible).collect());
     ctx.list(POOL_TABLES, Order::Id, rows, |_, pool: &Arc<NodePool>| pool.clone()).await
 }
 
@@ -109,8 +110,8 @@ pub(super) async fn delete_pool(ctx: &Ctx, name: String) -> Result<Reply, Failur
 }
 
 pub(super) async fn pool_nodes(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
-    if !ctx.who.has(|rights| rights.may_area(Area::Node, Level::Read)) {
-        return Err(ctx.who.denied("node:read"));
+    if !ctx.principal.has(|permissions| permissions.allows_area(Area::Node, Level::Read)) {
+        return Err(ctx.principal.denied("node:read"));
     }
     check_pool(ctx, &name, PoolCapability::Read)?;
     let rows = |state: &State| {
@@ -122,7 +123,8 @@ pub(super) async fn pool_nodes(ctx: &Ctx, name: String) -> Result<Reply, Failure
 
 pub(super) async fn pool_jobs(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     check_pool(ctx, &name, PoolCapability::Read)?;
-    let is_visible = |job: &Job| ctx.names_namespace(&job.namespace) && ctx.check_capability(&job.namespace, Capability::ListJobs).is_ok();
+    let is_visible =
+        |job: &Job| ctx.matches_namespace(&job.namespace) && ctx.check_capability(&job.namespace, Capability::ListJobs).is_ok();
     let rows = |state: &State| {
         find_pool(state, &name)?;
         Ok(state.jobs().filter(|job| job.node_pool == name && is_visible(job)).cloned().collect())

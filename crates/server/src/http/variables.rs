@@ -1,10 +1,9 @@
 //! Variable endpoints. Items are encrypted here before they enter the Raft log, and decrypted here when they are read.
 
 use super::{
-    Ctx,
-    answer::{Failure, Meta, Reply},
-    locks,
+    Ctx, locks,
     page::{Key, Order, Row},
+    reply::{Failure, Meta, Reply},
 };
 use crate::{Server, keyring::NO_KEK, server::ServerError};
 use axum::{
@@ -28,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The object name in "not found" errors, which clients match on.
-const WHAT: &str = "variable";
+const OBJECT: &str = "variable";
 
 impl Row for Arc<Variable> {
     fn key(&self) -> Key<'_> {
@@ -51,10 +50,10 @@ pub(super) fn metadata(row: &Variable) -> VariableMetadata {
 /// Lists variable metadata, without items, ordered by namespace and path.
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let rows = |state: &State| {
-        let wanted = state.variables().filter(|v| ctx.wants_namespace(&v.key.namespace) && ctx.wants_id(&v.key.path));
+        let selected = state.variables().filter(|v| ctx.selects_namespace(&v.key.namespace) && ctx.matches_prefix(&v.key.path));
         // Variables without a namespace are internal.
-        let wanted = wanted.filter(|v| !v.key.namespace.is_empty() && ctx.may_list_variable(&v.key.namespace, &v.key.path));
-        Ok(wanted.cloned().collect())
+        let selected = selected.filter(|v| !v.key.namespace.is_empty() && ctx.may_list_variable(&v.key.namespace, &v.key.path));
+        Ok(selected.cloned().collect())
     };
     ctx.list(&[Table::Variables], Order::Id, rows, |state, row: &Arc<Variable>| VariableMetadata {
         lock: locks::visible(ctx, state, &row.key),
@@ -70,9 +69,9 @@ pub(super) async fn read(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     match state.variable(&key) {
         Some(row) => {
             let lock = locks::visible(ctx, &state, &key).map(|lock| serde_json::json!(lock));
-            Reply::read(&types::Variable { lock, ..opened(ctx.server()?, row).await? }, meta)
+            Reply::read(&types::Variable { lock, ..decrypt(ctx.server()?, row).await? }, meta)
         }
-        None => Err(Failure::not_found(WHAT).with_meta(meta)),
+        None => Err(Failure::not_found(OBJECT).with_meta(meta)),
     }
 }
 
@@ -81,39 +80,39 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     if let Some(unknown) = decoded.unknown.first() {
         return Err(Failure::bad(format!("the variable has an unknown key: {unknown}")));
     }
-    let wish = decoded.value;
+    let request = decoded.value;
     let check_index = check_index(ctx)?;
-    let lock = locks::given(wish.lock)?;
-    if !wish.path.is_empty() && wish.path != path {
-        return Err(Failure::bad(format!("the path {:?} in the body does not match the request path {path:?}", wish.path)));
+    let lock = locks::parse_lock(request.lock)?;
+    if !request.path.is_empty() && request.path != path {
+        return Err(Failure::bad(format!("the path {:?} in the body does not match the request path {path:?}", request.path)));
     }
     let mut key = key(ctx, path)?;
     match ctx.query.get("namespace").filter(|n| !n.is_empty()) {
-        None if !wish.namespace.is_empty() => key.namespace = wish.namespace,
-        Some(asked) if !wish.namespace.is_empty() && wish.namespace != *asked => {
+        None if !request.namespace.is_empty() => key.namespace = request.namespace,
+        Some(requested) if !request.namespace.is_empty() && request.namespace != *requested => {
             return Err(Failure::bad(format!(
-                "the namespace {:?} in the body does not match the request namespace {asked:?}",
-                wish.namespace.as_str()
+                "the namespace {:?} in the body does not match the request namespace {requested:?}",
+                request.namespace.as_str()
             )));
         }
         _ => {}
     }
     ctx.check_variable(&key.namespace, &key.path, VariableCapability::Write)?;
     if let Some(operation) = locks::operation(ctx)? {
-        return locks::operate(ctx, operation, key, lock, wish.items).await;
+        return locks::operate(ctx, operation, key, lock, request.items).await;
     }
     if lock.id.is_empty() && lock != VariableLock::default() {
         return Err(Failure::bad("Lock has no ID: to take a lock, add the query parameter lock-acquire"));
     }
-    check_items(&wish.items).map_err(Failure::bad)?;
+    check_items(&request.items).map_err(Failure::bad)?;
     let server = ctx.server()?;
-    let items = seal(server, &key, &wish.items).await?;
+    let items = encrypt(server, &key, &request.items).await?;
     let command = if lock.id.is_empty() {
         Command::Variable(Box::new(VariableChange::Put { key: key.clone(), items, check_index }))
     } else {
         Command::Lock(Box::new(LockChange::Put(key.clone(), lock.id, items, check_index)))
     };
-    commit(ctx, command, key, wish.items, None).await
+    commit(ctx, command, key, request.items, None).await
 }
 
 /// Writes a variable and responds with it, or with the conflicting variable.
@@ -125,11 +124,11 @@ pub(super) async fn commit(
     lock: Option<VariableLock>,
 ) -> Result<Reply, Failure> {
     let (index, outcome) = match write(ctx, command).await {
-        Err(Refused::Conflict(failure)) => return conflict(ctx, &key, failure).await,
-        Err(Refused::Other(failure)) => return Err(failure),
+        Err(WriteError::Conflict(failure)) => return conflict(ctx, &key, failure).await,
+        Err(WriteError::Other(failure)) => return Err(failure),
         Ok(written) => written,
     };
-    let Outcome::Variable { create_index, create_time, modify_time } = outcome else { return Err(Failure::not_found(WHAT)) };
+    let Outcome::Variable { create_index, create_time, modify_time } = outcome else { return Err(Failure::not_found(OBJECT)) };
     let lock = lock.map(|lock| serde_json::json!(lock));
     let VariableKey { namespace, path } = key;
     let written = types::Variable { namespace, path, create_index, modify_index: index, create_time, modify_time, items, lock };
@@ -140,8 +139,8 @@ pub(super) async fn delete(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
     let key = key(ctx, path)?;
     let change = VariableChange::Delete { key: key.clone(), check_index: check_index(ctx)? };
     let index = match write(ctx, Command::Variable(Box::new(change))).await {
-        Err(Refused::Conflict(failure)) => return conflict(ctx, &key, failure).await,
-        Err(Refused::Other(failure)) => return Err(failure),
+        Err(WriteError::Conflict(failure)) => return conflict(ctx, &key, failure).await,
+        Err(WriteError::Other(failure)) => return Err(failure),
         Ok((index, _)) => index,
     };
     let mut response: Response = StatusCode::NO_CONTENT.into_response();
@@ -163,61 +162,63 @@ fn check_index(ctx: &Ctx) -> Result<Option<u64>, Failure> {
 }
 
 /// A failed write.
-enum Refused {
+enum WriteError {
     /// A check-and-set or lock conflict. The response shows the current variable.
     Conflict(Failure),
     Other(Failure),
 }
 
-async fn write(ctx: &Ctx, command: Command) -> Result<(u64, Outcome), Refused> {
+async fn write(ctx: &Ctx, command: Command) -> Result<(u64, Outcome), WriteError> {
     let command = ctx.once(command);
-    let server = ctx.server().map_err(Refused::Other)?;
+    let server = ctx.server().map_err(WriteError::Other)?;
     server.propose(command).await.map_err(|error| match &error {
         ServerError::Refused(Refusal::Variable(VariableRefusal::Conflict { .. } | VariableRefusal::Locked | VariableRefusal::NotHeld)) => {
-            Refused::Conflict(error.into())
+            WriteError::Conflict(error.into())
         }
-        _ => Refused::Other(error.into()),
+        _ => WriteError::Other(error.into()),
     })
 }
 
 /// Responds with 409 and the conflicting variable, or an empty one if none exists. Items are included only if the caller may read them.
 async fn conflict(ctx: &Ctx, key: &VariableKey, failure: Failure) -> Result<Reply, Failure> {
     let server = ctx.server()?;
-    let shown = match server.view().variable(key) {
-        Some(row) if ctx.check_variable(&key.namespace, &key.path, VariableCapability::Read).is_err() => shown(row, StringMap::new()),
+    let current = match server.view().variable(key) {
+        Some(row) if ctx.check_variable(&key.namespace, &key.path, VariableCapability::Read).is_err() => {
+            to_api_variable(row, StringMap::new())
+        }
         // If decryption fails, return the plain conflict error.
-        Some(row) => opened(server, row).await.map_err(|_| failure)?,
+        Some(row) => decrypt(server, row).await.map_err(|_| failure)?,
         None => types::Variable { namespace: key.namespace.clone(), path: key.path.clone(), ..types::Variable::default() },
     };
     // An empty lock distinguishes a held lock from a wrong index, without revealing its ID.
     let lock = server.view().lock(key, server.now()).map(|_| serde_json::json!(VariableLock::default()));
-    Ok(Reply::plain(&types::Variable { lock, ..shown })?.with_status(StatusCode::CONFLICT))
+    Ok(Reply::plain(&types::Variable { lock, ..current })?.with_status(StatusCode::CONFLICT))
 }
 
 /// How long a request waits for the cluster's first root key, or for this server to decrypt a new one.
-const KEY_WAIT: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const KEY_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) async fn seal(server: &Server, key: &VariableKey, items: &StringMap) -> Result<Sealed, Failure> {
+pub(super) async fn encrypt(server: &Server, key: &VariableKey, items: &StringMap) -> Result<Sealed, Failure> {
     let active = wait_for_key(server, |state| state.active_root_key().map(|active| active.id.clone())).await?;
-    active.seal(&key.context(), &variable::pack(items)).map_err(|error| internal(error.to_string()))
+    active.encrypt(&key.context(), &variable::pack(items)).map_err(|error| internal(error.to_string()))
 }
 
 /// Returns the decrypted root key that `find` selects, waiting if it may still be created or decrypted.
 async fn wait_for_key(server: &Server, find: impl Fn(&State) -> Option<KeyId>) -> Result<Arc<RootKey>, Failure> {
-    let deadline = Instant::now() + KEY_WAIT;
+    let deadline = Instant::now() + KEY_TIMEOUT;
     loop {
         let found = find(&server.view());
         if let Some(root) = found.as_ref().and_then(|id| server.root_keys().get(id)) {
             return Ok(root);
         }
-        let closed = found.as_ref().and_then(|id| server.root_keys().closed().remove(id));
-        let (why, is_final) = match (&found, closed) {
-            (Some(id), Some(why)) => (format!("root key {id} is required, but this server cannot decrypt it: {why}"), true),
+        let decrypt_error = found.as_ref().and_then(|id| server.root_keys().undecryptable().remove(id));
+        let (reason, is_final) = match (&found, decrypt_error) {
+            (Some(id), Some(reason)) => (format!("root key {id} is required, but this server cannot decrypt it: {reason}"), true),
             (Some(id), None) => {
                 let is_gone = server.view().root_key(id).is_none();
-                let why = if is_gone { "was removed" } else { "has not been decrypted yet: try again in a few seconds" };
-                (format!("root key {id} is required, but {why}"), is_gone)
+                let reason = if is_gone { "was removed" } else { "has not been decrypted yet: try again in a few seconds" };
+                (format!("root key {id} is required, but {reason}"), is_gone)
             }
             (None, _) if server.keks().is_none() => {
                 return Err(Failure::bad(format!("variables are stored encrypted, but encryption is unavailable: {NO_KEK}")));
@@ -225,9 +226,9 @@ async fn wait_for_key(server: &Server, find: impl Fn(&State) -> Option<KeyId>) -
             (None, _) => ("the cluster has no root key yet: try again in a few seconds".to_owned(), false),
         };
         if is_final || Instant::now() >= deadline {
-            return Err(internal(why));
+            return Err(internal(reason));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -236,27 +237,27 @@ fn internal(message: String) -> Failure {
 }
 
 /// Decrypts a variable.
-async fn opened(server: &Server, row: &Variable) -> Result<types::Variable, Failure> {
+async fn decrypt(server: &Server, row: &Variable) -> Result<types::Variable, Failure> {
     let root = wait_for_key(server, |_| Some(row.items.key.clone())).await?;
-    let plain = root.open(&row.key.context(), &row.items).map_err(|error| internal(format!("variable {}: {error}", row.key)))?;
-    let items = variable::unpack(&plain).ok_or_else(|| internal(format!("variable {}: its content is corrupt", row.key)))?;
-    Ok(shown(row, items))
+    let plaintext = root.decrypt(&row.key.context(), &row.items).map_err(|error| internal(format!("variable {}: {error}", row.key)))?;
+    let items = variable::unpack(&plaintext).ok_or_else(|| internal(format!("variable {}: its content is corrupt", row.key)))?;
+    Ok(to_api_variable(row, items))
 }
 
-fn shown(row: &Variable, items: StringMap) -> types::Variable {
+fn to_api_variable(row: &Variable, items: StringMap) -> types::Variable {
     let VariableMetadata { namespace, path, create_index, modify_index, create_time, modify_time, .. } = metadata(row);
     types::Variable { namespace, path, create_index, modify_index, create_time, modify_time, items, lock: None }
 }
 
 /// Returns a variable's decrypted items, or the reason why this server cannot decrypt them.
-pub(crate) async fn items_of(server: &Server, row: &Variable) -> Result<StringMap, String> {
-    opened(server, row).await.map(|variable| variable.items).map_err(Failure::into_message)
+pub(crate) async fn read_items(server: &Server, row: &Variable) -> Result<StringMap, String> {
+    decrypt(server, row).await.map(|variable| variable.items).map_err(Failure::into_message)
 }
 
 /// Writes a variable on the server's own behalf, if its index is still `check_index`.
 pub(crate) async fn store_items(server: &Server, key: VariableKey, items: &StringMap, check_index: u64) -> Result<(), String> {
     check_items(items).map_err(|error| error.to_string())?;
-    let items = seal(server, &key, items).await.map_err(Failure::into_message)?;
+    let items = encrypt(server, &key, items).await.map_err(Failure::into_message)?;
     let change = VariableChange::Put { key, items, check_index: Some(check_index) };
     server.propose(Command::Variable(Box::new(change))).await.map(drop).map_err(|error| error.to_string())
 }

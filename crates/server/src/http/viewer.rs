@@ -1,6 +1,6 @@
 //! Read permissions for the routes that span many kinds of objects: the event stream and search.
 
-use super::{Ctx, access::Who, answer::Failure};
+use super::{Ctx, access::Principal, reply::Failure};
 use floe_model::acl::{Area, Capability, Level, PoolCapability, VariableCapability};
 
 /// The permission that guards a kind of object.
@@ -18,26 +18,28 @@ pub(super) enum Guard {
 pub(super) const READ_JOB: Guard = Guard::Capability(Capability::ReadJob);
 
 pub(super) struct Viewer {
-    pub(super) who: Who,
+    pub(super) principal: Principal,
     /// Variables and ACL objects never pass through a client agent.
     via_client: bool,
 }
 
 impl Viewer {
-    pub(super) fn of(ctx: &Ctx) -> Self {
-        Self { who: ctx.who.clone(), via_client: ctx.credentials.is_from_client() }
+    pub(super) fn new(ctx: &Ctx) -> Self {
+        Self { principal: ctx.principal.clone(), via_client: ctx.credentials.is_from_client() }
     }
 
     /// Whether the caller may see one object.
-    pub(super) fn sees(&self, guard: Guard, namespace: &str, key: &str) -> bool {
+    pub(super) fn can_see(&self, guard: Guard, namespace: &str, key: &str) -> bool {
         match guard {
-            Guard::Capability(wanted) => self.who.has(|rights| rights.may(namespace, wanted)),
-            Guard::Namespace => self.who.has(|rights| rights.sees_namespace(key)),
-            Guard::Node => self.who.has(|rights| rights.may_area(Area::Node, Level::Read)),
-            Guard::Plugin => self.who.has(|rights| rights.may_area(Area::Plugin, Level::List)),
-            Guard::NodePool => self.who.has(|rights| rights.may_pool(key, PoolCapability::Read)),
-            Guard::Variable => !self.via_client && self.who.has(|rights| rights.may_variable(namespace, key, VariableCapability::List)),
-            Guard::Management => !self.via_client && self.who.is_operator(),
+            Guard::Capability(capability) => self.principal.has(|permissions| permissions.allows(namespace, capability)),
+            Guard::Namespace => self.principal.has(|permissions| permissions.sees_namespace(key)),
+            Guard::Node => self.principal.has(|permissions| permissions.allows_area(Area::Node, Level::Read)),
+            Guard::Plugin => self.principal.has(|permissions| permissions.allows_area(Area::Plugin, Level::List)),
+            Guard::NodePool => self.principal.has(|permissions| permissions.allows_pool(key, PoolCapability::Read)),
+            Guard::Variable => {
+                !self.via_client && self.principal.has(|permissions| permissions.allows_variable(namespace, key, VariableCapability::List))
+            }
+            Guard::Management => !self.via_client && self.principal.is_operator(),
         }
     }
 
@@ -45,17 +47,21 @@ impl Viewer {
     pub(super) fn check(&self, guard: Guard, namespace: &str) -> Result<(), Failure> {
         let missing = match guard {
             Guard::Variable | Guard::Management if self.via_client => "a server agent".to_owned(),
-            Guard::Capability(wanted) if namespace == "*" && self.who.has(|rights| rights.may_anywhere(wanted)) => return Ok(()),
-            Guard::Capability(_) | Guard::Node | Guard::Plugin | Guard::Management if self.sees(guard, namespace, "") => return Ok(()),
-            Guard::Capability(wanted) => format!("{wanted} in namespace {namespace:?}"),
+            Guard::Capability(capability)
+                if namespace == "*" && self.principal.has(|permissions| permissions.allows_anywhere(capability)) =>
+            {
+                return Ok(());
+            }
+            Guard::Capability(_) | Guard::Node | Guard::Plugin | Guard::Management if self.can_see(guard, namespace, "") => return Ok(()),
+            Guard::Capability(capability) => format!("{capability} in namespace {namespace:?}"),
             Guard::Node => "node:read".to_owned(),
             Guard::Plugin => "plugin:list".to_owned(),
             Guard::Management => "a management token".to_owned(),
             // The rest are granted by name, so any policy may allow some.
-            _ if self.who.has(|rights| *rights != Default::default()) => return Ok(()),
+            _ if self.principal.has(|permissions| *permissions != Default::default()) => return Ok(()),
             _ => "a token with a policy".to_owned(),
         };
-        Err(self.who.denied(&missing))
+        Err(self.principal.denied(&missing))
     }
 
     /// Like [`Viewer::check`], where one of several kinds is enough.

@@ -5,10 +5,10 @@
 
 use super::{
     Agent, Ctx,
-    answer::{Failure, Reply},
     blocking::linearizable,
     page::{Key, Order, Row},
     proxy,
+    reply::{Failure, Reply},
 };
 use crate::{Server, rpc::volumes};
 use axum::{body::Bytes, http::StatusCode};
@@ -20,21 +20,21 @@ use floe_consensus::executor;
 use floe_model::{
     HostVolume, Job, Node, NodeStatus, VolumeId,
     data_volume::DataVolume,
-    host_volume::{HostVolumeState, MKDIR, VolumeClaim, Wish},
+    host_volume::{HostVolumeState, MKDIR, VolumeClaim, VolumeOperation},
     volume::HOST_VOLUME,
 };
-use floe_scheduler::volumes::node_for;
+use floe_scheduler::volumes::choose_node;
 use floe_state::{Command, Outcome, State, Table, host_volumes::HostVolumeChange};
 use std::{sync::Arc, time::Duration};
 
 /// The object name in "not found" errors, which clients match on.
-const WHAT: &str = "volume";
+const OBJECT: &str = "volume";
 /// The tables that a volume's state is derived from.
 const TABLES: &[Table] = &[Table::HostVolumes, Table::Nodes];
 /// How long a response waits for the node to advertise a new volume.
-const OFFERED_WITHIN: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit of a node's response.
-const MAX_ANSWER_BYTES: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 impl Row for Arc<HostVolume> {
     fn key(&self) -> Key<'_> {
@@ -49,24 +49,28 @@ impl Row for Arc<VolumeClaim> {
 }
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
-    let is_host = ctx.query.get("type").is_none_or(|of| of.is_empty() || of == HOST_VOLUME);
-    let wants = |name: &str, value: &str| ctx.query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value);
-    let wanted = |v: &&Arc<HostVolume>| {
-        let of_node = wants("node_id", v.node_id.as_str()) && wants("node_pool", &v.node_pool) && wants("plugin_id", &v.plugin_id);
-        is_host && of_node && ctx.wants_namespace(&v.namespace) && ctx.wants_id(v.id.as_str())
+    let is_host = ctx.query.get("type").is_none_or(|kind| kind.is_empty() || kind == HOST_VOLUME);
+    let param_matches = |name: &str, value: &str| ctx.query.get(name).is_none_or(|matches| matches.is_empty() || matches == value);
+    let matches = |v: &&Arc<HostVolume>| {
+        let node_matches = param_matches("node_id", v.node_id.as_str())
+            && param_matches("node_pool", &v.node_pool)
+            && param_matches("plugin_id", &v.plugin_id);
+        is_host && node_matches && ctx.selects_namespace(&v.namespace) && ctx.matches_prefix(v.id.as_str())
     };
-    let rows = |state: &State| Ok(state.host_volumes().filter(wanted).cloned().collect());
-    let show =
-        |state: &State, volume: &Arc<HostVolume>| HostVolumeStub { state: state.standing(volume), ..HostVolumeStub::from(&**volume) };
-    ctx.list(TABLES, Order::Id, rows, show).await
+    let rows = |state: &State| Ok(state.host_volumes().filter(matches).cloned().collect());
+    let to_stub = |state: &State, volume: &Arc<HostVolume>| HostVolumeStub {
+        state: state.effective_volume_state(volume),
+        ..HostVolumeStub::from(&**volume)
+    };
+    ctx.list(TABLES, Order::Id, rows, to_stub).await
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = VolumeId::from(id);
-    check_owner(ctx, &id).await?;
-    ctx.read_across(TABLES, WHAT, |state| {
+    check_volume_namespace(ctx, &id).await?;
+    ctx.read_across(TABLES, OBJECT, |state| {
         let row = state.host_volume(&id)?;
-        let volume = HostVolume { state: state.standing(row), ..(**row).clone() };
+        let volume = HostVolume { state: state.effective_volume_state(row), ..(**row).clone() };
         let allocations = state.users_of_volume(row).map(|a| AllocationListStub::from(&**a)).collect();
         Some((row.modify_index.max(state.table_index(Table::Nodes)), HostVolumeDetails { volume, allocations }))
     })
@@ -74,18 +78,20 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn claims(ctx: &Ctx) -> Result<Reply, Failure> {
-    let wants = |name: &str, value: &str| ctx.query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value);
-    let wanted = |c: &&Arc<VolumeClaim>| {
-        let named = wants("job_id", c.job_id.as_str()) && wants("task_group", &c.task_group) && wants("volume_name", &c.volume_name);
-        named && !c.released && ctx.wants_namespace(&c.namespace) && ctx.wants_id(&c.id)
+    let param_matches = |name: &str, value: &str| ctx.query.get(name).is_none_or(|matches| matches.is_empty() || matches == value);
+    let matches = |c: &&Arc<VolumeClaim>| {
+        let named = param_matches("job_id", c.job_id.as_str())
+            && param_matches("task_group", &c.task_group)
+            && param_matches("volume_name", &c.volume_name);
+        named && !c.released && ctx.selects_namespace(&c.namespace) && ctx.matches_prefix(&c.id)
     };
-    let rows = |state: &State| Ok(state.volume_claims().filter(wanted).cloned().collect());
+    let rows = |state: &State| Ok(state.volume_claims().filter(matches).cloned().collect());
     ctx.list(&[Table::VolumeClaims], Order::Id, rows, |_, claim: &Arc<VolumeClaim>| claim.clone()).await
 }
 
 /// Checks the caller's permission in the volume's own namespace, rather than the one in the query.
-async fn check_owner(ctx: &Ctx, id: &VolumeId) -> Result<(), Failure> {
-    ctx.present_state().await?.host_volume(id).map_or(Ok(()), |volume| ctx.check_namespace(&volume.namespace))
+async fn check_volume_namespace(ctx: &Ctx, id: &VolumeId) -> Result<(), Failure> {
+    ctx.current_state().await?.host_volume(id).map_or(Ok(()), |volume| ctx.check_namespace(&volume.namespace))
 }
 
 pub(super) async fn delete_claim(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -97,27 +103,27 @@ pub(super) async fn delete_claim(ctx: &Ctx, id: String) -> Result<Reply, Failure
 }
 
 /// Creates or registers a volume.
-pub(super) async fn put(ctx: &Ctx, wish: Wish) -> Result<Reply, Failure> {
+pub(super) async fn put(ctx: &Ctx, operation: VolumeOperation) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<HostVolumeRequest>()?;
     let mut volume = decoded.value.volume.ok_or_else(|| Failure::bad("Volume is missing: provide a volume specification"))?;
     if volume.namespace.is_empty() {
         volume.namespace = ctx.query.namespace();
     }
     ctx.check_namespace(&volume.namespace)?;
-    volume.complete(wish);
-    volume.check(wish).map_err(Failure::bad)?;
+    volume.canonicalize(operation);
+    volume.check(operation).map_err(Failure::bad)?;
     let mut warnings: Vec<String> = decoded.unknown.iter().map(|path| format!("unknown field {path} was ignored")).collect();
     if volume.plugin_id == MKDIR && (volume.min_bytes > 0 || volume.max_bytes > 0) {
         warnings.push("the mkdir plugin does not enforce capacity: the volume is limited only by its disk".to_owned());
     }
     let (agent, is_new) = (ctx.agent.clone(), volume.id.is_empty());
-    let (index, volume) = finish(async move { make(&agent, volume).await }).await?;
-    warnings.extend(namesakes(&ctx.server()?.view(), &volume).filter(|_| is_new));
+    let (index, volume) = run_detached(async move { create(&agent, volume).await }).await?;
+    warnings.extend(duplicate_name_warning(&ctx.server()?.view(), &volume).filter(|_| is_new));
     Reply::written(&HostVolumeResponse { volume, warnings: warnings.join("\n") }, index)
 }
 
 /// A warning if other nodes have a volume that jobs request by the same name.
-fn namesakes(view: &State, volume: &HostVolume) -> Option<String> {
+fn duplicate_name_warning(view: &State, volume: &HostVolume) -> Option<String> {
     let dynamic = view.host_volumes().filter(|v| v.name == volume.name && v.namespace == volume.namespace && v.id != volume.id);
     let is_static = |node: &&Arc<Node>| node.host_volumes.get(&volume.name).is_some_and(|info| info.id.is_empty());
     let ids = dynamic.map(|v| &v.node_id).chain(view.nodes().filter(is_static).map(|node| &node.id));
@@ -137,9 +143,9 @@ pub(super) async fn data_left_behind(ctx: &Ctx, job: &Job) -> Result<Vec<String>
     if job.task_groups.iter().all(|group| DataVolume::all(job, group, "").is_empty()) {
         return Ok(Vec::new());
     }
-    let (state, job, consensus) = (ctx.present_state().await?, job.clone(), ctx.server()?.consensus());
-    let (now, seed) = (consensus.now(), consensus.draw());
-    let work = executor::blocking_or_lost(move || floe_scheduler::volumes::data_left_behind(&state, &job, now, seed));
+    let (state, job, consensus) = (ctx.current_state().await?, job.clone(), ctx.server()?.consensus());
+    let (now, seed) = (consensus.now(), consensus.random());
+    let work = executor::blocking_expendable(move || floe_scheduler::volumes::data_left_behind(&state, &job, now, seed));
     work.await.map_err(|error| internal(format!("check the job's volumes: {error}")))
 }
 
@@ -147,18 +153,18 @@ pub(super) async fn data_left_behind(ctx: &Ctx, job: &Job) -> Result<Vec<String>
 pub(super) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let (agent, id) = (ctx.agent.clone(), VolumeId::from(id));
-    check_owner(ctx, &id).await?;
-    let index = finish(async move { remove(&agent, &id, force).await }).await?;
+    check_volume_namespace(ctx, &id).await?;
+    let index = run_detached(async move { remove(&agent, &id, force).await }).await?;
     Reply::written(&serde_json::json!({}), index)
 }
 
 /// Runs `work` to completion, even if the caller disconnects.
-pub(super) async fn finish<T: Send + 'static>(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Result<T, Failure> {
+pub(super) async fn run_detached<T: Send + 'static>(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Result<T, Failure> {
     tokio::spawn(work).await.unwrap_or_else(|error| Err(internal(error.to_string())))
 }
 
-fn internal(words: String) -> Failure {
-    Failure::text(StatusCode::INTERNAL_SERVER_ERROR, words)
+fn internal(message: String) -> Failure {
+    Failure::text(StatusCode::INTERNAL_SERVER_ERROR, message)
 }
 
 fn server_of(agent: &Agent) -> Result<&Server, Failure> {
@@ -169,102 +175,105 @@ async fn change(server: &Server, change: HostVolumeChange) -> Result<(u64, Outco
     Ok(server.propose(Command::HostVolume(Box::new(change))).await?)
 }
 
-async fn make(agent: &Agent, mut wish: HostVolume) -> Result<(u64, HostVolume), Failure> {
+async fn create(agent: &Agent, mut spec: HostVolume) -> Result<(u64, HostVolume), Failure> {
     let server = server_of(agent)?;
     let view = linearizable(server).await?;
-    if !wish.id.is_empty() {
-        let known = view.host_volume(&wish.id).filter(|known| known.namespace == wish.namespace).ok_or_else(|| Failure::not_found(WHAT))?;
-        wish.node_id = if wish.node_id.is_empty() { known.node_id.clone() } else { wish.node_id };
+    if !spec.id.is_empty() {
+        let existing =
+            view.host_volume(&spec.id).filter(|existing| existing.namespace == spec.namespace).ok_or_else(|| Failure::not_found(OBJECT))?;
+        spec.node_id = if spec.node_id.is_empty() { existing.node_id.clone() } else { spec.node_id };
     }
-    let is_new = wish.id.is_empty();
-    view.require_namespace(&wish.namespace).map_err(Failure::bad)?;
-    let namespace = view.namespace(&wish.namespace).unwrap_or_default();
-    if wish.node_id.is_empty() && wish.node_pool.is_empty() && namespace.node_pools.is_some() {
-        namespace.default_pool().clone_into(&mut wish.node_pool);
+    let is_new = spec.id.is_empty();
+    view.require_namespace(&spec.namespace).map_err(Failure::bad)?;
+    let namespace = view.namespace(&spec.namespace).unwrap_or_default();
+    if spec.node_id.is_empty() && spec.node_pool.is_empty() && namespace.node_pools.is_some() {
+        namespace.default_pool().clone_into(&mut spec.node_pool);
     }
-    wish.node_id = node_for(&view, &wish).map_err(Failure::bad)?;
-    if let Some(node) = view.node(&wish.node_id).filter(|node| !namespace.allows_pool(&node.node_pool)) {
-        return Err(Failure::bad(format!("namespace {:?} does not allow node pool {:?}", wish.namespace, node.node_pool)));
+    spec.node_id = choose_node(&view, &spec).map_err(Failure::bad)?;
+    if let Some(node) = view.node(&spec.node_id).filter(|node| !namespace.allows_pool(&node.node_pool)) {
+        return Err(Failure::bad(format!("namespace {:?} does not allow node pool {:?}", spec.namespace, node.node_pool)));
     }
-    let (_, begun) = change(server, HostVolumeChange::Begin(Box::new(wish))).await?;
-    let Outcome::HostVolume(id) = begun else { return Err(internal(format!("unexpected outcome of creating a volume: {begun:?}"))) };
+    let (_, outcome) = change(server, HostVolumeChange::Begin(Box::new(spec))).await?;
+    let Outcome::HostVolume(id) = outcome else { return Err(internal(format!("unexpected outcome of creating a volume: {outcome:?}"))) };
     let view = server.view();
-    let (volume, node) = view.host_volume(&id).and_then(|v| Some((v, view.node(&v.node_id)?))).ok_or_else(|| Failure::not_found(WHAT))?;
-    let made = match on_node(agent, node, AskVolume::Make((**volume).clone())).await {
-        Ok(VolumeAnswer::Done(made)) => made,
-        Ok(VolumeAnswer::Refused(why)) => {
+    let (volume, node) = view.host_volume(&id).and_then(|v| Some((v, view.node(&v.node_id)?))).ok_or_else(|| Failure::not_found(OBJECT))?;
+    let created = match call_node(agent, node, AskVolume::Make((**volume).clone())).await {
+        Ok(VolumeAnswer::Done(created)) => created,
+        Ok(VolumeAnswer::Refused(reason)) => {
             if is_new {
                 change(server, HostVolumeChange::Delete { id }).await?;
             }
-            return Err(internal(format!("node {} failed to create the volume: {why}", node.name)));
+            return Err(internal(format!("node {} failed to create the volume: {reason}", node.name)));
         }
         Ok(VolumeAnswer::Csi(_)) => return Err(internal(format!("node {} returned an invalid response", node.name))),
         Err(failure) => {
-            let words = "the volume may or may not have been created; it is pending: delete it, or create it again with its ID";
-            return Err(internal(format!("{}: {words} {id}", failure.into_message())));
+            let advice = "the volume may or may not have been created; it is pending: delete it, or create it again with its ID";
+            return Err(internal(format!("{}: {advice} {id}", failure.into_message())));
         }
     };
-    let done = HostVolumeChange::Finish { id: id.clone(), host_path: made.host_path, capacity_bytes: made.capacity_bytes };
-    let (index, _) = change(server, done).await?;
-    let volume = offered(server, &id).await.ok_or_else(|| Failure::not_found(WHAT))?;
+    let finished = HostVolumeChange::Finish { id: id.clone(), host_path: created.host_path, capacity_bytes: created.capacity_bytes };
+    let (index, _) = change(server, finished).await?;
+    let volume = wait_until_ready(server, &id).await.ok_or_else(|| Failure::not_found(OBJECT))?;
     Ok((index, volume))
 }
 
 /// Waits until the node advertises the volume, and returns it. On timeout, returns it in its current state.
-async fn offered(server: &Server, id: &VolumeId) -> Option<HostVolume> {
+async fn wait_until_ready(server: &Server, id: &VolumeId) -> Option<HostVolume> {
     let mut changes = server.consensus().watch();
     let ready = async {
         loop {
             changes.borrow_and_update();
             let view = server.view();
-            if view.host_volume(id).is_none_or(|v| view.standing(v) == HostVolumeState::Ready) || changes.changed().await.is_err() {
+            if view.host_volume(id).is_none_or(|v| view.effective_volume_state(v) == HostVolumeState::Ready)
+                || changes.changed().await.is_err()
+            {
                 return;
             }
         }
     };
-    let _ = tokio::time::timeout(OFFERED_WITHIN, ready).await;
+    let _ = tokio::time::timeout(READY_TIMEOUT, ready).await;
     let view = server.view();
-    view.host_volume(id).map(|row| HostVolume { state: view.standing(row), ..(**row).clone() })
+    view.host_volume(id).map(|row| HostVolume { state: view.effective_volume_state(row), ..(**row).clone() })
 }
 
 async fn remove(agent: &Agent, id: &VolumeId, force: bool) -> Result<u64, Failure> {
     let server = server_of(agent)?;
     let view = linearizable(server).await?;
-    let volume = view.host_volume(id).ok_or_else(|| Failure::not_found(WHAT))?;
+    let volume = view.host_volume(id).ok_or_else(|| Failure::not_found(OBJECT))?;
     let node = view.node(&volume.node_id).filter(|node| node.status == NodeStatus::Ready);
     if node.is_none() && !force {
-        let words =
+        let advice =
             "is unavailable, and only it can remove the volume: wait for it, or use force to deregister the volume and leave its data";
-        return Err(Failure::bad(format!("node {} {words}", volume.node_id)));
+        return Err(Failure::bad(format!("node {} {advice}", volume.node_id)));
     }
     change(server, HostVolumeChange::Close { id: id.clone() }).await?;
     if let Some(node) = node {
-        let why = match on_node(agent, node, AskVolume::Remove((**volume).clone())).await {
+        let reason = match call_node(agent, node, AskVolume::Remove((**volume).clone())).await {
             Ok(VolumeAnswer::Done(_)) => None,
             Ok(VolumeAnswer::Csi(_)) => Some("invalid response".to_owned()),
-            Ok(VolumeAnswer::Refused(why)) => Some(why),
+            Ok(VolumeAnswer::Refused(reason)) => Some(reason),
             Err(failure) => Some(failure.into_message()),
         };
-        if let Some(why) = why.filter(|_| !force) {
-            let words = "it is unavailable for scheduling: delete it again, or create it again with its ID to keep using it";
-            return Err(internal(format!("node {} failed to remove the volume: {why}; {words}", node.name)));
+        if let Some(reason) = reason.filter(|_| !force) {
+            let advice = "it is unavailable for scheduling: delete it again, or create it again with its ID to keep using it";
+            return Err(internal(format!("node {} failed to remove the volume: {reason}; {advice}", node.name)));
         }
     }
     Ok(change(server, HostVolumeChange::Delete { id: id.clone() }).await?.0)
 }
 
 /// Sends a volume request to a node, which may be the local one.
-pub(crate) async fn on_node(agent: &Agent, node: &Node, ask: AskVolume) -> Result<VolumeAnswer, Failure> {
-    if let Some(own) = agent.node.get().filter(|own| own.node_id() == node.id) {
-        return Ok(volumes::ask(&**own, ask).await);
+pub(crate) async fn call_node(agent: &Agent, node: &Node, request: AskVolume) -> Result<VolumeAnswer, Failure> {
+    if let Some(local) = agent.node.get().filter(|local| local.node_id() == node.id) {
+        return Ok(volumes::execute(&**local, request).await);
     }
-    let body = rmp_serde::to_vec_named(&ask).map_err(|e| internal(e.to_string()))?;
+    let body = rmp_serde::to_vec_named(&request).map_err(|e| internal(e.to_string()))?;
     let response = proxy::to_agent(agent, node, rpc::VOLUME, Some(Bytes::from(body))).await?;
     let status = response.status();
-    let answer =
-        axum::body::to_bytes(response.into_body(), MAX_ANSWER_BYTES).await.map_err(|e| internal(format!("node {}: {e}", node.name)))?;
+    let bytes =
+        axum::body::to_bytes(response.into_body(), MAX_RESPONSE_BYTES).await.map_err(|e| internal(format!("node {}: {e}", node.name)))?;
     if !status.is_success() {
-        return Err(internal(format!("node {} returned {status}: {}", node.name, String::from_utf8_lossy(&answer))));
+        return Err(internal(format!("node {} returned {status}: {}", node.name, String::from_utf8_lossy(&bytes))));
     }
-    floe_model::msgpack::from_slice(&answer).map_err(|e| internal(format!("node {} returned an invalid response: {e}", node.name)))
+    floe_model::msgpack::from_slice(&bytes).map_err(|e| internal(format!("node {} returned an invalid response: {e}", node.name)))
 }

@@ -12,16 +12,17 @@ use axum::{
 use tokio::sync::watch;
 
 /// Responds to every request except a reload with 503 and the current value of `reason`.
-pub fn waiting_router(why: watch::Receiver<String>, reloads: Reloads) -> Router {
-    let answer = |State(why): State<watch::Receiver<String>>| async move { (StatusCode::SERVICE_UNAVAILABLE, why.borrow().clone()) };
+pub fn waiting_router(reason: watch::Receiver<String>, reloads: Reloads) -> Router {
+    let unavailable =
+        |State(reason): State<watch::Receiver<String>>| async move { (StatusCode::SERVICE_UNAVAILABLE, reason.borrow().clone()) };
     let reload = || async move { reload(&reloads).await };
     let routes = Router::new().route("/v1/agent/reload", put(reload.clone()).post(reload));
-    super::refuse_browsers(routes).fallback(answer).with_state(why)
+    super::refuse_browsers(routes).fallback(unavailable).with_state(reason)
 }
 
 async fn reload(reloads: &Reloads) -> Response {
-    match reloads.ask().await {
+    match reloads.request().await {
         Ok(reloaded) => Json(reloaded).into_response(),
-        Err(why) => (StatusCode::BAD_REQUEST, why).into_response(),
+        Err(error) => (StatusCode::BAD_REQUEST, error).into_response(),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
+    reply::{Failure, Reply},
 };
 use crate::worker::Pool;
 use floe_api::types::{Worker, WorkerConfig, Workers};
@@ -40,15 +40,15 @@ pub(super) fn config(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 pub(super) fn configure(ctx: &Ctx) -> Result<Reply, Failure> {
-    let wanted = ctx.decode::<WorkerConfig>()?.value;
+    let request = ctx.decode::<WorkerConfig>()?.value;
     // Nomad's clients compare the whole message.
-    let count = usize::try_from(wanted.count).map_err(|_| Failure::bad("Invalid request"))?;
-    let is_known = |name: &String| name == CORE || JobType::WORDS.contains(&name.as_str());
-    if count > MAX_WORKERS || wanted.schedulers.is_empty() || !wanted.schedulers.iter().all(is_known) {
-        let types = JobType::WORDS.join(", ");
+    let count = usize::try_from(request.count).map_err(|_| Failure::bad("Invalid request"))?;
+    let is_known = |name: &String| name == CORE || JobType::NAMES.contains(&name.as_str());
+    if count > MAX_WORKERS || request.schedulers.is_empty() || !request.schedulers.iter().all(is_known) {
+        let types = JobType::NAMES.join(", ");
         return Err(Failure::bad(format!("set num_schedulers to at most {MAX_WORKERS}, and enabled_schedulers to some of {types}")));
     }
-    let types = JobType::ALL.iter().copied().filter(|kind| wanted.schedulers.iter().any(|name| name == kind.as_str()));
+    let types = JobType::ALL.iter().copied().filter(|kind| request.schedulers.iter().any(|name| name == kind.as_str()));
     ctx.server()?.replace_workers(count, types.collect());
     config(ctx)
 }

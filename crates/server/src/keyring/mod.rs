@@ -4,9 +4,9 @@
 //! A server that cannot decrypt a key continues with everything that does not need it. It reports the problem in its log, its health, a
 //! metric and the key list.
 
-mod lead;
+mod maintenance;
 
-pub(crate) use lead::{KeyringError, make};
+pub(crate) use maintenance::{KeyringError, create_root_key};
 
 use crate::Server;
 use floe_keyring::{Keks, RootKey};
@@ -20,11 +20,11 @@ use std::{
 use tokio::time::Instant;
 
 /// How often the state is polled.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often [`RootKeys::wait_for_attempts`] polls.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const WAIT_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before retrying a decryption or a failed maintenance step, for example while Vault is unreachable.
-const TRY_AGAIN: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The error message for a server without a key-encryption key.
 pub(crate) const NO_KEK: &str = "this server has no key-encryption key, so it cannot create root keys: on every server, add a keyring \
@@ -33,123 +33,130 @@ pub(crate) const NO_KEK: &str = "this server has no key-encryption key, so it ca
 
 /// A failed attempt to decrypt a key.
 #[derive(Clone, Debug)]
-struct Closed {
-    why: String,
+struct DecryptFailure {
+    reason: String,
     /// The modify index of the row that was tried. A changed row may have a usable wrap.
     modify_index: u64,
-    tried: Instant,
+    attempted_at: Instant,
 }
 
 /// This server's root keys. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RootKeys(Arc<RwLock<Known>>);
+pub(crate) struct RootKeys(Arc<RwLock<KeyCache>>);
 
 #[derive(Debug, Default)]
-struct Known {
-    opened: BTreeMap<KeyId, Arc<RootKey>>,
-    closed: BTreeMap<KeyId, Closed>,
+struct KeyCache {
+    decrypted: BTreeMap<KeyId, Arc<RootKey>>,
+    failed: BTreeMap<KeyId, DecryptFailure>,
 }
 
 impl RootKeys {
     /// Returns a key, if it has been decrypted.
     pub(crate) fn get(&self, id: &KeyId) -> Option<Arc<RootKey>> {
-        self.read(|known| known.opened.get(id).cloned())
+        self.read(|cache| cache.decrypted.get(id).cloned())
     }
 
     /// The IDs of the decrypted keys.
     fn ids(&self) -> BTreeSet<KeyId> {
-        self.read(|known| known.opened.keys().cloned().collect())
+        self.read(|cache| cache.decrypted.keys().cloned().collect())
     }
 
     /// The keys that could not be decrypted, with the reasons.
-    pub(crate) fn closed(&self) -> BTreeMap<KeyId, String> {
-        self.read(|known| known.closed.iter().map(|(id, closed)| (id.clone(), closed.why.clone())).collect())
+    pub(crate) fn undecryptable(&self) -> BTreeMap<KeyId, String> {
+        self.read(|cache| cache.failed.iter().map(|(id, undecryptable)| (id.clone(), undecryptable.reason.clone())).collect())
     }
 
     /// Waits until decryption has been attempted for every key in `state`.
-    pub(crate) async fn tried(&self, state: &State) {
-        let is_new = |id: &KeyId| self.read(|known| !known.opened.contains_key(id) && !known.closed.contains_key(id));
+    pub(crate) async fn wait_for_attempts(&self, state: &State) {
+        let is_new = |id: &KeyId| self.read(|cache| !cache.decrypted.contains_key(id) && !cache.failed.contains_key(id));
         while state.root_keys().any(|key| is_new(&key.id)) {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(WAIT_INTERVAL).await;
         }
     }
 
-    fn read<T>(&self, read: impl FnOnce(&Known) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&KeyCache) -> T) -> T {
         read(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn edit(&self, edit: impl FnOnce(&mut Known)) {
+    fn update(&self, update: impl FnOnce(&mut KeyCache)) {
         // Updates are never left half done, so a poisoned lock is safe to use.
-        edit(&mut self.0.write().unwrap_or_else(PoisonError::into_inner));
+        update(&mut self.0.write().unwrap_or_else(PoisonError::into_inner));
     }
 
     fn add(&self, key: RootKey) {
         let id = key.id().clone();
-        self.edit(|known| {
-            known.closed.remove(&id);
-            known.opened.insert(id, Arc::new(key));
+        self.update(|cache| {
+            cache.failed.remove(&id);
+            cache.decrypted.insert(id, Arc::new(key));
         });
     }
 
     /// Makes failed keys eligible for an immediate retry. Call it when the key-encryption keys change.
-    pub(crate) fn try_again(&self) {
-        self.edit(|known| known.closed.clear());
+    pub(crate) fn retry_failed(&self) {
+        self.update(|cache| cache.failed.clear());
     }
 
     /// Decrypts new keys, and drops those that are no longer in the state.
-    async fn follow(&self, state: &State, keks: Option<&Keks>) {
-        self.edit(|known| {
-            known.opened.retain(|id, _| state.root_key(id).is_some());
-            known.closed.retain(|id, _| state.root_key(id).is_some());
+    async fn sync(&self, state: &State, keks: Option<&Keks>) {
+        self.update(|cache| {
+            cache.decrypted.retain(|id, _| state.root_key(id).is_some());
+            cache.failed.retain(|id, _| state.root_key(id).is_some());
         });
         for key in state.root_keys().filter(|key| self.is_due(key)) {
-            match open(keks, key).await {
-                Ok(opened) => {
+            match decrypt(keks, key).await {
+                Ok(decrypted) => {
                     tracing::info!(key = %key.id, state = key.state.name(), "decrypted a root key");
-                    self.add(opened);
+                    self.add(decrypted);
                 }
-                Err(why) => self.note_closed(key, why),
+                Err(reason) => self.record_failure(key, reason),
             }
         }
     }
 
     fn is_due(&self, key: &WrappedKey) -> bool {
-        self.read(|known| {
-            let waits = |closed: &Closed| closed.modify_index == key.modify_index && closed.tried.elapsed() < TRY_AGAIN;
-            !known.opened.contains_key(&key.id) && !known.closed.get(&key.id).is_some_and(waits)
+        self.read(|cache| {
+            let is_backing_off =
+                |failure: &DecryptFailure| failure.modify_index == key.modify_index && failure.attempted_at.elapsed() < RETRY_INTERVAL;
+            !cache.decrypted.contains_key(&key.id) && !cache.failed.get(&key.id).is_some_and(is_backing_off)
         })
     }
 
-    fn note_closed(&self, key: &WrappedKey, why: String) {
-        let is_new = self.read(|known| known.closed.get(&key.id).is_none_or(|closed| closed.why != why));
+    fn record_failure(&self, key: &WrappedKey, reason: String) {
+        let is_new = self.read(|cache| cache.failed.get(&key.id).is_none_or(|failure| failure.reason != reason));
         if is_new {
-            tracing::warn!(key = %key.id, state = key.state.name(), why, "failed to decrypt a root key");
+            tracing::warn!(key = %key.id, state = key.state.name(), reason, "failed to decrypt a root key");
         }
-        self.edit(|known| drop(known.closed.insert(key.id.clone(), Closed { why, modify_index: key.modify_index, tried: Instant::now() })));
+        self.update(|cache| {
+            drop(
+                cache
+                    .failed
+                    .insert(key.id.clone(), DecryptFailure { reason, modify_index: key.modify_index, attempted_at: Instant::now() }),
+            )
+        });
     }
 }
 
-async fn open(keks: Option<&Keks>, key: &WrappedKey) -> Result<RootKey, String> {
+async fn decrypt(keks: Option<&Keks>, key: &WrappedKey) -> Result<RootKey, String> {
     let names = || key.wraps.iter().map(|wrap| wrap.kek.as_str()).collect::<Vec<_>>().join(", ");
-    let none =
+    let no_keks =
         || format!("this server has no keyring block in its configuration; it needs one for any of these key-encryption keys: {}", names());
-    keks.ok_or_else(none)?.unwrap(&key.id, &key.wraps).await.map_err(|error| error.to_string())
+    keks.ok_or_else(no_keks)?.unwrap(&key.id, &key.wraps).await.map_err(|error| error.to_string())
 }
 
 /// Runs until the server stops.
 pub(crate) async fn run(server: Server) {
     let stop = server.stopping().clone();
-    let mut tick = tokio::time::interval(LOOK_EVERY);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut leader = lead::Leader::default();
-    let look = async {
+    let mut maintainer = maintenance::Maintainer::default();
+    let poll = async {
         loop {
             tick.tick().await;
-            server.root_keys().follow(&server.view(), server.keks().as_deref()).await;
-            if server.leads() {
-                leader.look(&server).await;
+            server.root_keys().sync(&server.view(), server.keks().as_deref()).await;
+            if server.is_leader() {
+                maintainer.poll(&server).await;
             }
         }
     };
-    stop.run_until_cancelled(look).await;
+    stop.run_until_cancelled(poll).await;
 }

@@ -5,26 +5,26 @@
 //! rebuilds it all from the state. The loop never waits for the Raft log: it queues commands for the proposer task, which proposes them in
 //! order.
 
-mod desk;
+mod state;
 
 use crate::server::ServerConfig;
-use desk::Desk;
 use floe_api::rpc::{AskTurn, Turn};
 use floe_consensus::{Consensus, EventError, Leadership, executor};
 use floe_control::{Delivery, broker::BrokerCounts};
 use floe_model::{EvalId, Evaluation, JobType, NodeId};
 use floe_state::{Command, State};
+use state::LeaderState;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Capacity of the request queue. Callers wait while it is full.
-const WAITING: usize = 4_096;
+const REQUEST_QUEUE_CAPACITY: usize = 4_096;
 /// Capacity of the proposer's queue. If it is full, the loop retries at the next tick.
-const WAITING_COMMANDS: usize = 1_024;
+const COMMAND_QUEUE_CAPACITY: usize = 1_024;
 /// How often the loop checks its timers.
 const TICK: Duration = Duration::from_millis(250);
-const COLLECT_EVERY: Duration = Duration::from_secs(5 * 60);
+const GC_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// A request to the leader control loop.
 pub(crate) enum Request {
@@ -33,8 +33,8 @@ pub(crate) enum Request {
     Reblock { eval: Arc<Evaluation>, token: u64 },
     Nack { eval: EvalId, token: u64 },
     IsOutstanding { eval: EvalId, token: u64, reply: oneshot::Sender<bool> },
-    Heard { node: NodeId, reply: oneshot::Sender<u64> },
-    Turn { view: Box<State>, asked: AskTurn, reply: oneshot::Sender<Turn> },
+    Heartbeat { node: NodeId, reply: oneshot::Sender<u64> },
+    RollingPermit { view: Box<State>, request: AskTurn, reply: oneshot::Sender<Turn> },
     Counts { reply: oneshot::Sender<Counts> },
 }
 
@@ -53,15 +53,15 @@ pub(crate) struct LeaderHandle {
 }
 
 impl LeaderHandle {
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+    async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
+        let (reply, reply_rx) = oneshot::channel();
         self.requests.send(request(reply)).await.ok()?;
-        answer.await.ok()
+        reply_rx.await.ok()
     }
 
     /// Waits for the next evaluation. Returns `None` if leadership changed; the caller should retry.
     pub(crate) async fn dequeue(&self, types: Arc<[JobType]>) -> Option<Delivery> {
-        self.ask(|reply| Request::Dequeue { types, reply }).await
+        self.call(|reply| Request::Dequeue { types, reply }).await
     }
     pub(crate) async fn ack(&self, delivery: &Delivery) {
         let _ = self.requests.send(Request::Ack { eval: delivery.eval.id.clone(), token: delivery.token }).await;
@@ -75,19 +75,19 @@ impl LeaderHandle {
     /// True while the worker still holds the evaluation, so that its plan may be proposed.
     pub(crate) async fn is_outstanding(&self, delivery: &Delivery) -> bool {
         let (eval, token) = (delivery.eval.id.clone(), delivery.token);
-        self.ask(|reply| Request::IsOutstanding { eval, token, reply }).await.unwrap_or(false)
+        self.call(|reply| Request::IsOutstanding { eval, token, reply }).await.unwrap_or(false)
     }
     /// Records a node's heartbeat, and returns its TTL in milliseconds. Returns `None` if this server is not the leader.
-    pub(crate) async fn heard(&self, node: NodeId) -> Option<u64> {
-        self.ask(|reply| Request::Heard { node, reply }).await
+    pub(crate) async fn heartbeat(&self, node: NodeId) -> Option<u64> {
+        self.call(|reply| Request::Heartbeat { node, reply }).await
     }
     /// Requests permission for an allocation to apply a change that affects its whole group. Returns `None` if this server is not the
     /// leader.
-    pub(crate) async fn turn(&self, view: State, asked: AskTurn) -> Option<Turn> {
-        self.ask(|reply| Request::Turn { view: Box::new(view), asked, reply }).await
+    pub(crate) async fn rolling_permit(&self, view: State, request: AskTurn) -> Option<Turn> {
+        self.call(|reply| Request::RollingPermit { view: Box::new(view), request, reply }).await
     }
     pub(crate) async fn counts(&self) -> Counts {
-        self.ask(|reply| Request::Counts { reply }).await.unwrap_or_default()
+        self.call(|reply| Request::Counts { reply }).await.unwrap_or_default()
     }
 }
 
@@ -97,9 +97,9 @@ pub(crate) fn seed() -> (u64, u64) {
 }
 
 pub(crate) fn start(config: &ServerConfig, consensus: &Consensus, stop: &CancellationToken, tasks: &TaskTracker) -> LeaderHandle {
-    let (requests, inbox) = mpsc::channel(WAITING);
-    let (commands, to_propose) = mpsc::channel(WAITING_COMMANDS);
-    drop(executor::spawn(tasks.track_future(propose_all(consensus.clone(), to_propose, stop.clone()))));
+    let (requests, inbox) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+    let (commands, command_rx) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
+    drop(executor::spawn(tasks.track_future(propose_all(consensus.clone(), command_rx, stop.clone()))));
     drop(executor::spawn(tasks.track_future(run(config.clone(), consensus.clone(), inbox, commands, stop.clone()))));
     LeaderHandle { requests }
 }
@@ -123,8 +123,8 @@ async fn run(
 ) {
     let mut leadership = consensus.leadership();
     loop {
-        let leads = leadership.borrow_and_update().is_leader;
-        if leads {
+        let is_leader = leadership.borrow_and_update().is_leader;
+        if is_leader {
             let end = lead(&config, &consensus, &mut inbox, &commands, &mut leadership, &stop).await;
             if end.is_break() {
                 return;
@@ -152,12 +152,12 @@ async fn lead(
 ) -> std::ops::ControlFlow<()> {
     // Subscribe before taking the view, so that no entry is missed in between.
     let mut events = consensus.events();
-    let mut desk = Desk::new(config, commands.clone(), consensus.now());
-    desk.rebuild(&consensus.view(), consensus.now());
+    let mut leader = LeaderState::new(config, commands.clone(), consensus.now());
+    leader.rebuild(&consensus.view(), consensus.now());
     tracing::info!(server = %config.name, "cluster leadership acquired");
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut collect = tokio::time::interval_at(tokio::time::Instant::now() + COLLECT_EVERY, COLLECT_EVERY);
+    let mut gc = tokio::time::interval_at(tokio::time::Instant::now() + GC_INTERVAL, GC_INTERVAL);
     loop {
         // Biased, so that a simulation can replay it deterministically. Rare events come first, because they cannot starve the rest.
         tokio::select! {
@@ -172,15 +172,15 @@ async fn lead(
                     return std::ops::ControlFlow::Continue(());
                 }
             }
-            _ = tick.tick() => desk.tick(&consensus.view(), consensus.now()),
-            _ = collect.tick() => desk.collect(&consensus.view(), consensus.now()),
+            _ = tick.tick() => leader.tick(&consensus.view(), consensus.now()),
+            _ = gc.tick() => leader.collect_garbage(&consensus.view(), consensus.now()),
             event = events.next() => match event {
-                Ok(event) => desk.applied(&event.state, &event.effects, consensus.now()),
-                Err(EventError::Lagged { .. }) => desk.rebuild(&consensus.view(), consensus.now()),
+                Ok(event) => leader.on_applied(&event.state, &event.effects, consensus.now()),
+                Err(EventError::Lagged { .. }) => leader.rebuild(&consensus.view(), consensus.now()),
                 Err(EventError::Closed) => return std::ops::ControlFlow::Break(()),
             },
             request = inbox.recv() => match request {
-                Some(request) => desk.request(request, consensus.now()),
+                Some(request) => leader.handle_request(request, consensus.now()),
                 None => return std::ops::ControlFlow::Break(()),
             },
         }

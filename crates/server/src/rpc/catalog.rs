@@ -1,6 +1,6 @@
 //! Streams the service catalog to a node.
 
-use super::{Failure, Members, REMOVED, decode, nodes::speaks_for, unavailable};
+use super::{Failure, REMOVED, RpcCtx, decode, nodes::authorize_node, unavailable};
 use crate::server::Server;
 use axum::{
     Extension,
@@ -14,14 +14,10 @@ use floe_rpc::Caller;
 use floe_state::{Table, Topic, service_feed::ServiceFeed};
 use std::{collections::VecDeque, io, time::Duration};
 
-pub(super) async fn watch(
-    Shared(members): Shared<Members>,
-    Extension(caller): Extension<Caller>,
-    body: Bytes,
-) -> Result<Response, Failure> {
+pub(super) async fn watch(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let WatchCatalog { node_id, index, known } = decode(&body)?;
-    speaks_for(&caller, &node_id)?;
-    let server = members.server;
+    authorize_node(&caller, &node_id)?;
+    let server = ctx.server;
     if server.consensus().status().is_removed {
         return Err(unavailable(REMOVED));
     }
@@ -65,7 +61,7 @@ impl Stream {
     /// Queues the pending changes. Returns false if the node or this server was removed from the cluster.
     fn refill(&mut self) -> bool {
         let view = self.server.view();
-        if view.is_agent_refused(self.node.as_str()) || self.server.consensus().status().is_removed {
+        if view.is_agent_revoked(self.node.as_str()) || self.server.consensus().status().is_removed {
             return false;
         }
         // A server that is still catching up must not replace the node's catalog with an older one.

@@ -1,6 +1,6 @@
 //! Connections to `connect` services: the route on which a node accepts them, and their authorization by the servers.
 
-use super::{Failure, Members, decode, encode, unavailable};
+use super::{Failure, RpcCtx, decode, encode, unavailable};
 use crate::http::Agent;
 use axum::{
     Extension, Router,
@@ -34,7 +34,7 @@ async fn accept(
     let caller = match caller {
         Caller::Member(peer) => Some(peer.id.to_string().into()),
         Caller::Trusted => None,
-        Caller::Stranger => return Err((StatusCode::UNAUTHORIZED, "only members of the cluster may connect".to_owned())),
+        Caller::Anonymous => return Err((StatusCode::UNAUTHORIZED, "only members of the cluster may connect".to_owned())),
     };
     let input = body.into_data_stream().map_err(std::io::Error::other).boxed();
     match node.connect(caller, alloc.into(), service, input).await {
@@ -44,19 +44,19 @@ async fn accept(
     }
 }
 
-pub(super) async fn may_connect(Shared(members): Shared<Members>, body: Bytes) -> Result<Response, Failure> {
-    let asked: MayConnect = decode(&body)?;
+pub(super) async fn may_connect(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<Response, Failure> {
+    let request: MayConnect = decode(&body)?;
     // This server may not know the caller's allocation yet.
-    let is_allowed = is_declared(&members.server.view(), &asked)
-        || is_declared(&members.server.consensus().linearizable().await.map_err(unavailable)?, &asked);
+    let is_allowed = is_declared(&ctx.server.view(), &request)
+        || is_declared(&ctx.server.consensus().linearizable().await.map_err(unavailable)?, &request);
     Ok(encode(&is_allowed)?.into_response())
 }
 
-fn is_declared(state: &State, asked: &MayConnect) -> bool {
+fn is_declared(state: &State, request: &MayConnect) -> bool {
     let declares = |alloc: &Allocation| {
         let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
-        group.into_iter().flat_map(upstreams).any(|upstream| upstream.destination_name.eq_ignore_ascii_case(&asked.service))
+        group.into_iter().flat_map(upstreams).any(|upstream| upstream.destination_name.eq_ignore_ascii_case(&request.service))
     };
-    let mut live = state.allocs_of_node(&asked.caller).filter(|alloc| !alloc.client_status.is_terminal());
-    !state.is_agent_refused(asked.caller.as_str()) && live.any(|alloc| alloc.namespace == asked.namespace && declares(alloc))
+    let mut live = state.allocs_of_node(&request.caller).filter(|alloc| !alloc.client_status.is_terminal());
+    !state.is_agent_revoked(request.caller.as_str()) && live.any(|alloc| alloc.namespace == request.namespace && declares(alloc))
 }

@@ -1,6 +1,6 @@
 //! RPCs with which nodes claim, list and release CSI volumes. Any server handles them.
 
-use super::{Failure, Members, decode, encode, nodes::speaks_for, unavailable};
+use super::{Failure, RpcCtx, decode, encode, nodes::authorize_node, unavailable};
 use crate::{Server, ServerError, csi::with_secrets};
 use axum::{Extension, body::Bytes, extract::State as Shared, http::StatusCode};
 use floe_api::rpc::{AskCsi, ClaimRequest, CsiAnswer, CsiClaim};
@@ -16,9 +16,9 @@ use std::time::Duration;
 /// How long a claim waits for the volume before the node is told the reason for the delay.
 const CLAIM_WAIT: Duration = Duration::from_secs(2);
 
-pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Vec<u8>, Failure> {
-    let (server, AskCsi { node_id, request }) = (&members.server, decode(&body)?);
-    speaks_for(&caller, &node_id)?;
+pub(super) async fn handle(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Vec<u8>, Failure> {
+    let (server, AskCsi { node_id, request }) = (&ctx.server, decode(&body)?);
+    authorize_node(&caller, &node_id)?;
     let state = server.consensus().linearizable().await.map_err(unavailable)?;
     let mut claims = Vec::new();
     match request {
@@ -39,26 +39,26 @@ pub(super) async fn ask(Shared(members): Shared<Members>, Extension(caller): Ext
 
 async fn claim(server: &Server, state: &State, node: &NodeId, id: AllocId, label: String) -> Result<CsiAnswer, Failure> {
     let alloc = state.alloc(&id).filter(|alloc| alloc.node_id == *node && alloc.holds_resources());
-    let wanted = alloc.and_then(|alloc| CsiUse::of(group_of(alloc)?.volumes.get(&label)?, &alloc.namespace, &alloc.name));
-    let wanted = wanted.ok_or_else(|| (StatusCode::FORBIDDEN, format!("allocation {id} does not use this volume on this node")))?;
-    let mut changes = server.consensus().subscribe(vec![Topic::Row(Change::CsiVolume(wanted.key.clone()))]);
+    let usage = alloc.and_then(|alloc| CsiUse::of(group_of(alloc)?.volumes.get(&label)?, &alloc.namespace, &alloc.name));
+    let usage = usage.ok_or_else(|| (StatusCode::FORBIDDEN, format!("allocation {id} does not use this volume on this node")))?;
+    let mut changes = server.consensus().subscribe(vec![Topic::Row(Change::CsiVolume(usage.key.clone()))]);
     let deadline = tokio::time::Instant::now() + CLAIM_WAIT;
     loop {
-        let answer = match step(server, node, &wanted, (&id, &label)).await {
-            Ok(answer) => answer,
+        let response = match step(server, node, &usage, (&id, &label)).await {
+            Ok(response) => response,
             Err(ServerError::Refused(refusal)) => CsiAnswer::Waiting(refusal.to_string()),
             Err(error) => return Err(unavailable(error)),
         };
-        if matches!(answer, CsiAnswer::Granted(_)) || !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(_))) {
-            return Ok(answer);
+        if matches!(response, CsiAnswer::Granted(_)) || !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(_))) {
+            return Ok(response);
         }
     }
 }
 
 /// Proposes the next step toward granting the claim.
-async fn step(server: &Server, node: &NodeId, wanted: &CsiUse, (alloc, label): (&AllocId, &str)) -> Result<CsiAnswer, ServerError> {
-    let (state, waiting) = (server.view(), |why: &str| Ok(CsiAnswer::Waiting(why.to_owned())));
-    let Some(volume) = state.csi_volume(&wanted.key) else { return waiting("it is not created or registered") };
+async fn step(server: &Server, node: &NodeId, usage: &CsiUse, (alloc, label): (&AllocId, &str)) -> Result<CsiAnswer, ServerError> {
+    let (state, waiting) = (server.view(), |reason: &str| Ok(CsiAnswer::Waiting(reason.to_owned())));
+    let Some(volume) = state.csi_volume(&usage.key) else { return waiting("it is not created or registered") };
     match volume.attachments.get(node).filter(|attachment| attachment.claims.contains_key(alloc)) {
         Some(attachment) if attachment.state == AttachmentState::Attached => match with_secrets(server, &state, volume).await {
             Ok(volume) => Ok(CsiAnswer::Granted(Box::new((volume, attachment.clone())))),
@@ -67,14 +67,14 @@ async fn step(server: &Server, node: &NodeId, wanted: &CsiUse, (alloc, label): (
         Some(attachment) if !attachment.error.is_empty() => waiting(&attachment.error),
         Some(_) => waiting("the controller is attaching it"),
         None => {
-            let Some((holder, why)) = state.csi_holder(volume, wanted, node) else {
+            let Some((holder, reason)) = state.csi_holder(volume, usage, node) else {
                 server.propose(CsiAction::Claim { alloc: alloc.clone(), label: label.to_owned() }.on(volume.key())).await?;
                 return waiting("the controller is attaching it");
             };
             if volume.attachments.get(holder).is_some_and(|attachment| state.can_fence(holder, attachment)) {
                 server.propose(CsiAction::Revoke { node: holder.clone(), force: false }.on(volume.key())).await?;
             }
-            waiting(&format!("it {why}"))
+            waiting(&format!("it {reason}"))
         }
     }
 }

@@ -4,8 +4,8 @@
 //! revoked host cannot come back under a new ID, even on a server whose configuration still declares it.
 
 use super::{
-    Failure, Members,
-    bootstrap::{hear, reply},
+    Failure, RpcCtx,
+    bootstrap::{reply, verify_request},
     decode, join,
 };
 use crate::server::{Server, ServerError};
@@ -30,36 +30,36 @@ fn stored_hash(state: &State, hash: String, name: &str) -> String {
     if state.cluster_version() < NAMED_TOKENS || state.join_token(&hash).is_some() { hash } else { named_hash(&hash, name) }
 }
 
-pub(super) async fn enroll(Shared(members): Shared<Members>, body: Bytes) -> Result<Response, Failure> {
-    let door = join::door(&members)?;
+pub(super) async fn enroll(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<Response, Failure> {
+    let handler = join::handler(&ctx)?;
     let no_secret = "this server has no bootstrap secret, so it cannot check host secrets: set server.bootstrap_secret_file on it";
-    let cluster = door.secret.as_ref().ok_or_else(|| (StatusCode::NOT_FOUND, no_secret.to_owned()))?;
-    let Enroll { name, server, serial, question } = decode(&body)?;
+    let cluster = handler.secret.as_ref().ok_or_else(|| (StatusCode::NOT_FOUND, no_secret.to_owned()))?;
+    let Enroll { name, server, serial, question: request } = decode(&body)?;
     let serial = serial.try_into().map_err(|_| (StatusCode::BAD_REQUEST, "the host secret's serial number is malformed".to_owned()))?;
     let role = if server { Role::Server } else { Role::Client };
     let secret = HostSecret::derive(cluster, &name, role, serial);
-    let question = hear(secret.key(), &question).map_err(|_| {
-        let why = "the host secret was issued for another cluster, host name or role: create a new one (floe cluster secrets), install it \
+    let request = verify_request(secret.key(), &request).map_err(|_| {
+        let reason = "the host secret was issued for another cluster, host name or role: create a new one (floe cluster secrets), install it \
             and restart the agent";
-        (StatusCode::FORBIDDEN, why.to_owned())
+        (StatusCode::FORBIDDEN, reason.to_owned())
     })?;
-    let standing = match door.declares(&name, role) {
-        true => admit(&members.server, door, &secret, (&name, role), question.from).await,
+    let status = match handler.declares(&name, role) {
+        true => admit(&ctx.server, handler, &secret, (&name, role), request.from).await,
         false => Standing::NotNow {
             why: format!("its server.hosts does not declare {name} as a {role}: add the host to the inventory, and switch the servers"),
         },
     };
-    reply(secret.key(), door.credentials.me().id, &question, &standing)
+    reply(secret.key(), handler.credentials.me().id, &request, &status)
 }
 
-async fn admit(server: &Server, door: &join::Doorkeeper, secret: &HostSecret, (name, role): (&str, Role), id: AgentId) -> Standing {
+async fn admit(server: &Server, handler: &join::JoinHandler, secret: &HostSecret, (name, role): (&str, Role), id: AgentId) -> Standing {
     let state = match server.consensus().linearizable().await {
         Ok(state) => state,
         Err(error) => return Standing::NotNow { why: error.to_string() },
     };
-    let token = match door.signer(&state) {
+    let token = match handler.signer(&state) {
         Ok(signer) => secret.join_token(signer.fingerprint()),
-        Err((_, why)) => return Standing::NotNow { why },
+        Err((_, reason)) => return Standing::NotNow { why: reason },
     };
     let hash = stored_hash(&state, join::hex(token.hash()), name);
     let is_stored = state.join_token(&hash).is_some();
@@ -70,7 +70,7 @@ async fn admit(server: &Server, door: &join::Doorkeeper, secret: &HostSecret, (n
                 "this host secret was already used by {other}: create a new one (floe cluster secrets -renew {name}) and install it"
             ),
         },
-        Err(ServerError::Refused(why)) => Standing::Refused { why: why.to_string() },
+        Err(ServerError::Refused(reason)) => Standing::Refused { why: reason.to_string() },
         Err(ServerError::Propose(error)) => Standing::NotNow { why: error.to_string() },
     }
 }

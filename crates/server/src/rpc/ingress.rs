@@ -1,7 +1,7 @@
 //! Selects the ingress node that orders certificates, and distributes them to the others. They are stored as variables, and so are
 //! encrypted.
 
-use super::{Failure, Members, decode, encode, nodes::speaks_for};
+use super::{Failure, RpcCtx, decode, encode, nodes::authorize_node};
 use crate::{Server, http};
 use axum::{
     Extension,
@@ -25,10 +25,10 @@ const MAX_CERTIFICATES: usize = 50;
 /// The items of a certificate's variable.
 const ITEMS: [&str; 3] = ["certificate", "key", "acme_directory"];
 
-pub(super) async fn sync(Shared(members): Shared<Members>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
+pub(super) async fn sync(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let SyncIngress { node_id, known, obtained } = decode(&body)?;
-    speaks_for(&caller, &node_id)?;
-    let server = &members.server;
+    authorize_node(&caller, &node_id)?;
+    let server = &ctx.server;
     let view = server.view();
     let Some(node) = view.node(&node_id).filter(|node| node.attributes.contains_key(INGRESS_PORT)) else {
         return Err((StatusCode::CONFLICT, format!("node {node_id} is not registered as an ingress node")));
@@ -92,12 +92,12 @@ async fn store(
     let items: StringMap = ITEMS.map(str::to_owned).into_iter().zip([certificate, key, directory]).collect();
     http::store_items(server, certificate_key(&host), &items, version)
         .await
-        .map_err(|why| format!("store the certificate of {host}: {why}"))
+        .map_err(|error| format!("store the certificate of {host}: {error}"))
 }
 
 async fn read(server: &Server, host: String, row: Option<&Variable>) -> Result<IngressCertificate, String> {
     let Some(row) = row else { return Ok(IngressCertificate { host, ..IngressCertificate::default() }) };
-    let mut items = http::items_of(server, row).await.map_err(|why| format!("read the certificate of {host}: {why}"))?;
+    let mut items = http::read_items(server, row).await.map_err(|error| format!("read the certificate of {host}: {error}"))?;
     let [certificate, key, directory] = ITEMS.map(|name| items.remove(name).unwrap_or_default());
     Ok(IngressCertificate { host, certificate, key, directory, version: row.modify_index })
 }

@@ -1,6 +1,6 @@
 //! The join endpoint: issues a certificate to a machine that has a join token, and renews members' certificates.
 
-use super::{Failure, Members, decode, encode, enroll::named_hash, node_trust::IngressNodes};
+use super::{Failure, RpcCtx, decode, encode, enroll::named_hash, node_trust::IngressNodes};
 use crate::{server::ServerError, signers::Signers};
 use axum::{
     Extension,
@@ -11,7 +11,7 @@ use axum::{
 };
 use floe_api::rpc::{Join, Joined, Renew, Renewed};
 use floe_model::{Nanos, Timestamp};
-use floe_pki::{Authority, BootstrapSecret, Credentials, JoinToken, Role, TokenHash};
+use floe_pki::{BootstrapSecret, Ca, Credentials, JoinToken, Role, TokenHash};
 use floe_rpc::Caller;
 use floe_state::{Command, State, tokens::JoinRole};
 use std::{
@@ -23,11 +23,11 @@ use std::{
 pub const CERTIFICATE_LIFETIME: Nanos = Nanos::from_mins(30 * 24 * 60);
 
 /// Validity period of a cluster CA.
-pub const AUTHORITY_LIFETIME: Nanos = Nanos::from_mins(10 * 365 * 24 * 60);
+pub const CA_LIFETIME: Nanos = Nanos::from_mins(10 * 365 * 24 * 60);
 
 /// Admits machines to the cluster, using this server's CA keys.
 #[derive(Clone)]
-pub struct Doorkeeper {
+pub struct JoinHandler {
     pub(super) signers: Signers,
     pub(super) credentials: Credentials,
     pub(super) secret: Option<BootstrapSecret>,
@@ -36,7 +36,7 @@ pub struct Doorkeeper {
     pub(super) ingress_nodes: Arc<IngressNodes>,
 }
 
-impl Doorkeeper {
+impl JoinHandler {
     /// Creates a handler. `secret` is the bootstrap secret of the initial servers, while it is configured.
     pub fn new(signers: Signers, credentials: Credentials, secret: Option<BootstrapSecret>) -> Self {
         Self { signers, credentials, secret, hosts: Arc::default(), ingress_nodes: Arc::default() }
@@ -51,8 +51,8 @@ impl Doorkeeper {
     }
 
     /// Generates a join token, and returns it with the hash that the cluster stores.
-    pub(crate) fn draw_token(&self, state: &State) -> Result<(JoinToken, String), Failure> {
-        let token = JoinToken::draw(self.signer(state)?.fingerprint());
+    pub(crate) fn generate_token(&self, state: &State) -> Result<(JoinToken, String), Failure> {
+        let token = JoinToken::generate(self.signer(state)?.fingerprint());
         let hash = hex(token.hash());
         Ok((token, hash))
     }
@@ -63,16 +63,16 @@ impl Doorkeeper {
     }
 
     /// The current signing CA.
-    pub(crate) fn signer(&self, state: &State) -> Result<Arc<Authority>, Failure> {
-        let why = "the cluster CA was rotated, and this server does not have the new CA key yet: retry, or use another server";
-        self.signers.signer(state).ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, why.to_owned()))
+    pub(crate) fn signer(&self, state: &State) -> Result<Arc<Ca>, Failure> {
+        let reason = "the cluster CA was rotated, and this server does not have the new CA key yet: retry, or use another server";
+        self.signers.signer(state).ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned()))
     }
 
     /// The certificates of the trusted CAs, with the signing CA first.
-    pub(crate) fn authorities(&self, state: &State) -> Vec<Vec<u8>> {
-        match state.authorities() {
+    pub(crate) fn ca_certificates(&self, state: &State) -> Vec<Vec<u8>> {
+        match state.ca_state() {
             None => self.credentials.trust().certificates().iter().map(|c| c.to_vec()).collect(),
-            Some(known) => known.trusted().into_iter().map(<[u8]>::to_vec).collect(),
+            Some(cas) => cas.trusted().into_iter().map(<[u8]>::to_vec).collect(),
         }
     }
 
@@ -88,50 +88,47 @@ pub(super) fn hex(hash: TokenHash) -> String {
     hash.0.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub(super) const IN_THE_CLEAR: &str = "this cluster runs without TLS: certificates are not used";
+pub(super) const NO_TLS: &str = "this cluster runs without TLS: certificates are not used";
 
-pub(super) fn door(members: &Members) -> Result<&Doorkeeper, Failure> {
-    members.server.door().ok_or_else(|| (StatusCode::NOT_IMPLEMENTED, IN_THE_CLEAR.to_owned()))
+pub(super) fn handler(ctx: &RpcCtx) -> Result<&JoinHandler, Failure> {
+    ctx.server.join_handler().ok_or_else(|| (StatusCode::NOT_IMPLEMENTED, NO_TLS.to_owned()))
 }
 
 /// Handles a join request. The token is consumed before the certificate is returned, so it admits only one machine.
-pub(super) async fn join(Shared(members): Shared<Members>, body: Bytes) -> Result<Response, Failure> {
-    let door = door(&members)?;
+pub(super) async fn join(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<Response, Failure> {
+    let handler = handler(&ctx)?;
     let join: Join = decode(&body)?;
     let token: JoinToken = join.token.parse().map_err(|e: floe_pki::TokenError| (StatusCode::BAD_REQUEST, e.to_string()))?;
     let (role, as_role) = if join.server { (Role::Server, JoinRole::Server) } else { (Role::Client, JoinRole::Client) };
-    let state = members.server.view();
+    let state = ctx.server.view();
     // Check before the token is consumed, so that the machine can retry after an upgrade.
-    let (known, cluster) = (join.version.max(1), state.cluster_version());
-    if join.server && known < cluster {
-        let why = format!(
-            "a joining server must support cluster version {cluster}, but it supports versions up to {known}: upgrade floe on it first"
+    let (supported, cluster) = (join.version.max(1), state.cluster_version());
+    if join.server && supported < cluster {
+        let reason = format!(
+            "a joining server must support cluster version {cluster}, but it supports versions up to {supported}: upgrade floe on it first"
         );
-        return Err((StatusCode::FORBIDDEN, why));
+        return Err((StatusCode::FORBIDDEN, reason));
     }
-    let (certificate, request) = door.issue(&state, &join.request, role, members.server.now())?;
+    let (certificate, request) = handler.issue(&state, &join.request, role, ctx.server.now())?;
     let (id, hash) = (request.id(), hex(token.hash()));
     let hash = Some(named_hash(&hash, request.name().as_str())).filter(|named| state.join_token(named).is_some()).unwrap_or(hash);
-    let used = Command::UseJoinToken { hash, role: as_role, id: id.to_string() };
-    members.server.propose(used).await.map_err(|error| match error {
-        ServerError::Refused(why) => (StatusCode::FORBIDDEN, why.to_string()),
+    let consume = Command::UseJoinToken { hash, role: as_role, id: id.to_string() };
+    ctx.server.propose(consume).await.map_err(|error| match error {
+        ServerError::Refused(reason) => (StatusCode::FORBIDDEN, reason.to_string()),
         ServerError::Propose(e) => (StatusCode::SERVICE_UNAVAILABLE, e.to_string()),
     })?;
     tracing::info!(%id, role = %as_role, "a machine joined the cluster");
-    let authority_key = if join.server { door.signer(&state)?.key().to_vec() } else { Vec::new() };
-    let joined = Joined { certificate, authorities: door.authorities(&state), authority_key, servers: members.server.rpc_addresses() };
+    let ca_key = if join.server { handler.signer(&state)?.key().to_vec() } else { Vec::new() };
+    let joined =
+        Joined { certificate, authorities: handler.ca_certificates(&state), authority_key: ca_key, servers: ctx.server.rpc_addresses() };
     Ok(encode(&joined)?.into_response())
 }
 
 /// Renews a member's certificate, for the same key, name and role.
-pub(super) async fn renew(
-    Shared(members): Shared<Members>,
-    Extension(caller): Extension<Caller>,
-    body: Bytes,
-) -> Result<Response, Failure> {
-    let door = door(&members)?;
-    let Caller::Member(peer) = caller else { return Err((StatusCode::FORBIDDEN, IN_THE_CLEAR.to_owned())) };
-    let (certificate, request) = door.issue(&members.server.view(), &decode::<Renew>(&body)?.request, peer.role, members.server.now())?;
+pub(super) async fn renew(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
+    let handler = handler(&ctx)?;
+    let Caller::Member(peer) = caller else { return Err((StatusCode::FORBIDDEN, NO_TLS.to_owned())) };
+    let (certificate, request) = handler.issue(&ctx.server.view(), &decode::<Renew>(&body)?.request, peer.role, ctx.server.now())?;
     if (request.id(), request.name()) != (peer.id, &peer.name) {
         let message = format!("{} ({}) cannot get a certificate for {} ({})", peer.id, peer.name, request.id(), request.name());
         return Err((StatusCode::FORBIDDEN, message));

@@ -3,8 +3,8 @@
 //! The caller is identified by its certificate ([`Caller`]). An unauthenticated caller can only ask to join, with a token, a host secret or
 //! the bootstrap secret. Server-only routes are refused to clients, and a node may act only for itself.
 
-mod authorities;
 mod bootstrap;
+mod ca;
 mod catalog;
 mod connect;
 mod csi;
@@ -35,12 +35,12 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-pub use bootstrap::{open_answer, seal_question, waiting_router};
+pub use bootstrap::{decrypt_response, encrypt_request, waiting_router};
 use floe_api::{Method, Route, rpc};
-use floe_consensus::{Transport, config::CALL_BYTES};
+use floe_consensus::{Transport, config::MAX_CALL_BYTES};
 use floe_rpc::Caller;
 use floe_state::command::Refusal;
-pub use join::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, Doorkeeper};
+pub use join::{CA_LIFETIME, CERTIFICATE_LIFETIME, JoinHandler};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     collections::BTreeSet,
@@ -49,49 +49,49 @@ use std::{
 };
 
 /// Timeout for a request forwarded to the leader.
-const FORWARD_DEADLINE: Duration = Duration::from_secs(10);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of remembered servers of other Raft clusters.
-const MAX_FOREIGNERS: usize = 100;
+const MAX_FOREIGN_SERVERS: usize = 100;
 
 /// State shared by the RPC handlers.
 #[derive(Clone)]
-pub(crate) struct Members {
+pub(crate) struct RpcCtx {
     pub(crate) server: Server,
     pub(crate) peers: Peers,
-    foreigners: Arc<Foreigners>,
+    foreign_servers: Arc<ForeignServers>,
     applied: withdrawal::Applied,
 }
 
 /// The servers of other Raft clusters that have been logged, so that each is logged once.
 #[derive(Default)]
-struct Foreigners(Mutex<BTreeSet<String>>);
+struct ForeignServers(Mutex<BTreeSet<String>>);
 
-impl Foreigners {
+impl ForeignServers {
     /// Records a server, and returns whether it should be logged. Returns false once the set is full.
     fn is_new(&self, id: &str) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.len() < MAX_FOREIGNERS && known.insert(id.to_owned())
+        known.len() < MAX_FOREIGN_SERVERS && known.insert(id.to_owned())
     }
 }
 
 /// Builds the router of a server's RPC port.
 pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
-    let members = Members { server, peers, foreigners: Arc::default(), applied: withdrawal::Applied::default() };
-    let of_servers = Router::new()
-        .route(rpc::SERVER, post(raft::here_is_server))
-        .route(rpc::AUTHORITY_KEY, post(authorities::key))
-        .merge(of_node(&agent))
+    let ctx = RpcCtx { server, peers, foreign_servers: Arc::default(), applied: withdrawal::Applied::default() };
+    let server_routes = Router::new()
+        .route(rpc::SERVER, post(raft::announce))
+        .route(rpc::AUTHORITY_KEY, post(ca::key))
+        .merge(node_routes(&agent))
         .route(rpc::RAFT_CALLS, post(raft::calls))
-        .route(&format!("{}{{kind}}", rpc::RAFT), post(raft::call).layer(DefaultBodyLimit::max(CALL_BYTES)))
+        .route(&format!("{}{{kind}}", rpc::RAFT), post(raft::call).layer(DefaultBodyLimit::max(MAX_CALL_BYTES)))
         .layer(from_fn(servers_only));
-    let of_members = Router::new()
+    let member_routes = Router::new()
         .route(rpc::REGISTER, post(nodes::register))
         .route(rpc::HEARTBEAT, post(nodes::heartbeat))
         .route(rpc::RESTARTING, post(nodes::restarting))
         .route(rpc::REPORT, post(nodes::report))
         .route(rpc::DESIRED, post(nodes::desired))
-        .route(rpc::VALUES, post(values::ask).layer(Extension(agent.access.clone())))
+        .route(rpc::VALUES, post(values::handle).layer(Extension(agent.access.clone())))
         .route(rpc::SIGN_IDENTITY, post(identity::sign))
         .route(rpc::AUTHENTICATE, post(http::task_api::authenticate).layer(Extension(agent.clone())))
         .route(rpc::CATALOG, post(catalog::watch))
@@ -100,43 +100,45 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::INGRESS, post(ingress::sync))
         .route(rpc::MAY_CONNECT, post(connect::may_connect))
         .merge(connect::router(&agent))
-        .route(rpc::CSI, post(csi::ask))
-        .route(rpc::TURN, post(nodes::turn))
-        .route(rpc::DISK, post(disks::of_previous).layer(Extension(agent.clone())))
+        .route(rpc::CSI, post(csi::handle))
+        .route(rpc::TURN, post(nodes::rolling_permit))
+        .route(rpc::DISK, post(disks::fetch_previous).layer(Extension(agent.clone())))
         .route(rpc::RENEW, post(join::renew))
-        .route(rpc::AUTHORITIES, post(authorities::ask))
-        .merge(of_servers)
+        .route(rpc::AUTHORITIES, post(ca::poll))
+        .merge(server_routes)
         .fallback_service(http::router(agent))
-        .layer(from_fn_with_state(members.clone(), clients_do_not_operate))
-        .layer(from_fn_with_state(members.clone(), no_removed_ones))
+        .layer(from_fn_with_state(ctx.clone(), restrict_clients))
+        .layer(from_fn_with_state(ctx.clone(), reject_removed))
         .layer(from_fn(members_only));
     Router::new()
         .route(rpc::JOIN, post(join::join))
-        .route(rpc::BOOTSTRAP, post(bootstrap::member))
+        .route(rpc::BOOTSTRAP, post(bootstrap::handle_as_member))
         .route(rpc::ENROLL, post(enroll::enroll))
-        .fallback_service(of_members.with_state(members.clone()))
+        .fallback_service(member_routes.with_state(ctx.clone()))
         .layer(DefaultBodyLimit::max(floe_api::MAX_RPC_FRAME_BYTES))
-        .with_state(members)
+        .with_state(ctx)
 }
 
 /// Builds the router of a client agent's RPC port, on which servers call its node. Only servers may: otherwise a revoked client could have
 /// its requests forwarded by another client. Other clients may only connect to `connect` services.
 pub fn node_router(agent: Agent) -> Router {
-    let (here, tunnels) = (of_node(&agent), connect::router(&agent));
-    let of_servers = here.fallback_service(http::router(agent)).layer(from_fn(servers_only));
-    tunnels.fallback_service(of_servers).layer(from_fn(members_only))
+    let (local, tunnels) = (node_routes(&agent), connect::router(&agent));
+    let server_routes = local.fallback_service(http::router(agent)).layer(from_fn(servers_only));
+    tunnels.fallback_service(server_routes).layer(from_fn(members_only))
 }
 
 /// The routes on which servers call the local node.
-fn of_node<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
-    let routes = Router::new().route(&format!("{}{{alloc}}", rpc::DISK_HERE), get(disks::here)).route(rpc::VOLUME, post(volumes::here));
+fn node_routes<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
+    let routes = Router::new()
+        .route(&format!("{}{{alloc}}", rpc::DISK_HERE), get(disks::serve_local))
+        .route(rpc::VOLUME, post(volumes::serve_local));
     routes.layer(Extension(agent.clone()))
 }
 
 async fn members_only(Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     match caller {
         Caller::Trusted | Caller::Member(_) => next.run(request).await,
-        Caller::Stranger => {
+        Caller::Anonymous => {
             (StatusCode::UNAUTHORIZED, "this port is for members of the cluster: join it first, with a token (floe server token)")
                 .into_response()
         }
@@ -145,19 +147,19 @@ async fn members_only(Extension(caller): Extension<Caller>, request: Request, ne
 
 /// Rejects removed agents, whose certificates stay valid for a while. Raft RPCs pass through, because Raft itself tells a server that it
 /// was removed.
-async fn no_removed_ones(State(members): State<Members>, Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
+async fn reject_removed(State(ctx): State<RpcCtx>, Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     let Caller::Member(peer) = caller else { return next.run(request).await };
     let id = peer.id.to_string();
-    let is_member = || members.server.consensus().members().iter().any(|m| m.id.as_str() == id);
+    let is_member = || ctx.server.consensus().members().iter().any(|m| m.id.as_str() == id);
     let path = request.uri().path();
-    if path.starts_with(rpc::RAFT) || !members.server.view().is_agent_refused(&id) || is_member() {
+    if path.starts_with(rpc::RAFT) || !ctx.server.view().is_agent_revoked(&id) || is_member() {
         return next.run(request).await;
     }
     let refusal = Refusal::AgentRefused(id.clone()).to_string();
     if path != rpc::SERVER {
         return (StatusCode::FORBIDDEN, refusal).into_response();
     }
-    match is_refused_now(&members, &id).await {
+    match is_refused_now(&ctx, &id).await {
         Ok(true) => (StatusCode::GONE, refusal).into_response(),
         Ok(false) => next.run(request).await,
         Err(failure) => failure.into_response(),
@@ -167,36 +169,31 @@ async fn no_removed_ones(State(members): State<Members>, Extension(caller): Exte
 /// Whether the cluster currently refuses this agent or cluster ID. A server that is told so withdraws from Raft: see
 /// [`Consensus::retire`](floe_consensus::Consensus::retire). So this uses a linearizable read, because the local state is stale if this
 /// server was itself removed.
-pub(super) async fn is_refused_now(members: &Members, id: &str) -> Result<bool, Failure> {
+pub(super) async fn is_refused_now(ctx: &RpcCtx, id: &str) -> Result<bool, Failure> {
     let unknown = |e| {
         (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("{id} was removed from the cluster according to this server; cannot confirm its current status: {e}"),
         )
     };
-    members.server.consensus().linearizable().await.map(|state| state.is_agent_refused(id)).map_err(unknown)
+    ctx.server.consensus().linearizable().await.map(|state| state.is_agent_revoked(id)).map_err(unknown)
 }
 
 /// Rejects restricted API requests that come through a client. A machine that runs untrusted tasks must not operate the cluster, read
 /// arbitrary secrets, or reach into the tasks of other machines.
-async fn clients_do_not_operate(
-    State(members): State<Members>,
-    Extension(caller): Extension<Caller>,
-    request: Request,
-    next: Next,
-) -> Response {
+async fn restrict_clients(State(ctx): State<RpcCtx>, Extension(caller): Extension<Caller>, request: Request, next: Next) -> Response {
     match caller {
-        Caller::Member(peer) if peer.role == floe_pki::Role::Client && is_for_servers(&request) => {
+        Caller::Member(peer) if peer.role == floe_pki::Role::Client && is_restricted(&request) => {
             if let Some(token) =
                 route_of(&request).and_then(|route| http::identity::for_variables(&route, request.headers()).map(str::to_owned))
             {
-                return match http::identity::check_node(&members.server, &token, &peer.id.to_string()).await {
+                return match http::identity::check_node(&ctx.server, &token, &peer.id.to_string()).await {
                     Ok(()) => next.run(request).await,
                     Err(message) => (StatusCode::FORBIDDEN, message).into_response(),
                 };
             }
-            let words = "operator requests, variable reads and exec on other nodes must go through a server: use a server agent";
-            (StatusCode::FORBIDDEN, words).into_response()
+            let advice = "operator requests, variable reads and exec on other nodes must go through a server: use a server agent";
+            (StatusCode::FORBIDDEN, advice).into_response()
         }
         _ => next.run(request).await,
     }
@@ -206,7 +203,7 @@ fn route_of(request: &Request) -> Option<Route> {
     Route::parse(Method::parse(request.method().as_str())?, request.uri().path()).ok()
 }
 
-fn is_for_servers(request: &Request) -> bool {
+fn is_restricted(request: &Request) -> bool {
     route_of(request).is_some_and(|route| route.spec().is_restricted())
 }
 
@@ -236,7 +233,7 @@ fn unavailable(error: impl std::fmt::Display) -> Failure {
     (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
 }
 
-impl Members {
+impl RpcCtx {
     /// Forwards a request to the leader, at most once.
     async fn to_leader(&self, path: &str, headers: &HeaderMap, body: Bytes) -> Result<Response, Failure> {
         if headers.contains_key(rpc::FORWARDED_HEADER) {
@@ -247,13 +244,13 @@ impl Members {
             return Err(unavailable(REMOVED));
         }
         let leader = self.server.consensus().leadership().borrow().leader.clone();
-        let nobody = || match self.peers.trouble() {
-            Some(trouble) => unavailable(format!("no cluster leader. {trouble}")),
+        let no_leader = || match self.peers.diagnosis() {
+            Some(hint) => unavailable(format!("no cluster leader. {hint}")),
             None => unavailable("no cluster leader"),
         };
-        let leader = leader.ok_or_else(nobody)?;
+        let leader = leader.ok_or_else(no_leader)?;
         let headers = [(rpc::FORWARDED_HEADER, "true")];
-        let response = self.peers.post(&leader, path, &headers, body, FORWARD_DEADLINE).await.map_err(unavailable)?;
+        let response = self.peers.post(&leader, path, &headers, body, FORWARD_TIMEOUT).await.map_err(unavailable)?;
         Ok(response.map(Body::new))
     }
 }
@@ -263,8 +260,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::{Reloads, Signers, http::AccessControl, server::ServerConfig};
-    use floe_consensus::{Config, Consensus, DataFolder, ServerAddress, ServerId};
-    use floe_pki::{AgentId, Authority, Clock, ClusterId, Credentials, Keypair, Peer, Role, Trust};
+    use floe_consensus::{Config, Consensus, DataDir, ServerAddress, ServerId};
+    use floe_pki::{AgentId, Ca, Clock, ClusterId, Credentials, Keypair, Peer, Role, Trust};
     use floe_rpc::{Channels, Security, Servers};
     use floe_state::{Command, command::CLUSTER_VERSION};
     use tower::ServiceExt;
@@ -274,16 +271,16 @@ mod tests {
     }
 
     fn caller(id: AgentId, role: Role) -> Caller {
-        let cluster = ClusterId::draw();
+        let cluster = ClusterId::generate();
         Caller::Member(Arc::new(Peer { id, role, cluster, name: "x".parse().unwrap(), not_after: floe_model::Timestamp(0) }))
     }
 
     /// Returns the status with which a client agent's RPC port responds to `caller`.
-    async fn node_answers(caller: Caller) -> StatusCode {
-        node_says(caller, "/livez").await
+    async fn livez_status(caller: Caller) -> StatusCode {
+        node_status(caller, "/livez").await
     }
 
-    async fn node_says(caller: Caller, path: &str) -> StatusCode {
+    async fn node_status(caller: Caller, path: &str) -> StatusCode {
         let servers = Servers::new(Channels::new(Security::Plain), Vec::new());
         let agent = Agent {
             server: None,
@@ -300,33 +297,37 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_answers_servers_only() {
-        assert_eq!(node_answers(member(Role::Server)).await, StatusCode::OK);
-        assert_eq!(node_answers(Caller::Trusted).await, StatusCode::OK);
-        assert_eq!(node_answers(member(Role::Client)).await, StatusCode::FORBIDDEN, "it would pass on what another client may not ask");
-        assert_eq!(node_answers(Caller::Stranger).await, StatusCode::UNAUTHORIZED);
+    async fn node_accepts_only_servers() {
+        assert_eq!(livez_status(member(Role::Server)).await, StatusCode::OK);
+        assert_eq!(livez_status(Caller::Trusted).await, StatusCode::OK);
+        assert_eq!(
+            livez_status(member(Role::Client)).await,
+            StatusCode::FORBIDDEN,
+            "the node would forward requests that the other client may not make"
+        );
+        assert_eq!(livez_status(Caller::Anonymous).await, StatusCode::UNAUTHORIZED);
     }
 
     /// Starts a server that has a CA key. Returns it with the CA certificate and its RPC router.
-    async fn port_of(folder: &std::path::Path, key: &Keypair) -> (Server, Vec<u8>, Router) {
-        port_at_version(folder, key, CLUSTER_VERSION).await
+    async fn start_server(dir: &std::path::Path, key: &Keypair) -> (Server, Vec<u8>, Router) {
+        start_server_at_version(dir, key, CLUSTER_VERSION).await
     }
 
     /// Like [`start_server`], for a server that supports cluster versions up to `version`.
-    pub(super) async fn port_at_version(folder: &std::path::Path, key: &Keypair, version: u32) -> (Server, Vec<u8>, Router) {
+    pub(super) async fn start_server_at_version(dir: &std::path::Path, key: &Keypair, version: u32) -> (Server, Vec<u8>, Router) {
         let now = floe_model::Timestamp(std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos().try_into().unwrap());
-        let authority = Authority::create(ClusterId::draw(), now, CERTIFICATE_LIFETIME).unwrap();
-        let certificate = authority.certificate().to_vec();
+        let ca = Ca::create(ClusterId::generate(), now, CERTIFICATE_LIFETIME).unwrap();
+        let certificate = ca.certificate().to_vec();
         let request = floe_pki::Request::verify(&key.request(&"s1".parse().unwrap())).unwrap();
-        let own = authority.issue(&request, Role::Server, now, CERTIFICATE_LIFETIME).unwrap();
-        let trust = Trust::new(vec![authority.certificate().clone()]).unwrap();
+        let own = ca.issue(&request, Role::Server, now, CERTIFICATE_LIFETIME).unwrap();
+        let trust = Trust::new(vec![ca.certificate().clone()]).unwrap();
         let credentials = Credentials::new(key.clone(), own, trust, Clock::new(move || now)).unwrap();
         let address = ServerAddress::new("s1".to_owned(), "s1.test:4647".to_owned());
-        let data = DataFolder::open(folder).unwrap();
+        let data = DataDir::open(dir).unwrap();
         let config = Config { known_version: version, ..Config::single(ServerId::from(key.id().to_string()), data, address) };
         let consensus = Consensus::open(config).await.unwrap();
-        let door = Doorkeeper::new(Signers::new(vec![authority], |_| Ok(())), credentials, None);
-        let server = Server::start(ServerConfig::default(), consensus, Some(door));
+        let handler = JoinHandler::new(Signers::new(vec![ca], |_| Ok(())), credentials, None);
+        let server = Server::start(ServerConfig::default(), consensus, Some(handler));
         let (channels, security) = (Channels::new(Security::Plain), Security::Plain);
         let servers = Servers::new(channels.clone(), Vec::new());
         let agent = Agent {
@@ -344,58 +345,58 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_server_of_another_agreement_is_refused_and_one_without_a_log_is_not() {
-        let folder = tempfile::tempdir().unwrap();
+    async fn foreign_server_is_refused_but_a_new_one_is_admitted() {
+        let dir = tempfile::tempdir().unwrap();
         let key = Keypair::generate();
-        let (server, _, port) = port_of(folder.path(), &key).await;
-        let says = async |id: AgentId, cluster: &str| {
-            let here = rpc::HereIsServer {
+        let (server, _, port) = start_server(dir.path(), &key).await;
+        let announce = async |id: AgentId, cluster: &str| {
+            let announcement = rpc::HereIsServer {
                 name: "x".to_owned(),
                 rpc: "x.test:4647".to_owned(),
                 cluster: cluster.to_owned(),
                 version: CLUSTER_VERSION,
             };
-            let request = Request::post(rpc::SERVER).body(Body::from(encode(&here).unwrap())).unwrap();
-            let answer = port.clone().layer(Extension(caller(id, Role::Server))).oneshot(request).await.unwrap();
-            let (status, body) = (answer.status(), axum::body::to_bytes(answer.into_body(), 64 << 10).await.unwrap());
+            let request = Request::post(rpc::SERVER).body(Body::from(encode(&announcement).unwrap())).unwrap();
+            let response = port.clone().layer(Extension(caller(id, Role::Server))).oneshot(request).await.unwrap();
+            let (status, body) = (response.status(), axum::body::to_bytes(response.into_body(), 64 << 10).await.unwrap());
             (status, String::from_utf8_lossy(&body).into_owned())
         };
-        let (status, said) = says(Keypair::generate().id(), "another").await;
-        assert_eq!(status, StatusCode::CONFLICT, "{said}");
-        assert!(said.contains("of cluster another") && said.contains("floe server token -server"), "{said}");
+        let (status, message) = announce(Keypair::generate().id(), "another").await;
+        assert_eq!(status, StatusCode::CONFLICT, "{message}");
+        assert!(message.contains("of cluster another") && message.contains("floe server token -server"), "{message}");
         server.propose(Command::RefuseAgent { id: "another".to_owned() }).await.unwrap();
-        let (status, said) = says(Keypair::generate().id(), "another").await;
-        assert_eq!(status, StatusCode::GONE, "{said}");
-        assert!(said.contains("which was replaced by cluster") && said.contains("floe operator reset"), "{said}");
-        assert_eq!(server.consensus().members().len(), 1, "nobody was taken in");
+        let (status, message) = announce(Keypair::generate().id(), "another").await;
+        assert_eq!(status, StatusCode::GONE, "{message}");
+        assert!(message.contains("which was replaced by cluster") && message.contains("floe operator reset"), "{message}");
+        assert_eq!(server.consensus().members().len(), 1, "no server was admitted");
         let own = server.consensus().cluster().unwrap().to_string();
-        assert_eq!(says(Keypair::generate().id(), "").await.0, StatusCode::OK, "a new machine has no log");
-        assert_eq!(says(Keypair::generate().id(), &own).await.0, StatusCode::OK);
+        assert_eq!(announce(Keypair::generate().id(), "").await.0, StatusCode::OK, "a new machine has no log");
+        assert_eq!(announce(Keypair::generate().id(), &own).await.0, StatusCode::OK);
         assert_eq!(server.consensus().members().len(), 3);
         server.stop().await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_client_neither_operates_the_cluster_nor_reads_its_variables() {
-        let folder = tempfile::tempdir().unwrap();
-        let (server, _, port) = port_of(folder.path(), &Keypair::generate()).await;
-        let answer = async |role: Role, path: &str| {
+    async fn client_cannot_operate_the_cluster_or_read_variables() {
+        let dir = tempfile::tempdir().unwrap();
+        let (server, _, port) = start_server(dir.path(), &Keypair::generate()).await;
+        let status = async |role: Role, path: &str| {
             let request = Request::get(path).body(Body::empty()).unwrap();
             port.clone().layer(Extension(member(role))).oneshot(request).await.unwrap().status()
         };
         for path in ["/v1/operator/keyring/keys", "/v1/vars", "/v1/vars?prefix=a", "/v1/var/a", "/v1/var/a%2Fb"] {
-            assert_eq!(answer(Role::Client, path).await, StatusCode::FORBIDDEN, "{path}");
-            assert_ne!(answer(Role::Server, path).await, StatusCode::FORBIDDEN, "{path}");
+            assert_eq!(status(Role::Client, path).await, StatusCode::FORBIDDEN, "{path}");
+            assert_ne!(status(Role::Server, path).await, StatusCode::FORBIDDEN, "{path}");
         }
-        assert_eq!(answer(Role::Client, "/v1/jobs").await, StatusCode::OK);
+        assert_eq!(status(Role::Client, "/v1/jobs").await, StatusCode::OK);
         server.stop().await;
     }
 
     /// ACLs are off here, so every caller has the permissions of a management token.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_client_identity_cannot_run_job_actions_or_manage_acls() {
-        let folder = tempfile::tempdir().unwrap();
-        let (server, _, port) = port_of(folder.path(), &Keypair::generate()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let (server, _, port) = start_server(dir.path(), &Keypair::generate()).await;
         let is_refused = async |role: Role, method: &str, path: &str| {
             let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
             port.clone().layer(Extension(member(role))).oneshot(request).await.unwrap().status() == StatusCode::FORBIDDEN
@@ -419,53 +420,53 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn what_allocations_kept_is_for_the_nodes_of_their_successors() {
-        let folder = tempfile::tempdir().unwrap();
-        let (server, _, port) = port_of(folder.path(), &Keypair::generate()).await;
-        let of_a = format!("{}a", rpc::DISK_HERE);
-        for caller in [member(Role::Client), Caller::Stranger] {
-            let refused = if matches!(caller, Caller::Stranger) { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
-            assert_eq!(node_says(caller.clone(), &of_a).await, refused, "a node is asked by servers only");
-            assert_eq!(node_says(caller.clone(), rpc::VOLUME).await, refused);
-            let request = Request::get(&of_a).body(Body::empty()).unwrap();
+    async fn only_the_successors_node_can_fetch_an_allocation_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let (server, _, port) = start_server(dir.path(), &Keypair::generate()).await;
+        let disk_path = format!("{}a", rpc::DISK_HERE);
+        for caller in [member(Role::Client), Caller::Anonymous] {
+            let refused = if matches!(caller, Caller::Anonymous) { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
+            assert_eq!(node_status(caller.clone(), &disk_path).await, refused, "only servers may call a node");
+            assert_eq!(node_status(caller.clone(), rpc::VOLUME).await, refused);
+            let request = Request::get(&disk_path).body(Body::empty()).unwrap();
             assert_eq!(port.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status(), refused);
         }
-        assert_eq!(node_says(member(Role::Server), &of_a).await, StatusCode::SERVICE_UNAVAILABLE, "there is no node");
-        let asks = async |caller: Caller, node: &str| {
-            let asked = encode(&rpc::FetchDisk { node_id: node.into(), alloc: "a".into() }).unwrap();
-            port.clone().layer(Extension(caller)).oneshot(Request::post(rpc::DISK).body(Body::from(asked)).unwrap()).await.unwrap().status()
+        assert_eq!(node_status(member(Role::Server), &disk_path).await, StatusCode::SERVICE_UNAVAILABLE, "there is no node");
+        let fetch = async |caller: Caller, node: &str| {
+            let body = encode(&rpc::FetchDisk { node_id: node.into(), alloc: "a".into() }).unwrap();
+            port.clone().layer(Extension(caller)).oneshot(Request::post(rpc::DISK).body(Body::from(body)).unwrap()).await.unwrap().status()
         };
         let own = Keypair::generate().id();
-        assert_eq!(asks(caller(own, Role::Client), &own.to_string()).await, StatusCode::CONFLICT, "another server may know of it");
-        assert_eq!(asks(caller(own, Role::Client), "another").await, StatusCode::FORBIDDEN);
-        assert_eq!(asks(Caller::Stranger, "another").await, StatusCode::UNAUTHORIZED);
+        assert_eq!(fetch(caller(own, Role::Client), &own.to_string()).await, StatusCode::CONFLICT, "another server may know of it");
+        assert_eq!(fetch(caller(own, Role::Client), "another").await, StatusCode::FORBIDDEN);
+        assert_eq!(fetch(Caller::Anonymous, "another").await, StatusCode::UNAUTHORIZED);
         server.stop().await;
     }
 
     #[test]
-    fn a_foreign_server_is_told_of_once_and_not_more_of_them_than_the_bound() {
-        let known = Foreigners::default();
+    fn foreign_servers_are_logged_once_up_to_the_limit() {
+        let known = ForeignServers::default();
         assert!(known.is_new("0") && !known.is_new("0"));
-        assert!((1..MAX_FOREIGNERS).all(|n| known.is_new(&n.to_string())), "up to the bound");
+        assert!((1..MAX_FOREIGN_SERVERS).all(|n| known.is_new(&n.to_string())), "up to the bound");
         assert!(!known.is_new("one past it"));
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_key_of_an_authority_is_given_to_members_of_the_agreement_only() {
-        let folder = tempfile::tempdir().unwrap();
+    async fn only_raft_members_can_fetch_a_ca_key() {
+        let dir = tempfile::tempdir().unwrap();
         let key = Keypair::generate();
-        let (server, certificate, port) = port_of(folder.path(), &key).await;
-        let asks = encode(&rpc::AskAuthorityKey { certificate }).unwrap();
-        let answer = async |caller: Caller| {
-            let request = Request::post(rpc::AUTHORITY_KEY).body(Body::from(asks.clone())).unwrap();
+        let (server, certificate, port) = start_server(dir.path(), &key).await;
+        let body = encode(&rpc::AskAuthorityKey { certificate }).unwrap();
+        let status = async |caller: Caller| {
+            let request = Request::post(rpc::AUTHORITY_KEY).body(Body::from(body.clone())).unwrap();
             port.clone().layer(Extension(caller)).oneshot(request).await.unwrap().status()
         };
-        assert_eq!(answer(caller(key.id(), Role::Server)).await, StatusCode::OK);
-        assert_eq!(answer(member(Role::Server)).await, StatusCode::FORBIDDEN, "a certificate alone makes no member");
-        assert_eq!(answer(member(Role::Client)).await, StatusCode::FORBIDDEN);
-        assert_eq!(answer(caller(key.id(), Role::Client)).await, StatusCode::FORBIDDEN);
-        assert_eq!(answer(Caller::Stranger).await, StatusCode::UNAUTHORIZED);
-        assert_eq!(answer(Caller::Trusted).await, StatusCode::FORBIDDEN);
+        assert_eq!(status(caller(key.id(), Role::Server)).await, StatusCode::OK);
+        assert_eq!(status(member(Role::Server)).await, StatusCode::FORBIDDEN, "a server certificate does not imply Raft membership");
+        assert_eq!(status(member(Role::Client)).await, StatusCode::FORBIDDEN);
+        assert_eq!(status(caller(key.id(), Role::Client)).await, StatusCode::FORBIDDEN);
+        assert_eq!(status(Caller::Anonymous).await, StatusCode::UNAUTHORIZED);
+        assert_eq!(status(Caller::Trusted).await, StatusCode::FORBIDDEN);
         server.stop().await;
     }
 }

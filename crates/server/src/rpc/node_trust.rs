@@ -27,14 +27,14 @@ pub(super) struct IngressNodes {
 impl Server {
     /// Replaces the names of the clients that may be ingress nodes. `None` means none, or all in a cluster from before version 14.
     pub fn declare_ingress_nodes(&self, names: Option<Vec<String>>) {
-        if let Some(door) = self.door() {
-            *door.ingress_nodes.names.write().unwrap_or_else(PoisonError::into_inner) = names;
+        if let Some(handler) = self.join_handler() {
+            *handler.ingress_nodes.names.write().unwrap_or_else(PoisonError::into_inner) = names;
         }
     }
 
     /// The clients that may be ingress nodes; `None` if clients are trusted.
     fn ingress_names(&self, state: &State) -> Option<Vec<String>> {
-        let declared = self.door()?.ingress_nodes.names.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let declared = self.join_handler()?.ingress_nodes.names.read().unwrap_or_else(PoisonError::into_inner).clone();
         declared.or_else(|| (!state.trusts_nodes_by_default()).then(Vec::new))
     }
 
@@ -76,8 +76,8 @@ impl Server {
                  (NixOS: ingress = true in the inventory) and run floe config reload there"
             ));
         }
-        let namesakes = state.nodes().filter(|other| other.name == *name && !state.is_agent_refused(other.id.as_str()));
-        match namesakes.min_by_key(|other| other.create_index) {
+        let same_name = state.nodes().filter(|other| other.name == *name && !state.is_agent_revoked(other.id.as_str()));
+        match same_name.min_by_key(|other| other.create_index) {
             Some(oldest) if oldest.id == node.id => Ok(()),
             oldest => Err(format!(
                 "node {} gets no certificates, because the ingress node {name:?} is another machine; if that one is gone, run floe node revoke {}",
@@ -89,12 +89,12 @@ impl Server {
 
     /// Warnings about the ingress nodes. Each is a problem and its fix, separated by `; `.
     pub(crate) fn ingress_warnings(&self, state: &State) -> Vec<String> {
-        let current = || state.nodes().filter(|node| !state.is_agent_refused(node.id.as_str()));
+        let current = || state.nodes().filter(|node| !state.is_agent_revoked(node.id.as_str()));
         let ingress = || current().filter(|node| node.attributes.contains_key(INGRESS_PORT));
         if self.ingress_names(state).is_some() {
             return ingress().filter_map(|node| self.check_ingress_node(state, node).err()).collect();
         }
-        let is_at_risk = self.door().is_some() && ingress().next().is_some() && current().any(|node| !self.is_server_node(node));
+        let is_at_risk = self.join_handler().is_some() && ingress().next().is_some() && current().any(|node| !self.is_server_node(node));
         is_at_risk.then(|| self.trust_warning(state)).into_iter().collect()
     }
 
@@ -108,8 +108,8 @@ impl Server {
     }
 
     pub(super) fn warn_once_if_clients_are_trusted(&self, state: &State) {
-        let Some(door) = self.door().filter(|_| self.ingress_names(state).is_none()) else { return };
-        if !door.ingress_nodes.has_warned.swap(true, Ordering::Relaxed) {
+        let Some(handler) = self.join_handler().filter(|_| self.ingress_names(state).is_none()) else { return };
+        if !handler.ingress_nodes.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!("{}", self.trust_warning(state));
         }
     }
@@ -119,7 +119,7 @@ impl Server {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::{
-        super::{decode, encode, tests::port_at_version},
+        super::{decode, encode, tests::start_server_at_version},
         *,
     };
     use axum::{Extension, Router, body::Body, extract::Request, http::StatusCode};
@@ -138,7 +138,7 @@ mod tests {
 
     impl Machine {
         async fn join(port: &Router, key: &Keypair, role: Role, name: &str) -> Self {
-            let peer = Peer { id: key.id(), role, cluster: ClusterId::draw(), name: name.parse().unwrap(), not_after: Timestamp(0) };
+            let peer = Peer { id: key.id(), role, cluster: ClusterId::generate(), name: name.parse().unwrap(), not_after: Timestamp(0) };
             let machine = Self { id: key.id().to_string().into(), port: port.clone().layer(Extension(Caller::Member(Arc::new(peer)))) };
             machine.register(name).await;
             machine
@@ -166,7 +166,7 @@ mod tests {
     }
 
     async fn start(directory: &std::path::Path, key: &Keypair, version: u32) -> (Server, Router) {
-        let (server, _, port) = port_at_version(directory, key, version).await;
+        let (server, _, port) = start_server_at_version(directory, key, version).await;
         server.propose(Command::UpdateEvals { evals: Vec::new() }).await.unwrap();
         (server, port)
     }
@@ -176,19 +176,19 @@ mod tests {
         let (directory, key) = (tempfile::tempdir().unwrap(), Keypair::generate());
         let (server, port) = start(directory.path(), &key, floe_state::command::CLUSTER_VERSION).await;
         let client = async |name| Machine::join(&port, &Keypair::generate(), Role::Client, name).await;
-        let (worker, edge, namesake) = (client("worker").await, client("edge").await, client("edge").await);
+        let (worker, edge, duplicate) = (client("worker").await, client("edge").await, client("edge").await);
         assert!(edge.sync().await.unwrap_err().contains("add it to server.ingress_nodes"));
 
         server.declare_ingress_nodes(Some(vec!["edge".to_owned()]));
         worker.register("edge").await;
         assert_eq!(server.view().node(&worker.id).unwrap().name, "worker");
         assert!(worker.sync().await.unwrap_err().contains("\"worker\" is not allowed"));
-        assert!(namesake.sync().await.unwrap_err().contains(&format!("floe node revoke {}", edge.id)));
+        assert!(duplicate.sync().await.unwrap_err().contains(&format!("floe node revoke {}", edge.id)));
         assert_eq!(edge.sync().await, Ok(edge.id.clone()));
         assert_eq!(server.ingress_warnings(&server.view()).len(), 2);
 
         server.propose(Command::RefuseClient { id: edge.id.to_string() }).await.unwrap();
-        assert_eq!(namesake.sync().await, Ok(namesake.id.clone()));
+        assert_eq!(duplicate.sync().await, Ok(duplicate.id.clone()));
         assert!(Machine::join(&port, &key, Role::Server, "s1").await.sync().await.is_ok());
         server.stop().await;
     }

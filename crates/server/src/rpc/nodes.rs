@@ -1,8 +1,8 @@
 //! Node RPCs: registration, heartbeats, reports, and the stream of desired allocations.
 
-use super::{Failure, Members, REMOVED, decode, encode, unavailable};
+use super::{Failure, REMOVED, RpcCtx, decode, encode, unavailable};
 use crate::{
-    nodes::{self, Told},
+    nodes::{self, SentAllocs},
     server::Server,
 };
 use axum::{
@@ -20,25 +20,25 @@ use futures::stream;
 use std::time::Duration;
 
 pub(super) async fn register(
-    Shared(members): Shared<Members>,
+    Shared(ctx): Shared<RpcCtx>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let node = decode::<RegisterNode>(&body)?.node;
-    speaks_for(&caller, &node.id)?;
-    let mut node = nodes::check(node).map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
-    let is_renamed = members.server.decide_name(&caller, &mut node);
-    if !members.server.leads() {
+    authorize_node(&caller, &node.id)?;
+    let mut node = nodes::validate(node).map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
+    let is_renamed = ctx.server.decide_name(&caller, &mut node);
+    if !ctx.server.is_leader() {
         // The leader sees only this server's certificate.
         let body = if is_renamed { encode(&RegisterNode { node })?.into() } else { body };
-        return members.to_leader(rpc::REGISTER, &headers, body).await;
+        return ctx.to_leader(rpc::REGISTER, &headers, body).await;
     }
-    leased(members.server.register(node).await.map_err(unavailable)?)
+    lease_response(ctx.server.register(node).await.map_err(unavailable)?)
 }
 
 /// Checks that a client acts only for its own node. A server may forward any node's request.
-pub(super) fn speaks_for(caller: &Caller, node: &NodeId) -> Result<(), Failure> {
+pub(super) fn authorize_node(caller: &Caller, node: &NodeId) -> Result<(), Failure> {
     match caller {
         Caller::Member(peer) if peer.role == floe_pki::Role::Client && peer.id.to_string() != node.as_str() => {
             Err((StatusCode::FORBIDDEN, format!("node {} cannot act on behalf of node {node}", peer.id)))
@@ -48,81 +48,73 @@ pub(super) fn speaks_for(caller: &Caller, node: &NodeId) -> Result<(), Failure> 
 }
 
 pub(super) async fn heartbeat(
-    Shared(members): Shared<Members>,
+    Shared(ctx): Shared<RpcCtx>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let id = decode::<Heartbeat>(&body)?.node_id;
-    speaks_for(&caller, &id)?;
-    let server = &members.server;
-    if !server.leads() {
-        return members.to_leader(rpc::HEARTBEAT, &headers, body).await;
+    authorize_node(&caller, &id)?;
+    let server = &ctx.server;
+    if !server.is_leader() {
+        return ctx.to_leader(rpc::HEARTBEAT, &headers, body).await;
     }
-    leased(server.hear(id).await)
+    lease_response(server.heartbeat(id).await)
 }
 
 pub(super) async fn restarting(
-    Shared(members): Shared<Members>,
+    Shared(ctx): Shared<RpcCtx>,
     Extension(caller): Extension<Caller>,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let node = decode::<Heartbeat>(&body)?.node_id;
-    speaks_for(&caller, &node)?;
-    members.server.propose(Command::MarkRestarting { node }).await.map_err(unavailable)?;
+    authorize_node(&caller, &node)?;
+    ctx.server.propose(Command::MarkRestarting { node }).await.map_err(unavailable)?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-fn leased(lease: Option<Lease>) -> Result<Response, Failure> {
+fn lease_response(lease: Option<Lease>) -> Result<Response, Failure> {
     Ok(encode(&lease.ok_or_else(|| unavailable("this server is not the leader"))?)?.into_response())
 }
 
 /// Handles a request for permission to apply a change that affects a whole group.
-pub(super) async fn turn(
-    Shared(members): Shared<Members>,
+pub(super) async fn rolling_permit(
+    Shared(ctx): Shared<RpcCtx>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
-    let asked: AskTurn = decode(&body)?;
-    speaks_for(&caller, &asked.node_id)?;
-    let server = &members.server;
-    if !server.leads() {
-        return members.to_leader(rpc::TURN, &headers, body).await;
+    let request: AskTurn = decode(&body)?;
+    authorize_node(&caller, &request.node_id)?;
+    let server = &ctx.server;
+    if !server.is_leader() {
+        return ctx.to_leader(rpc::TURN, &headers, body).await;
     }
     let view = server.view();
-    if view.alloc(&asked.alloc).is_none_or(|alloc| alloc.node_id != asked.node_id) {
-        return Err((StatusCode::FORBIDDEN, format!("allocation {:?} is not on node {}", asked.alloc.as_str(), asked.node_id)));
+    if view.alloc(&request.alloc).is_none_or(|alloc| alloc.node_id != request.node_id) {
+        return Err((StatusCode::FORBIDDEN, format!("allocation {:?} is not on node {}", request.alloc.as_str(), request.node_id)));
     }
-    let turn = server.leader().turn(view, asked).await.ok_or_else(|| unavailable("this server is not the leader"))?;
-    Ok(encode(&turn)?.into_response())
+    let rolling_permit = server.leader().rolling_permit(view, request).await.ok_or_else(|| unavailable("this server is not the leader"))?;
+    Ok(encode(&rolling_permit)?.into_response())
 }
 
-pub(super) async fn report(
-    Shared(members): Shared<Members>,
-    Extension(caller): Extension<Caller>,
-    body: Bytes,
-) -> Result<Response, Failure> {
+pub(super) async fn report(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let report: Report = decode(&body)?;
-    speaks_for(&caller, &report.node_id)?;
+    authorize_node(&caller, &report.node_id)?;
     if report.allocs.len() > MAX_REPORTED {
         return Err((
             StatusCode::BAD_REQUEST,
             format!("report of {} allocations is longer than the limit of {MAX_REPORTED}", report.allocs.len()),
         ));
     }
-    members.server.reports().write(report).await.map_err(unavailable)?;
+    ctx.server.reports().write(report).await.map_err(unavailable)?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(super) async fn desired(
-    Shared(members): Shared<Members>,
-    Extension(caller): Extension<Caller>,
-    body: Bytes,
-) -> Result<Response, Failure> {
+pub(super) async fn desired(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let watch: WatchDesired = decode(&body)?;
-    speaks_for(&caller, &watch.node_id)?;
-    let server = members.server;
+    authorize_node(&caller, &watch.node_id)?;
+    let server = ctx.server;
     if server.consensus().status().is_removed {
         return Err(unavailable(REMOVED));
     }
@@ -130,7 +122,7 @@ pub(super) async fn desired(
         return Err((StatusCode::NOT_FOUND, format!("node {:?} is not registered", watch.node_id)));
     }
     let changes = server.consensus().subscribe(vec![Topic::Index]);
-    let watcher = Watcher { changes, server, node: watch.node_id, told: Told::already(watch.known, watch.index) };
+    let watcher = Watcher { changes, server, node: watch.node_id, sent: SentAllocs::new(watch.known, watch.index) };
     let frames = stream::try_unfold(watcher, |mut w| async move { Ok::<_, std::io::Error>(w.next().await?.map(|frame| (frame, w))) });
     Ok(Body::from_stream(frames).into_response())
 }
@@ -140,7 +132,7 @@ struct Watcher {
     server: Server,
     changes: floe_consensus::Subscription,
     node: NodeId,
-    told: Told,
+    sent: SentAllocs,
 }
 
 impl Watcher {
@@ -150,12 +142,12 @@ impl Watcher {
         tokio::pin!(keepalive);
         loop {
             let view = self.server.view();
-            self.changes.follow(self.told.topics(&view, &self.node));
+            self.changes.follow(self.sent.topics(&view, &self.node));
             // A removed server no longer learns of changes, and a revoked node must not receive them.
-            if view.is_agent_refused(self.node.as_str()) || self.server.consensus().status().is_removed {
+            if view.is_agent_revoked(self.node.as_str()) || self.server.consensus().status().is_removed {
                 return Ok(None);
             }
-            if let Some(desired) = self.told.news(&view, &self.node, self.server.consensus().now()) {
+            if let Some(desired) = self.sent.next_update(&view, &self.node, self.server.consensus().now()) {
                 let message = rmp_serde::to_vec_named(&desired).map_err(std::io::Error::other)?;
                 return rpc::frame(&message).map(Some).map_err(std::io::Error::other);
             }

@@ -4,8 +4,8 @@
 //! Like a blocking query, a call waits until there is a value that the node does not have.
 
 use super::{
-    Failure, Members, REMOVED, decode, encode,
-    nodes::speaks_for,
+    Failure, REMOVED, RpcCtx, decode, encode,
+    nodes::authorize_node,
     unavailable,
     variables::{TaskView, key_of},
 };
@@ -34,46 +34,46 @@ use std::{
 use tokio::time::Instant;
 
 /// Size limit of one response; the remaining values follow in the next. The last value may exceed the limit by up to the same amount.
-const ANSWER_BYTES: usize = 3 << 20;
+const MAX_RESPONSE_BYTES: usize = 3 << 20;
 /// The version of a value that does not exist.
 const ABSENT: u64 = 1;
 
-pub(super) async fn ask(
-    Shared(members): Shared<Members>,
+pub(super) async fn handle(
+    Shared(ctx): Shared<RpcCtx>,
     Extension(caller): Extension<Caller>,
     Extension(access): Extension<AccessControl>,
     body: Bytes,
 ) -> Result<Response, Failure> {
-    let asked: AskValues = decode(&body)?;
-    speaks_for(&caller, &asked.node_id)?;
-    if asked.wants.len() > MAX_WANTS {
-        let words = format!("a node requested {} values at once; the limit is {MAX_WANTS}", asked.wants.len());
-        return Err((StatusCode::BAD_REQUEST, words));
+    let request: AskValues = decode(&body)?;
+    authorize_node(&caller, &request.node_id)?;
+    if request.wants.len() > MAX_WANTS {
+        let message = format!("a node requested {} values at once; the limit is {MAX_WANTS}", request.wants.len());
+        return Err((StatusCode::BAD_REQUEST, message));
     }
-    Ok(encode(&wait(&members.server, &access, &asked).await?)?.into_response())
+    Ok(encode(&wait(&ctx.server, &access, &request).await?)?.into_response())
 }
 
-async fn wait(server: &Server, access: &AccessControl, asked: &AskValues) -> Result<Values, Failure> {
-    let deadline = Instant::now() + Duration::from_millis(asked.wait_ms.min(MAX_WAIT_MS));
+async fn wait(server: &Server, access: &AccessControl, request: &AskValues) -> Result<Values, Failure> {
+    let deadline = Instant::now() + Duration::from_millis(request.wait_ms.min(MAX_WAIT_MS));
     let mut changes = server.consensus().subscribe(vec![Topic::Index]);
-    let mut looked_at = None;
+    let mut last_seen = None;
     loop {
         let view = server.view();
-        if server.consensus().status().is_removed || view.is_agent_refused(asked.node_id.as_str()) {
+        if server.consensus().status().is_removed || view.is_agent_revoked(request.node_id.as_str()) {
             return Err(unavailable(REMOVED));
         }
-        let is_over = Instant::now() >= deadline;
-        if view.index() < asked.index {
-            if is_over {
-                return Err(unavailable(format!("this server is at index {}, but {} was requested", view.index(), asked.index)));
+        let timed_out = Instant::now() >= deadline;
+        if view.index() < request.index {
+            if timed_out {
+                return Err(unavailable(format!("this server is at index {}, but {} was requested", view.index(), request.index)));
             }
         } else {
-            changes.follow(topics(&view, asked));
-            let standing = (view.table_index(Table::Variables), view.table_index(Table::Services), view.restored().index);
-            let standing = (standing, view.table_index(Table::AclPolicies));
-            let values = if looked_at == Some(standing) { Vec::new() } else { news(server, access, &view, asked).await };
-            looked_at = Some(standing);
-            if is_over || !values.is_empty() {
+            changes.follow(topics(&view, request));
+            let indexes = (view.table_index(Table::Variables), view.table_index(Table::Services), view.restored().index);
+            let indexes = (indexes, view.table_index(Table::AclPolicies));
+            let values = if last_seen == Some(indexes) { Vec::new() } else { changed_values(server, access, &view, request).await };
+            last_seen = Some(indexes);
+            if timed_out || !values.is_empty() {
                 return Ok(Values { index: view.index(), values });
             }
         }
@@ -86,9 +86,9 @@ async fn wait(server: &Server, access: &AccessControl, asked: &AskValues) -> Res
 }
 
 /// The parts of the state that the response depends on.
-fn topics(view: &State, asked: &AskValues) -> Vec<Topic> {
-    let mut topics = BTreeSet::from([Topic::AllocsOf(asked.node_id.clone())]);
-    for want in &asked.wants {
+fn topics(view: &State, request: &AskValues) -> Vec<Topic> {
+    let mut topics = BTreeSet::from([Topic::AllocsOf(request.node_id.clone())]);
+    for want in &request.wants {
         let Some(alloc) = view.alloc(&want.alloc) else { continue };
         let (namespace, name) = (alloc.namespace.clone(), want.name.clone());
         match want.kind.as_str() {
@@ -107,17 +107,17 @@ fn topics(view: &State, asked: &AskValues) -> Vec<Topic> {
 }
 
 /// Returns the values that have changed for the node, up to the response size limit.
-async fn news(server: &Server, access: &AccessControl, view: &State, asked: &AskValues) -> Vec<Value> {
+async fn changed_values(server: &Server, access: &AccessControl, view: &State, request: &AskValues) -> Vec<Value> {
     let (mut values, mut bytes) = (Vec::new(), 0);
-    for (place, want) in (0..).zip(&asked.wants) {
-        let found = Finding::of(view, access, &asked.node_id, want);
+    for (position, want) in (0..).zip(&request.wants) {
+        let found = Lookup::new(view, access, &request.node_id, want);
         if found.version() == want.known {
             continue;
         }
-        let value = Value { want: place, ..found.value(server).await };
+        let value = Value { want: position, ..found.value(server).await };
         bytes += rmp_serde::to_vec_named(&value).map_or(0, |encoded| encoded.len());
         values.push(value);
-        if bytes > ANSWER_BYTES {
+        if bytes > MAX_RESPONSE_BYTES {
             break;
         }
     }
@@ -125,8 +125,8 @@ async fn news(server: &Server, access: &AccessControl, view: &State, asked: &Ask
 }
 
 /// The result of looking up one requested value.
-enum Finding<'a> {
-    Trouble(String),
+enum Lookup<'a> {
+    Error(String),
     Denied(String),
     Absent,
     Variables(BTreeMap<String, VariableValue>),
@@ -136,32 +136,32 @@ enum Finding<'a> {
     Services(Vec<ServiceTags>),
 }
 
-impl<'a> Finding<'a> {
-    fn of(view: &'a State, access: &AccessControl, node: &NodeId, want: &Want) -> Finding<'a> {
-        let alloc = match placed(view, node, want) {
+impl<'a> Lookup<'a> {
+    fn new(view: &'a State, access: &AccessControl, node: &NodeId, want: &Want) -> Lookup<'a> {
+        let alloc = match local_alloc(view, node, want) {
             Ok(alloc) => alloc,
-            Err(why) => return Finding::Trouble(why),
+            Err(reason) => return Lookup::Error(reason),
         };
         let variables = || TaskView::new(view, access, Workload::of(alloc, &want.task));
         match want.kind.as_str() {
             VARIABLE => match variables().read(&key_of(alloc, &want.name)) {
-                Ok(row) => row.map_or(Finding::Absent, |row| Finding::Variable(row, view.restored().index)),
-                Err(why) => Finding::Denied(why),
+                Ok(row) => row.map_or(Lookup::Absent, |row| Lookup::Variable(row, view.restored().index)),
+                Err(reason) => Lookup::Denied(reason),
             },
-            VARIABLES => Finding::Variables(variables().list(&key_of(alloc, &want.name))),
-            SERVICE => Finding::Service(view.resolve_service(&alloc.namespace, &want.name).iter().map(|s| (**s).clone()).collect()),
+            VARIABLES => Lookup::Variables(variables().list(&key_of(alloc, &want.name))),
+            SERVICE => Lookup::Service(view.resolve_service(&alloc.namespace, &want.name).iter().map(|s| (**s).clone()).collect()),
             SERVICES => {
                 let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
                 for service in view.services().filter(|s| s.namespace == alloc.namespace) {
                     names.entry(&service.service_name).or_default().extend(service.tags.iter().map(String::as_str));
                 }
-                let one = |(name, tags): (&str, BTreeSet<&str>)| ServiceTags {
+                let to_tags = |(name, tags): (&str, BTreeSet<&str>)| ServiceTags {
                     name: name.to_owned(),
                     tags: tags.into_iter().map(str::to_owned).collect(),
                 };
-                Finding::Services(names.into_iter().map(one).collect())
+                Lookup::Services(names.into_iter().map(to_tags).collect())
             }
-            other => Finding::Trouble(format!("not supported yet: {other:?} for templates; upgrade the servers")),
+            other => Lookup::Error(format!("not supported yet: {other:?} for templates; upgrade the servers")),
         }
     }
 
@@ -169,48 +169,48 @@ impl<'a> Finding<'a> {
     fn version(&self) -> u64 {
         match self {
             // Hashes the message, which may change without a state change.
-            Finding::Trouble(why) => digest(&("trouble", why)),
-            Finding::Denied(why) => digest(&("denied", why)),
-            Finding::Absent => ABSENT,
-            Finding::Variables(listed) => digest(&rmp_serde::to_vec(listed).unwrap_or_default()),
-            Finding::Variable(row, restored) => digest(&("variable", row.create_index, row.modify_index, restored)),
-            Finding::Service(instances) => digest(&rmp_serde::to_vec(instances).unwrap_or_default()),
-            Finding::Services(names) => digest(&rmp_serde::to_vec(names).unwrap_or_default()),
+            Lookup::Error(reason) => digest(&("trouble", reason)),
+            Lookup::Denied(reason) => digest(&("denied", reason)),
+            Lookup::Absent => ABSENT,
+            Lookup::Variables(listed) => digest(&rmp_serde::to_vec(listed).unwrap_or_default()),
+            Lookup::Variable(row, restored) => digest(&("variable", row.create_index, row.modify_index, restored)),
+            Lookup::Service(instances) => digest(&rmp_serde::to_vec(instances).unwrap_or_default()),
+            Lookup::Services(names) => digest(&rmp_serde::to_vec(names).unwrap_or_default()),
         }
     }
 
     async fn value(self, server: &Server) -> Value {
         let value = Value { version: self.version(), ..Value::default() };
         match self {
-            Finding::Trouble(trouble) => Value { trouble, ..value },
-            Finding::Denied(trouble) => Value { trouble, denied: true, ..value },
-            Finding::Absent => value,
-            Finding::Variables(listed) => fits(Value { variables: Some(listed), ..value }),
-            Finding::Service(instances) => fits(Value { service: Some(instances), ..value }),
-            Finding::Services(names) => fits(Value { services: Some(names), ..value }),
-            Finding::Variable(row, _) => match http::items_of(server, row).await {
+            Lookup::Error(message) => Value { trouble: message, ..value },
+            Lookup::Denied(message) => Value { trouble: message, denied: true, ..value },
+            Lookup::Absent => value,
+            Lookup::Variables(listed) => limit_size(Value { variables: Some(listed), ..value }),
+            Lookup::Service(instances) => limit_size(Value { service: Some(instances), ..value }),
+            Lookup::Services(names) => limit_size(Value { services: Some(names), ..value }),
+            Lookup::Variable(row, _) => match http::read_items(server, row).await {
                 Ok(items) => {
                     let (namespace, create_index, modify_index) = (row.key.namespace.clone(), row.create_index, row.modify_index);
                     Value { variable: Some(VariableValue { namespace, create_index, modify_index, items }), ..value }
                 }
-                Err(trouble) => Value { trouble, ..value },
+                Err(message) => Value { trouble: message, ..value },
             },
         }
     }
 }
 
 /// Replaces a value that is too large for a frame with an error, so that it does not block the others.
-fn fits(value: Value) -> Value {
+fn limit_size(value: Value) -> Value {
     let bytes = rmp_serde::to_vec_named(&value).map_or(usize::MAX, |encoded| encoded.len());
-    if bytes <= ANSWER_BYTES {
+    if bytes <= MAX_RESPONSE_BYTES {
         return value;
     }
-    let trouble = format!("the list that the template reads has {bytes} bytes; the limit is {ANSWER_BYTES}");
-    Value { trouble, version: value.version, ..Value::default() }
+    let message = format!("the list that the template reads has {bytes} bytes; the limit is {MAX_RESPONSE_BYTES}");
+    Value { trouble: message, version: value.version, ..Value::default() }
 }
 
 /// Returns the requested allocation, if it runs on the node and has the task.
-fn placed<'a>(view: &'a State, node: &NodeId, want: &Want) -> Result<&'a Allocation, String> {
+fn local_alloc<'a>(view: &'a State, node: &NodeId, want: &Want) -> Result<&'a Allocation, String> {
     let alloc = view.alloc(&want.alloc).filter(|a| a.node_id == *node && !a.client_status.is_terminal());
     let alloc =
         alloc.ok_or_else(|| format!("allocation {:?} does not run on this node, as far as this server knows", want.alloc.as_str()))?;
@@ -221,9 +221,9 @@ fn placed<'a>(view: &'a State, node: &NodeId, want: &Want) -> Result<&'a Allocat
     }
 }
 
-fn digest(what: &impl Hash) -> u64 {
+fn digest(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
-    what.hash(&mut hasher);
+    value.hash(&mut hasher);
     // Avoid the reserved versions: zero (unknown) and `ABSENT`.
     hasher.finish().max(ABSENT + 1)
 }

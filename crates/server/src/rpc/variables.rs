@@ -4,7 +4,7 @@ use crate::http::AccessControl;
 use floe_api::rpc::VariableValue;
 use floe_model::{
     Allocation, Namespace, Variable, VariableKey,
-    acl::{Rights, VariableCapability, Workload},
+    acl::{Permissions, VariableCapability, Workload},
 };
 use floe_state::State;
 use std::collections::BTreeMap;
@@ -22,16 +22,16 @@ pub(super) struct TaskView<'a> {
     state: &'a State,
     workload: Workload,
     /// `None` with ACLs off.
-    rights: Option<Rights>,
+    permissions: Option<Permissions>,
 }
 
 impl<'a> TaskView<'a> {
     pub(super) fn new(state: &'a State, access: &AccessControl, workload: Workload) -> Self {
-        Self { state, rights: access.is_on().then(|| state.workload_rights(&workload)), workload }
+        Self { state, permissions: access.is_enabled().then(|| state.workload_permissions(&workload)), workload }
     }
 
-    fn may(&self, key: &VariableKey, wanted: VariableCapability) -> bool {
-        self.rights.as_ref().is_none_or(|rights| rights.may_variable(key.namespace.as_str(), &key.path, wanted))
+    fn may(&self, key: &VariableKey, capability: VariableCapability) -> bool {
+        self.permissions.as_ref().is_none_or(|permissions| permissions.allows_variable(key.namespace.as_str(), &key.path, capability))
     }
 
     /// Returns the variable, or the reason why the task may not read it.

@@ -10,17 +10,17 @@ use floe_api::{
 };
 
 /// Handles a server's volume request on the local node.
-pub(super) async fn here(Extension(agent): Extension<Agent>, body: Bytes) -> Result<Vec<u8>, Failure> {
+pub(super) async fn serve_local(Extension(agent): Extension<Agent>, body: Bytes) -> Result<Vec<u8>, Failure> {
     let node = agent.node.get().ok_or_else(|| (StatusCode::NOT_FOUND, "this agent runs no tasks".to_owned()))?;
-    encode(&ask(&**node, decode(&body)?).await)
+    encode(&execute(&**node, decode(&body)?).await)
 }
 
 /// Runs a volume request on a node.
-pub(crate) async fn ask(node: &dyn NodeApi, asked: AskVolume) -> VolumeAnswer {
-    let done = match asked {
+pub(crate) async fn execute(node: &dyn NodeApi, request: AskVolume) -> VolumeAnswer {
+    let result = match request {
         AskVolume::Csi(call) => return VolumeAnswer::Csi(node.call_csi(*call).await),
         AskVolume::Make(volume) => node.make_volume(volume).await,
         AskVolume::Remove(volume) => node.remove_volume(volume).await.map(|()| MadeHostVolume::default()),
     };
-    done.map_or_else(|error| VolumeAnswer::Refused(error.to_string()), VolumeAnswer::Done)
+    result.map_or_else(|error| VolumeAnswer::Refused(error.to_string()), VolumeAnswer::Done)
 }

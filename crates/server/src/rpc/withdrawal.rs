@@ -1,7 +1,7 @@
 //! Tells a node when no other node routes to its service instance any more. Only the leader receives the acknowledgements, and it does not
 //! persist them.
 
-use super::{Failure, Members, decode, encode, nodes::speaks_for};
+use super::{Failure, RpcCtx, decode, encode, nodes::authorize_node};
 use axum::{
     Extension,
     body::Bytes,
@@ -12,7 +12,7 @@ use axum::{
 use floe_api::rpc::{self, AwaitWithdrawal, CatalogApplied, WITHDRAWAL_WAIT_MS};
 use floe_model::{
     NodeId, NodeStatus,
-    service::{feed::CatalogVersion, needs::ACKNOWLEDGES_CATALOG},
+    service::{feed::CatalogVersion, requirements::ACKNOWLEDGES_CATALOG},
 };
 use floe_rpc::Caller;
 use floe_state::{State, Table, Topic};
@@ -23,18 +23,18 @@ use tokio::sync::watch;
 pub(super) type Applied = watch::Sender<BTreeMap<NodeId, (u64, CatalogVersion)>>;
 
 pub(super) async fn applied(
-    Shared(members): Shared<Members>,
+    Shared(ctx): Shared<RpcCtx>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let CatalogApplied { node_id, index, version } = decode(&body)?;
-    speaks_for(&caller, &node_id)?;
-    if !members.server.leads() {
-        return members.to_leader(rpc::CATALOG_APPLIED, &headers, body).await;
+    authorize_node(&caller, &node_id)?;
+    if !ctx.server.is_leader() {
+        return ctx.to_leader(rpc::CATALOG_APPLIED, &headers, body).await;
     }
-    let view = members.server.view();
-    members.applied.send_modify(|all| {
+    let view = ctx.server.view();
+    ctx.applied.send_modify(|all| {
         if all.insert(node_id, (index, version)).is_none() {
             all.retain(|id, _| view.node(id).is_some());
         }
@@ -43,39 +43,40 @@ pub(super) async fn applied(
 }
 
 pub(super) async fn wait(
-    Shared(members): Shared<Members>,
+    Shared(ctx): Shared<RpcCtx>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
-    let asked: AwaitWithdrawal = decode(&body)?;
-    speaks_for(&caller, &asked.node_id)?;
-    if !members.server.leads() {
-        return members.to_leader(rpc::WITHDRAWN, &headers, body).await;
+    let request: AwaitWithdrawal = decode(&body)?;
+    authorize_node(&caller, &request.node_id)?;
+    if !ctx.server.is_leader() {
+        return ctx.to_leader(rpc::WITHDRAWN, &headers, body).await;
     }
-    let wait = tokio::time::timeout(Duration::from_millis(WITHDRAWAL_WAIT_MS), withdrawn(&members, &asked));
-    let outcome = members.server.stopping().run_until_cancelled(wait).await;
+    let wait = tokio::time::timeout(Duration::from_millis(WITHDRAWAL_WAIT_MS), withdrawn(&ctx, &request));
+    let outcome = ctx.server.stopping().run_until_cancelled(wait).await;
     Ok(encode(&matches!(outcome, Some(Ok(Some(())))))?.into_response())
 }
 
-async fn withdrawn(members: &Members, asked: &AwaitWithdrawal) -> Option<()> {
-    let prefixes: Vec<_> = asked.owners.iter().map(|owner| format!("_nomad-task-{}-{owner}-", asked.alloc)).collect();
-    let is_listed = |view: &State| view.services_of_alloc(&asked.alloc).any(|s| prefixes.iter().any(|prefix| s.id.starts_with(prefix)));
-    let mut changes = members.server.consensus().subscribe(vec![Topic::Table(Table::Services)]);
-    let mut view = members.server.view();
+async fn withdrawn(ctx: &RpcCtx, request: &AwaitWithdrawal) -> Option<()> {
+    let prefixes: Vec<_> = request.owners.iter().map(|owner| format!("_nomad-task-{}-{owner}-", request.alloc)).collect();
+    let is_listed = |view: &State| view.services_of_alloc(&request.alloc).any(|s| prefixes.iter().any(|prefix| s.id.starts_with(prefix)));
+    let mut changes = ctx.server.consensus().subscribe(vec![Topic::Table(Table::Services)]);
+    let mut view = ctx.server.view();
     // For a restart, the node's report may still be on its way.
     while is_listed(&view) {
         changes.changed().await.ok()?;
-        view = members.server.view();
+        view = ctx.server.view();
     }
     let routers = view.nodes().filter(|node| node.status == NodeStatus::Ready && node.attributes.contains_key(ACKNOWLEDGES_CATALOG));
     let mut waiting: Vec<NodeId> = routers.map(|node| node.id.clone()).collect();
     let (index, version) = (view.table_index(Table::Services), view.catalog_version());
-    let mut applied = members.applied.subscribe();
+    let mut applied = ctx.applied.subscribe();
     // A node is sent nothing when changes cancel out, so an equal version counts too.
-    let all_have_it = applied.wait_for(|all| {
-        waiting.retain(|node| !all.get(node).is_some_and(|(at, has)| *at >= index || *has == version));
+    let all_applied = applied.wait_for(|all| {
+        waiting
+            .retain(|node| !all.get(node).is_some_and(|(acked_index, acked_version)| *acked_index >= index || *acked_version == version));
         waiting.is_empty()
     });
-    all_have_it.await.ok().map(drop)
+    all_applied.await.ok().map(drop)
 }

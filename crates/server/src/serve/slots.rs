@@ -55,9 +55,9 @@ struct Table {
 
 impl Table {
     fn remove(&mut self, source: IpAddr, id: u64) -> Option<CancellationToken> {
-        let of_source = self.unauthenticated.get_mut(&source)?;
-        let removed = of_source.remove(&id);
-        if of_source.is_empty() {
+        let connections = self.unauthenticated.get_mut(&source)?;
+        let removed = connections.remove(&id);
+        if connections.is_empty() {
             self.unauthenticated.remove(&source);
         }
         removed

@@ -3,7 +3,7 @@
 use floe_api::Filter;
 use floe_model::{
     StringMap,
-    acl::{AuthMethod, BindingRule, MAX_WORDS_BYTES, Token, TokenKind},
+    acl::{AuthMethod, BindingRule, MAX_TEXT_BYTES, Token, TokenKind},
 };
 use floe_state::State;
 use serde::Serialize;
@@ -53,7 +53,8 @@ impl Identity {
     }
 
     fn bind_name(&self, rule: &BindingRule) -> Result<String, String> {
-        interpolate(&rule.bind_name, |variable| Some(self.value(variable)?.to_ascii_lowercase())).map_err(|why| format!("BindName: {why}"))
+        interpolate(&rule.bind_name, |variable| Some(self.value(variable)?.to_ascii_lowercase()))
+            .map_err(|error| format!("BindName: {error}"))
     }
 
     pub(crate) fn token_name(&self, method: &AuthMethod) -> Result<String, String> {
@@ -63,8 +64,8 @@ impl Identity {
             "auth_method_name" => Some(method.name.clone()),
             _ => self.value(variable),
         });
-        let mut name = name.map_err(|why| format!("TokenNameFormat: {why}"))?.replace(char::is_control, " ");
-        name.truncate(name.floor_char_boundary(MAX_WORDS_BYTES));
+        let mut name = name.map_err(|error| format!("TokenNameFormat: {error}"))?.replace(char::is_control, " ");
+        name.truncate(name.floor_char_boundary(MAX_TEXT_BYTES));
         Ok(name)
     }
 
@@ -90,7 +91,7 @@ impl Identity {
 /// Refuses a rule whose selector or name could never be evaluated for this method.
 pub(crate) fn check_rule(rule: &BindingRule, method: &AuthMethod) -> Result<(), String> {
     let blank = Identity::new(method, &Value::Null);
-    blank.matches(&rule.selector).map_err(|why| format!("Selector: {why}"))?;
+    blank.matches(&rule.selector).map_err(|error| format!("Selector: {error}"))?;
     blank.bind_name(rule).map(drop)
 }
 

@@ -65,11 +65,12 @@ pub(crate) fn verify(token: &str, keys: &[Key], config: &AuthMethodConfig, issue
         return Err(Rejection::Other(format!("its algorithm {:?} is not in SigningAlgs", header.alg)));
     }
     let rules = rules(header.alg, config, issuer);
-    let fits = |key: &&Key| key.key.family() == header.alg.family() && (key.id.is_none() || header.kid.is_none() || key.id == header.kid);
-    for key in keys.iter().filter(fits) {
+    let matches =
+        |key: &&Key| key.key.family() == header.alg.family() && (key.id.is_none() || header.kid.is_none() || key.id == header.kid);
+    for key in keys.iter().filter(matches) {
         let problem = match jsonwebtoken::decode::<Value>(token, &key.key, &rules) {
             Ok(data) => {
-                return check_times(&data.claims, config, now).map(|()| data.claims).map_err(|why| Rejection::Other(why.to_owned()));
+                return check_times(&data.claims, config, now).map(|()| data.claims).map_err(|reason| Rejection::Other(reason.to_owned()));
             }
             Err(error) => match error.kind() {
                 ErrorKind::InvalidSignature => continue,

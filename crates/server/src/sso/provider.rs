@@ -67,10 +67,10 @@ impl Slot {
         if let Some(provider) = self.cached(max_age) {
             return Ok(provider);
         }
-        if let Some((_, why)) = failed.as_ref().filter(|(at, _)| at.elapsed() < MIN_AGE) {
-            return Err(why.clone());
+        if let Some((_, reason)) = failed.as_ref().filter(|(at, _)| at.elapsed() < MIN_AGE) {
+            return Err(reason.clone());
         }
-        let provider = Arc::new(fetch.await.inspect_err(|why| *failed = Some((Instant::now(), why.clone())))?);
+        let provider = Arc::new(fetch.await.inspect_err(|reason| *failed = Some((Instant::now(), reason.clone())))?);
         *self.fetched.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), provider.clone()));
         Ok(provider)
     }
@@ -101,8 +101,8 @@ pub(crate) fn check_url(text: &str) -> Result<Url, String> {
 
 pub(crate) fn client(config: &AuthMethodConfig) -> Result<floe_https::Client, String> {
     let pem = config.discovery_cas.iter().chain([&config.jwks_ca]).map(|pem| pem.trim()).collect::<Vec<_>>().join("\n");
-    let settings = floe_https::Settings { ca_cert: None, connect_deadline: TIMEOUT, keeps_connections: false };
-    floe_https::client_trusting(pem.trim(), settings).map_err(|error| format!("JWKSCACert or DiscoveryCaPem: {error}"))
+    let settings = floe_https::Settings { ca_cert: None, connect_timeout: TIMEOUT, keep_alive: false };
+    floe_https::client_with_ca_pem(pem.trim(), settings).map_err(|error| format!("JWKSCACert or DiscoveryCaPem: {error}"))
 }
 
 /// Sends a GET, or a POST if there is a form. Redirects are not followed.
@@ -117,7 +117,7 @@ async fn call(client: &floe_https::Client, url: &str, authorization: Option<Stri
     }
     let exchange = async {
         let request = request.body(Full::new(Bytes::from(form.unwrap_or_default()))).map_err(|error| error.to_string())?;
-        let (head, body) = client.request(request).await.map_err(|error| floe_https::causes(&error))?.into_parts();
+        let (head, body) = client.request(request).await.map_err(|error| floe_https::error_chain(&error))?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| error.to_string())?.to_bytes();
         let json = serde_json::from_slice::<Value>(&body).map_err(|_| "the response is not JSON".to_owned());
         if head.status.is_success() {
@@ -126,8 +126,8 @@ async fn call(client: &floe_https::Client, url: &str, authorization: Option<Stri
         let code = json.ok().and_then(|json| json.get("error")?.as_str().map(|code| format!(" ({code:.80})")));
         Err(format!("status {}{}", head.status, code.unwrap_or_default()))
     };
-    let late = |_| Err(format!("no response within {} s", TIMEOUT.as_secs()));
-    tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(late).map_err(|why| format!("identity provider {url}: {why}"))
+    let timed_out = |_| Err(format!("no response within {} s", TIMEOUT.as_secs()));
+    tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out).map_err(|reason| format!("identity provider {url}: {reason}"))
 }
 
 async fn fetch(config: &AuthMethodConfig) -> Result<Provider, String> {

@@ -45,7 +45,7 @@ pub(super) fn scheme(algorithm: Algorithm) -> Option<&'static dyn VerificationAl
 
 impl Verifier<Vec<u8>> for Ring {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
-        let verdict = match self.1.kind() {
+        let result = match self.1.kind() {
             DecodingKeyKind::SecretOrDer(key) => {
                 scheme(self.0).map(|scheme| UnparsedPublicKey::new(scheme, key).verify(message, signature))
             }
@@ -55,7 +55,7 @@ impl Verifier<Vec<u8>> for Ring {
                 rsa(self.0).map(|parameters| RsaPublicKeyComponents { n, e }.verify(parameters, message, signature))
             }
         };
-        verdict.and_then(Result::ok).ok_or_else(Error::new)
+        result.and_then(Result::ok).ok_or_else(Error::new)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Access control: every route for anonymous callers, readers, writers and management tokens, and the creation of policies and tokens.
 
-use crate::world::{Answer, World, job, web};
+use crate::world::{TestResponse, World, job, web};
 use axum::{
     body::Body,
     http::{Method, Request},
@@ -19,7 +19,7 @@ fn rules(level: &str, variables: &str) -> String {
 }
 
 impl World {
-    pub async fn send_as(&self, method: &str, path: &str, token: &str, body: &Value) -> Answer {
+    pub async fn send_as(&self, method: &str, path: &str, token: &str, body: &Value) -> TestResponse {
         let method = Method::from_bytes(method.as_bytes()).unwrap();
         let request = Request::builder().method(method).uri(path).header("X-Nomad-Token", token);
         self.send(request.body(Body::from(if body.is_null() { String::new() } else { body.to_string() })).unwrap()).await
@@ -140,26 +140,26 @@ const ACTIONS: &[(&str, &str, usize)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_action_is_for_whom_it_is_for() {
-    let world = World::guarded(OPERATOR).await;
+async fn every_action_requires_its_access_level() {
+    let world = World::with_acl(OPERATOR).await;
     world.add_node("n1").await;
     let run = world.as_operator("PUT", "/v1/jobs", &json!({ "Job": web() })).await;
     assert!(!run["EvalID"].as_str().unwrap().is_empty());
     let reader = world.token_with("reader", &rules("read", "\"read\", \"list\"")).await;
     let writer = world.token_with("writer", &rules("write", "\"read\", \"list\", \"write\", \"destroy\"")).await;
-    for (method, path, first) in ACTIONS {
-        for (who, token) in ["", &reader, &writer, OPERATOR].into_iter().enumerate() {
-            let answer = world.send_as(method, &path.replace("ALLOC", "none"), token, &Value::Null).await;
-            let is_refused = answer.status == 403 && answer.text().starts_with("Permission denied");
-            assert_eq!(is_refused, who < *first, "{method} {path}, asked by {who}: {} {}", answer.status, answer.text());
+    for (method, path, min_level) in ACTIONS {
+        for (level, token) in ["", &reader, &writer, OPERATOR].into_iter().enumerate() {
+            let response = world.send_as(method, &path.replace("ALLOC", "none"), token, &Value::Null).await;
+            let is_denied = response.status == 403 && response.text().starts_with("Permission denied");
+            assert_eq!(is_denied, level < *min_level, "{method} {path} at level {level}: {} {}", response.status, response.text());
         }
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn csi_jobs_need_their_capabilities() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     let token = world.token_with("submitter", "namespace \"default\" { capabilities = [\"submit-job\"] }").await;
     let (mut plugin, mut user) = (web(), web());
     plugin["TaskGroups"][0]["Tasks"][0]["CSIPluginConfig"] = json!({ "ID": "p", "Type": "node" });
@@ -171,33 +171,33 @@ async fn csi_jobs_need_their_capabilities() {
             .await
             .fails(403, &format!("Permission denied: this needs {missing} in namespace \"default\""));
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_gets_in_by_what_only_agents_say() {
-    let world = World::guarded(OPERATOR).await;
+async fn internal_headers_do_not_bypass_acls() {
+    let world = World::with_acl(OPERATOR).await;
     for (method, path) in [
         ("POST", "/v1/client/allocation/none/exec?ws_handshake=true&command=%5B%22id%22%5D"),
         ("GET", "/v1/jobs"),
         ("PUT", "/v1/node/n1/drain"),
     ] {
         let request = Request::builder().method(method).uri(path).header("x-floe-passed-on", "true").header("x-floe-as-node", "true");
-        let answer = world.send(request.body(Body::empty()).unwrap()).await;
+        let response = world.send(request.body(Body::empty()).unwrap()).await;
         // A request that is not a websocket upgrade is rejected before the token check.
         assert!(
-            answer.status == 403 || answer.text().contains("requires a websocket"),
+            response.status == 403 || response.text().contains("requires a websocket"),
             "{method} {path}: {} {}",
-            answer.status,
-            answer.text()
+            response.status,
+            response.text()
         );
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_writes_a_variable_does_not_read_it_by_that() {
-    let world = World::guarded(OPERATOR).await;
+async fn cas_conflict_does_not_leak_a_variable_to_writers() {
+    let world = World::with_acl(OPERATOR).await;
     let variable = "namespace \"default\" {\n variables {\n path \"a\" { capabilities = [\"write\", \"destroy\"] }\n }\n}";
     let token = world.token_with("writer", variable).await;
     let items = json!({ "Items": { "password": "hunter2" } });
@@ -207,12 +207,12 @@ async fn who_writes_a_variable_does_not_read_it_by_that() {
         assert!(conflict.status == 409 && !conflict.text().contains("hunter2"), "{}", conflict.text());
         assert!(world.send_as(method, path, OPERATOR, &items).await.text().contains("hunter2"));
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lists_hold_what_their_reader_may_see() {
-    let world = World::guarded(OPERATOR).await;
+async fn lists_are_filtered_by_permission() {
+    let world = World::with_acl(OPERATOR).await;
     world.add_node("n1").await;
     let anonymous = "/v1/acl/policy/anonymous";
     world.as_operator("PUT", anonymous, &json!({ "Rules": "namespace \"*\" { policy = \"read\" }" })).await;
@@ -239,50 +239,52 @@ async fn lists_hold_what_their_reader_may_see() {
         .send_as("GET", &format!("/v1/allocation/{theirs}"), &token, &Value::Null)
         .await
         .fails_with(403, "read-job in namespace \"other\"");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_body_of_a_request_leads_nowhere_else() {
-    let world = World::guarded(OPERATOR).await;
+async fn request_body_cannot_bypass_acls() {
+    let world = World::with_acl(OPERATOR).await;
     let token = world.token_with("dev", "namespace \"dev\" { policy = \"write\" }\nhost_volume \"data\" { policy = \"read\" }").await;
-    let mut own = job("a", "batch", 1);
-    let asked = async |job: &Value| world.send_as("PUT", "/v1/job/a/plan?namespace=dev", &token, &json!({ "Job": job })).await.text();
-    own["Namespace"] = json!("default");
-    assert!(asked(&own).await.contains("plan-job in namespace \"default\""));
-    own["Namespace"] = json!("dev");
-    assert!(asked(&own).await.contains("does not exist"), "it came to the next question");
-    for (read_only, source, refused) in [(true, "data", false), (false, "data", true), (true, "other", true)] {
-        own["TaskGroups"][0]["Volumes"] = json!({ "v": { "Name": "v", "Type": "host", "Source": source, "ReadOnly": read_only } });
-        assert_eq!(asked(&own).await.contains("on the host volume"), refused, "{source} {read_only}");
+    let mut spec = job("a", "batch", 1);
+    let plan = async |job: &Value| world.send_as("PUT", "/v1/job/a/plan?namespace=dev", &token, &json!({ "Job": job })).await.text();
+    spec["Namespace"] = json!("default");
+    assert!(plan(&spec).await.contains("plan-job in namespace \"default\""));
+    spec["Namespace"] = json!("dev");
+    assert!(plan(&spec).await.contains("does not exist"), "the request passed the ACL check");
+    for (read_only, source, is_denied) in [(true, "data", false), (false, "data", true), (true, "other", true)] {
+        spec["TaskGroups"][0]["Volumes"] = json!({ "v": { "Name": "v", "Type": "host", "Source": source, "ReadOnly": read_only } });
+        assert_eq!(plan(&spec).await.contains("on the host volume"), is_denied, "{source} {read_only}");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_come_and_go_and_their_secrets_are_shown_once() {
-    let world = World::guarded(OPERATOR).await;
+async fn tokens_are_bootstrapped_validated_and_deleted() {
+    let world = World::with_acl(OPERATOR).await;
     let first = world.as_operator("PUT", "/v1/acl/bootstrap", &Value::Null).await;
     let secret = first["SecretID"].as_str().unwrap();
     assert_eq!((first["Type"].as_str(), first["Name"].as_str()), (Some("management"), Some("Bootstrap Token")));
     world.send_as("PUT", "/v1/acl/bootstrap", OPERATOR, &Value::Null).await.fails_with(400, "ACL bootstrap already done");
     let own = world.send_as("GET", "/v1/acl/token/self", secret, &Value::Null).await.ok();
     assert_eq!((&own["AccessorID"], own["SecretID"].as_str()), (&first["AccessorID"], Some(secret)));
-    assert!(!String::from_utf8_lossy(&world.server.view().encode()).contains(secret), "the servers do not have it");
+    assert!(!String::from_utf8_lossy(&world.server.view().encode()).contains(secret), "the secret is not stored");
     let bearer = Request::get("/v1/jobs").header("Authorization", format!("Bearer {secret}")).body(Body::empty()).unwrap();
     world.send(bearer).await.ok();
 
-    for (body, why) in [
+    for (body, expected) in [
         (json!({ "Type": "client" }), "needs policies"),
         (json!({ "Type": "management", "Policies": ["a"] }), "cannot have policies"),
         (json!({ "Type": "management", "ExpirationTTL": "30s" }), "TTL must be between"),
         (json!({ "Type": "management", "AccessorID": "x" }), "omit them"),
         (json!({ "Type": "client", "Roles": [{ "Name": "a" }] }), "there is no ACL role \"a\""),
     ] {
-        world.send_as("PUT", "/v1/acl/token", secret, &body).await.fails_with(400, why);
+        world.send_as("PUT", "/v1/acl/token", secret, &body).await.fails_with(400, expected);
     }
-    for (rules, why) in [("# nothing", "has no rule"), ("namespace \"a\" { policy = \"all\" }", "unknown value"), ("nodes {}", "nodes")] {
-        world.send_as("PUT", "/v1/acl/policy/a", secret, &json!({ "Rules": rules })).await.fails_with(400, why);
+    for (rules, expected) in
+        [("# nothing", "has no rule"), ("namespace \"a\" { policy = \"all\" }", "unknown value"), ("nodes {}", "nodes")]
+    {
+        world.send_as("PUT", "/v1/acl/policy/a", secret, &json!({ "Rules": rules })).await.fails_with(400, expected);
     }
     world
         .send_as("PUT", "/v1/acl/policy/a", secret, &json!({ "Rules": "node {}", "JobACL": { "JobID": "a" } }))
@@ -294,23 +296,23 @@ async fn tokens_come_and_go_and_their_secrets_are_shown_once() {
     world.send_as("GET", "/v1/status/leader", secret, &Value::Null).await.ok();
     world.send_as("GET", "/v1/jobs", secret, &Value::Null).await.fails(403, "ACL token not found");
     world.send_as("GET", &format!("/v1/acl/token/{accessor}"), OPERATOR, &Value::Null).await.fails(404, "ACL token not found");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_shows_no_token_has_the_anonymous_policy() {
-    let world = World::guarded(OPERATOR).await;
+async fn requests_without_a_token_get_the_anonymous_policy() {
+    let world = World::with_acl(OPERATOR).await;
     world.get("/v1/jobs").await.fails_with(403, "no token was given");
     world.as_operator("PUT", "/v1/acl/policy/anonymous", &json!({ "Rules": "namespace \"*\" { policy = \"read\" }" })).await;
     world.get("/v1/jobs").await.ok();
     world.put("/v1/jobs", &json!({ "Job": web() })).await.fails_with(403, "register-job");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_access_control_there_are_no_tokens() {
+async fn token_routes_fail_when_acls_are_disabled() {
     let world = World::new().await;
     world.get("/v1/acl/tokens").await.fails_with(400, "ACL support disabled");
     world.put("/v1/acl/token", &json!({ "Type": "management" })).await.fails_with(400, "ACL support disabled");
-    world.end().await;
+    world.stop().await;
 }

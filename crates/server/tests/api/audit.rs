@@ -13,7 +13,7 @@ async fn writes_and_denials_are_recorded_without_secrets() {
     let (directory, mut access) = (tempfile::tempdir().unwrap(), AccessControl::with_operator(OPERATOR));
     let path = directory.path().join("audit.log");
     access.audit = Some(AuditLog::open(AuditConfig { path: path.clone(), max_bytes: 1 << 20, max_files: 1 }).unwrap());
-    let world = World::with(None, access).await;
+    let world = World::start(None, access).await;
     let token = world.token_with("deployer", "namespace \"default\" { policy = \"write\" }").await;
     world.send_as("GET", "/v1/jobs", &token, &Value::Null).await.ok();
     world.send_as("PUT", "/v1/validate/job", &token, &json!({"Job": web()})).await.ok();
@@ -22,9 +22,9 @@ async fn writes_and_denials_are_recorded_without_secrets() {
     world.send_as("GET", "/v1/jobs", "stolen", &Value::Null).await;
     // Neither the body nor the query can change the recorded namespace.
     world.as_operator("PUT", "/v1/namespace", &json!({"Name": "beta"})).await;
-    let mut of_beta = web();
-    of_beta["Namespace"] = json!("beta");
-    world.as_operator("PUT", "/v1/jobs?namespace=alpha", &json!({"Job": of_beta, "Namespace": "alpha"})).await;
+    let mut beta_job = web();
+    beta_job["Namespace"] = json!("beta");
+    world.as_operator("PUT", "/v1/jobs?namespace=alpha", &json!({"Job": beta_job, "Namespace": "alpha"})).await;
     world.as_operator("DELETE", "/v1/job/web?namespace=beta", &json!({"Namespace": "alpha"})).await;
     world.delete("/v1/job/web").await;
     let read = async {
@@ -61,5 +61,5 @@ async fn writes_and_denials_are_recorded_without_secrets() {
     ]);
     assert_eq!(text.lines().map(summary).collect::<Value>(), expected);
     assert!([token.as_str(), OPERATOR, "stolen", "team-a"].iter().all(|secret| !text.contains(secret)), "{text}");
-    world.end().await;
+    world.stop().await;
 }

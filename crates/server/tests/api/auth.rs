@@ -9,7 +9,7 @@ pub fn text(value: &Value) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_follows_its_role() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     world.token_with("nodes", "node { policy = \"read\" }").await;
     world.token_with("agents", "agent { policy = \"read\" }").await;
     let role = |policy: &str| json!({"Name": "ops", "Policies": [{"Name": policy}]});
@@ -27,22 +27,22 @@ async fn a_token_follows_its_role() {
     world.as_operator("DELETE", &path, &Value::Null).await;
     assert_eq!((allowed().await, &get("/v1/acl/token/self").await.ok()["Roles"]), ([false, false], &json!([])));
     world.send_as("PUT", &path, OPERATOR, &role("nodes")).await.fails(404, "ACL role not found");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_one_time_token_is_exchanged_once_and_stores_no_secret() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     let secret = world.token_with("nodes", "node { policy = \"read\" }").await;
     let create = async |token: &str| world.send_as("POST", "/v1/acl/token/onetime", token, &Value::Null).await;
-    let exchange = async |made: &Value| world.put("/v1/acl/token/onetime/exchange", &made["OneTimeToken"]).await;
+    let exchange = async |created: &Value| world.put("/v1/acl/token/onetime/exchange", &created["OneTimeToken"]).await;
     create("").await.fails_with(403, "an ACL token");
-    let (replaced, made) = (create(&secret).await.ok(), create(&secret).await.ok());
+    let (replaced, created) = (create(&secret).await.ok(), create(&secret).await.ok());
     let stored = format!("{:?}", world.server.view());
-    assert!(!stored.contains(&secret) && !stored.contains(text(&made["OneTimeToken"]["OneTimeSecretID"])));
+    assert!(!stored.contains(&secret) && !stored.contains(text(&created["OneTimeToken"]["OneTimeSecretID"])));
     exchange(&replaced).await.fails_with(403, "one-time token");
-    assert_eq!(exchange(&made).await.ok()["Token"]["SecretID"], secret);
-    exchange(&made).await.fails_with(403, "one-time token");
+    assert_eq!(exchange(&created).await.ok()["Token"]["SecretID"], secret);
+    exchange(&created).await.fails_with(403, "one-time token");
 
     let revoked = create(&secret).await.ok();
     world.as_operator("DELETE", &format!("/v1/acl/token/{}", text(&revoked["OneTimeToken"]["AccessorID"])), &Value::Null).await;
@@ -51,12 +51,12 @@ async fn a_one_time_token_is_exchanged_once_and_stores_no_secret() {
     let session = exchange(&create(OPERATOR).await.ok()).await.ok()["Token"].clone();
     assert_eq!((&session["Type"], &session["ExpirationTTL"]), (&json!("management"), &json!(12 * 3_600_000_000_000_u64)));
     world.send_as("GET", "/v1/acl/tokens", text(&session["SecretID"]), &Value::Null).await.ok();
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_token_is_uploaded_but_never_takes_over_another() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     let (taken, fresh) = (world.token_with("nodes", "node { policy = \"read\" }").await, "22222222-2222-4222-8222-222222222222");
     let upload = async |secret: &str, kind: &str| {
         let token = json!({"SecretID": secret, "Type": kind, "Policies": ["nodes"]});
@@ -68,5 +68,5 @@ async fn a_client_token_is_uploaded_but_never_takes_over_another() {
     upload(fresh, "client").await.ok();
     world.send_as("GET", "/v1/nodes", fresh, &Value::Null).await.ok();
     upload(&taken, "client").await.fails_with(400, "cannot be changed");
-    world.end().await;
+    world.stop().await;
 }

@@ -5,20 +5,20 @@ use floe_state::Command;
 use serde_json::json;
 
 #[tokio::test]
-async fn a_read_waits_until_there_is_something_newer() {
+async fn blocks_until_the_index_advances() {
     let world = World::new().await;
     let index = world.get("/v1/jobs").await.index();
     let path = format!("/v1/jobs?index={index}&wait=20s");
     let job = json!({"Job": web()});
-    let (answer, _) = tokio::join!(world.get(&path), world.put("/v1/jobs", &job));
-    assert_eq!(answer.column("ID"), ["web"]);
-    assert!(answer.index() > index);
-    world.end().await;
+    let (response, _) = tokio::join!(world.get(&path), world.put("/v1/jobs", &job));
+    assert_eq!(response.column("ID"), ["web"]);
+    assert!(response.index() > index);
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn a_read_that_waits_in_vain_answers_with_the_same_index() {
-    let world = World::full().await;
+async fn timeout_returns_the_same_index() {
+    let world = World::populated().await;
     for path in ["/v1/jobs", "/v1/job/web", "/v1/job/web/allocations", "/v1/job/web/summary", "/v1/service/www", "/v1/node/n1"] {
         let first = world.get(path).await;
         let again = world.get(&format!("{path}?index={}&wait=5ms", first.index())).await;
@@ -29,29 +29,29 @@ async fn a_read_that_waits_in_vain_answers_with_the_same_index() {
     let node = world.get(&format!("/v1/node/n1?index={ahead}&wait=5ms")).await;
     assert_eq!(node.index(), ahead);
     assert_eq!(world.get("/v1/node/n1?index=1000000000&wait=5ms").await.index(), 1_000_000_000);
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn who_waits_for_a_thing_hears_that_it_went() {
+async fn deletion_wakes_a_blocking_query() {
     let world = World::new().await;
     let job = json!({"Job": job("gone", "batch", 1)});
     world.put("/v1/jobs", &job).await.ok();
     let index = world.get("/v1/job/gone").await.index();
     let path = format!("/v1/job/gone?index={index}&wait=20s");
-    let (answer, _) = tokio::join!(world.get(&path), world.delete("/v1/job/gone?purge=true"));
-    answer.fails(404, "job not found");
-    assert!(answer.index() > index, "and from which index on");
+    let (response, _) = tokio::join!(world.get(&path), world.delete("/v1/job/gone?purge=true"));
+    response.fails(404, "job not found");
+    assert!(response.index() > index, "the 404 carries a newer index");
     // A caller that waits for the object to reappear continues from that index.
-    let path = format!("/v1/job/gone?index={}&wait=20s", answer.index());
-    let (answer, _) = tokio::join!(world.get(&path), world.put("/v1/jobs", &job));
-    assert_eq!(answer.ok()["ID"], "gone");
-    world.end().await;
+    let path = format!("/v1/job/gone?index={}&wait=20s", response.index());
+    let (response, _) = tokio::join!(world.get(&path), world.put("/v1/jobs", &job));
+    assert_eq!(response.ok()["ID"], "gone");
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn the_index_of_a_list_does_not_go_back_when_rows_go() {
-    let world = World::full().await;
+async fn list_index_never_decreases_when_rows_are_deleted() {
+    let world = World::populated().await;
     world.delete("/v1/job/web").await.ok();
     let paths = ["/v1/job/web/allocations", "/v1/job/web/evaluations", "/v1/job/web/deployments", "/v1/job/web/deployment"];
     let lists = ["/v1/allocations", "/v1/evaluations", "/v1/deployments", "/v1/node/n1/allocations", "/v1/job/web/summary"];
@@ -71,25 +71,25 @@ async fn the_index_of_a_list_does_not_go_back_when_rows_go() {
     for (path, index) in all.iter().zip(before) {
         assert!(world.get(path).await.index() >= index, "{path}");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 /// A read that watched the wrong topic would only respond when its wait ends.
 #[tokio::test]
 async fn reads_and_node_streams_wake_when_their_rows_change() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let view = world.server.view();
     let alloc = view.allocs().find(|alloc| alloc.job_id == "web").unwrap();
-    let of_job =
+    let job_paths =
         ["", "/versions", "/actions", "/summary", "/scale", "/allocations", "/evaluations"].map(|part| format!("/v1/job/web{part}"));
-    let paths = of_job.into_iter().chain([format!("/v1/allocation/{}", alloc.id)]);
+    let paths = job_paths.into_iter().chain([format!("/v1/allocation/{}", alloc.id)]);
     let paths: Vec<String> = paths.map(|path| format!("{path}?index={}&wait=5m", view.index())).collect();
     let subscribe = |node| world.server.consensus().subscribe(vec![floe_state::Topic::AllocsOf(node)]);
     let (mut own, mut other) = (subscribe(alloc.node_id.clone()), subscribe("other".into()));
     let reads = futures::future::join_all(paths.iter().map(|path| world.get(path)));
     let all = async { tokio::join!(reads, own.changed(), world.delete("/v1/job/web")) };
-    let (answers, woken, _) = tokio::time::timeout(std::time::Duration::from_secs(60), all).await.unwrap();
-    assert!(woken.is_ok() && answers.iter().all(|answer| answer.index() > view.index()));
+    let (responses, woken, _) = tokio::time::timeout(std::time::Duration::from_secs(60), all).await.unwrap();
+    assert!(woken.is_ok() && responses.iter().all(|response| response.index() > view.index()));
     assert!(futures::FutureExt::now_or_never(other.changed()).is_none());
-    world.end().await;
+    world.stop().await;
 }

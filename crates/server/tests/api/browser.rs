@@ -2,7 +2,7 @@
 
 use crate::{
     access::OPERATOR,
-    world::{Answer, World},
+    world::{TestResponse, World},
 };
 use axum::{
     Router,
@@ -16,7 +16,7 @@ type Headers<'a> = &'a [(&'a str, &'a str)];
 const LANGUAGE: (&str, &str) = ("accept-language", "en");
 const WEBSOCKET: (&str, &str) = ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==");
 
-async fn get(world: &World, host: &str, path: &str, headers: Headers<'_>) -> Answer {
+async fn get(world: &World, host: &str, path: &str, headers: Headers<'_>) -> TestResponse {
     let request = headers.iter().fold(Request::get(path).header("host", host), |request, (name, value)| request.header(*name, *value));
     world.send(request.body(Body::empty()).unwrap()).await
 }
@@ -56,17 +56,17 @@ async fn without_acls_only_programs_and_the_ui_reach_the_api() {
         assert_eq!(get(&world, host, "/v1/jobs", headers).await.status, *status, "{host} {headers:?}");
     }
     assert_eq!(get(&world, "floe.test", "/livez", &[LANGUAGE]).await.status, 200);
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn over_plain_http_a_browser_needs_a_valid_token() {
-    let world = World::guarded(OPERATOR).await;
-    let ask = async |token| get(&world, "floe.test:4646", "/v1/regions", &[LANGUAGE, ("x-nomad-token", token)]).await;
-    ask("").await.fails_with(403, "a browser needs an ACL token");
-    ask("wrong").await.fails_with(403, "ACL token not found");
-    assert_eq!(ask(OPERATOR).await.header("x-content-type-options"), Some("nosniff"));
-    assert_eq!(ask(OPERATOR).await.status, 200);
+    let world = World::with_acl(OPERATOR).await;
+    let request = async |token| get(&world, "floe.test:4646", "/v1/regions", &[LANGUAGE, ("x-nomad-token", token)]).await;
+    request("").await.fails_with(403, "a browser needs an ACL token");
+    request("wrong").await.fails_with(403, "ACL token not found");
+    assert_eq!(request(OPERATOR).await.header("x-content-type-options"), Some("nosniff"));
+    assert_eq!(request(OPERATOR).await.status, 200);
 
     let policy = serde_json::json!({"Name": "anonymous", "Rules": "namespace \"*\" { capabilities = [\"alloc-exec\"] }"});
     let put = Request::put("/v1/acl/policy/anonymous").header("x-nomad-token", OPERATOR).body(Body::from(policy.to_string()));
@@ -74,16 +74,16 @@ async fn over_plain_http_a_browser_needs_a_valid_token() {
     let exec = "/v1/client/allocation/none/exec?command=%5B%22ls%22%5D";
     get(&world, "localhost", exec, &[LANGUAGE]).await.fails_with(400, "requires a websocket");
     get(&world, "floe.test", exec, &[LANGUAGE]).await.fails_with(403, "alloc-exec");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_build_without_the_ui_says_how_to_get_it() {
+async fn a_build_without_the_ui_explains_how_to_get_it() {
     let world = World::new().await;
     world.get("/ui/jobs").await.fails_with(404, "./dev ui");
     assert_eq!(get(&world, "localhost", "/", &[("accept", "text/html,*/*")]).await.header("location"), Some("/ui/"));
     assert_eq!(get(&world, "localhost", "/?ott=a", &[("accept", "text/html,*/*")]).await.header("location"), Some("/ui/?ott=a"));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]

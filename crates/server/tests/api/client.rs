@@ -6,7 +6,7 @@ use floe_model::Nanos;
 
 #[tokio::test]
 async fn the_typed_client_reads_what_the_server_writes() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let listener = floe_server::listen("127.0.0.1:0".parse().unwrap(), "a test").await.unwrap();
     let client = ApiClient::new(&listener.address.to_string(), None, Some("token".to_owned())).unwrap();
     let serving = floe_server::serve(listener, world.router.clone(), floe_rpc::Acceptor::new(floe_rpc::Security::Plain));
@@ -42,5 +42,5 @@ async fn the_typed_client_reads_what_the_server_writes() {
     assert_eq!(error.to_string().lines().count(), 3, "with the expression and a caret: {error}");
     assert!(client.job("nope").await.unwrap_err().is_not_found());
     serving.stop().await;
-    world.end().await;
+    world.stop().await;
 }

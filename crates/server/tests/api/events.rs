@@ -56,7 +56,7 @@ impl Stream {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_select_replay_and_resume() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let mut live = world.events("live&topic=Job", "").await;
     let purged = world.delete("/v1/job/web?purge=true").await.index();
     let last = live.until(|event| event.payload["Deleted"] == true).await;
@@ -74,7 +74,7 @@ async fn streams_select_replay_and_resume() {
     assert_eq!(resumed, all.into_iter().filter(|event| event.index >= middle).collect::<Vec<_>>());
     world.events("namespace=*", "").await.until(|event| event.namespace == "other").await;
     world.get("/v1/event/stream?topic=Jobs").await.fails_with(400, "one of Job, ");
-    world.end().await;
+    world.stop().await;
     assert_eq!(live.frame().await, None);
 }
 
@@ -90,12 +90,12 @@ async fn large_events_arrive_whole_and_a_restore_is_a_gap() {
     while stream.frame().await.unwrap().missed.is_none_or(|missed| missed.to != restored) {}
     let purged = world.delete("/v1/job/large?purge=true").await.index();
     stream.until(|event| event.index == purged).await;
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_follows_the_permissions_of_its_token() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     let rules = "namespace \"default\" {\n policy = \"read\"\n variables {\n path \"mine\" { capabilities = [\"list\"] }\n }\n}";
     let token = world.token_with("reader", rules).await;
     for (query, token) in [("", ""), ("topic=Job&topic=Node", &token), ("topic=ACLToken", &token), ("topic=Job&namespace=other", &token)] {
@@ -118,5 +118,5 @@ async fn a_stream_follows_the_permissions_of_its_token() {
     world.send_as("DELETE", "/v1/acl/policy/reader", OPERATOR, &Value::Null).await.ok();
     world.send_as("DELETE", "/v1/var/mine", OPERATOR, &Value::Null).await;
     assert_eq!(stream.frame().await, None);
-    world.end().await;
+    world.stop().await;
 }

@@ -2,13 +2,13 @@
 
 use crate::{
     access::OPERATOR,
-    values::{asked, client, want},
-    world::{Answer, World, job},
+    values::{client, values_request, want},
+    world::{TestResponse, World, job},
 };
 use axum::{body::Body, http::Request};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use floe_api::rpc::{self, SignIdentity, SignedIdentity, VARIABLE, VARIABLES};
-use floe_control::keyring::{Config, Holdings, Step, steps};
+use floe_control::keyring::{Config, LocalKeys, Step, steps};
 use floe_model::{AllocClientStatus, AllocId, Timestamp};
 use floe_pki::{AgentId, Keypair};
 use floe_state::{Command, command::AllocUpdate};
@@ -31,7 +31,7 @@ fn job_with_identities() -> Value {
 impl Cluster {
     /// A server with ACLs, three variables, and job `j` on one node.
     async fn start() -> Cluster {
-        let (world, node) = (World::guarded(OPERATOR).await, Keypair::generate().id());
+        let (world, node) = (World::with_acl(OPERATOR).await, Keypair::generate().id());
         world.add_node(&node.to_string()).await;
         for path in ["nomad/jobs/j", "nomad/jobs/other", "shared/db"] {
             world.as_operator("PUT", &format!("/v1/var/{path}"), &json!({ "Items": { "at": path } })).await;
@@ -45,8 +45,8 @@ impl Cluster {
     }
 
     async fn sign_as(&self, node: &AgentId, name: &str) -> Result<String, u16> {
-        let asked = SignIdentity { node_id: node.to_string().into(), alloc: self.alloc.clone(), task: "task".into(), name: name.into() };
-        let request = Request::post(rpc::SIGN_IDENTITY).body(Body::from(rmp_serde::to_vec_named(&asked).unwrap())).unwrap();
+        let payload = SignIdentity { node_id: node.to_string().into(), alloc: self.alloc.clone(), task: "task".into(), name: name.into() };
+        let request = Request::post(rpc::SIGN_IDENTITY).body(Body::from(rmp_serde::to_vec_named(&payload).unwrap())).unwrap();
         let (status, body) = self.world.rpc(client(node), request).await;
         if status == 200 { Ok(rmp_serde::from_slice::<SignedIdentity>(&body).unwrap().token) } else { Err(status.as_u16()) }
     }
@@ -55,7 +55,7 @@ impl Cluster {
         self.sign_as(&self.node, name).await.unwrap()
     }
 
-    async fn get(&self, path: &str, token: &str) -> Answer {
+    async fn get(&self, path: &str, token: &str) -> TestResponse {
         self.world.send_as("GET", path, token, &Value::Null).await
     }
 
@@ -91,7 +91,7 @@ async fn a_token_verifies_with_the_published_keys_and_only_its_node_gets_one() {
     assert_eq!(cluster.sign_as(&cluster.node, "vault_default").await, Err(403));
     cluster.complete().await;
     assert_eq!(cluster.sign_as(&cluster.node, "default").await, Err(403));
-    cluster.world.end().await;
+    cluster.world.stop().await;
 }
 
 #[tokio::test]
@@ -119,7 +119,7 @@ async fn the_default_identity_is_an_acl_token_until_its_allocation_ends() {
     }
     cluster.complete().await;
     cluster.get("/v1/services", &token).await.fails_with(403, "terminal");
-    cluster.world.end().await;
+    cluster.world.stop().await;
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn an_attached_policy_applies_to_the_token_and_to_templates() {
     let cluster = Cluster::start().await;
     let (world, token) = (&cluster.world, cluster.sign("default").await);
     let wants = vec![want(&cluster.alloc, VARIABLE, "shared/db"), want(&cluster.alloc, VARIABLES, "")];
-    let mut question = asked(&cluster.node, wants);
+    let mut request = values_request(&cluster.node, wants);
     let rules =
         "namespace \"default\" {\n policy = \"read\"\n variables {\n path \"shared/*\" { capabilities = [\"read\", \"list\"] }\n }\n}";
     let attach = async |name: &str, acl: Value| {
@@ -135,15 +135,15 @@ async fn an_attached_policy_applies_to_the_token_and_to_templates() {
     };
     attach("typo", json!({ "Namespace": "default", "Job": "j" })).await.fails_with(400, "unknown field");
     attach("elsewhere", json!({ "Namespace": "default", "JobID": "j", "Group": "other" })).await.ok();
-    let before = world.values(client(&cluster.node), &question).await.values;
+    let before = world.values(client(&cluster.node), &request).await.values;
     assert!(before[0].denied && before[0].variable.is_none());
     assert_eq!(before[1].variables.as_ref().unwrap().keys().collect::<Vec<_>>(), ["nomad/jobs/j"]);
 
     // The waiting call returns when the policy appears.
-    question.wants.iter_mut().zip(&before).for_each(|(want, value)| want.known = value.version);
-    question.wait_ms = 30_000;
+    request.wants.iter_mut().zip(&before).for_each(|(want, value)| want.known = value.version);
+    request.wait_ms = 30_000;
     let (after, _) =
-        tokio::join!(world.values(client(&cluster.node), &question), attach("mine", json!({ "Namespace": "default", "JobID": "j" })));
+        tokio::join!(world.values(client(&cluster.node), &request), attach("mine", json!({ "Namespace": "default", "JobID": "j" })));
     assert_eq!(after.values[0].variable.as_ref().unwrap().items["at"], "shared/db");
     assert!(after.values[1].variables.as_ref().unwrap()["shared/db"].items.is_empty());
     cluster.get("/v1/var/shared/db", &token).await.ok();
@@ -155,7 +155,7 @@ async fn an_attached_policy_applies_to_the_token_and_to_templates() {
     assert_eq!(cluster.get("/v1/acl/policy/self", OPERATOR).await.ok()["Name"], "self");
     world.as_operator("DELETE", "/v1/acl/policy/self", &Value::Null).await;
     assert_eq!(cluster.get("/v1/acl/policy/self", OPERATOR).await.column("Name"), ["elsewhere", "mine"]);
-    cluster.world.end().await;
+    cluster.world.stop().await;
 }
 
 #[tokio::test]
@@ -168,10 +168,10 @@ async fn a_retired_key_stays_while_a_task_may_hold_its_token() {
     assert_ne!(part(&new, 0)["kid"], old_key);
     cluster.get("/v1/services", &old).await.ok();
     let collected = || {
-        let has = Holdings { keks: &[], opened: &Default::default(), authorities: &[] };
-        steps(&world.server.view(), &has, Timestamp(i64::MAX), Config::default())
+        let holdings = LocalKeys { keks: &[], unwrapped: &Default::default(), cas: &[] };
+        steps(&world.server.view(), &holdings, Timestamp(i64::MAX), Config::default())
             .iter()
-            .filter(|step| matches!(step, Step::Forget(_)))
+            .filter(|step| matches!(step, Step::Delete(_)))
             .count()
     };
     assert_eq!(collected(), 0);
@@ -186,7 +186,7 @@ async fn a_retired_key_stays_while_a_task_may_hold_its_token() {
     world.as_operator("DELETE", "/v1/job/j", &Value::Null).await;
     cluster.complete().await;
     assert_eq!(collected(), 1);
-    cluster.world.end().await;
+    cluster.world.stop().await;
 }
 
 #[tokio::test]
@@ -194,5 +194,5 @@ async fn a_cluster_without_a_keyring_refuses_the_job() {
     let world = World::new().await;
     world.put("/v1/jobs", &json!({ "Job": job_with_identities() })).await.fails_with(400, "keyring block");
     assert_eq!(world.get("/.well-known/jwks.json").await.ok(), json!({ "keys": [] }));
-    world.end().await;
+    world.stop().await;
 }

@@ -28,33 +28,33 @@ const LISTS: &[(&str, &str, usize, &str, usize)] = &[
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_list_is_filtered() {
-    let world = World::full().await;
+    let world = World::populated().await;
     // Finishing deployments create more evaluations, so wait until the lists are stable.
     world.wait("/v1/deployments?namespace=*", |d| d.as_array().unwrap().iter().all(|d| d["Status"] == "successful")).await;
-    for (path, field, all, filter, left) in LISTS {
-        let joint = if path.contains('?') { '&' } else { '?' };
-        let whole = world.get(path).await.column(field);
-        assert!(whole.len() >= *all, "{path}: {whole:?}");
-        let kept = world.get(&format!("{path}{joint}filter={}", escape(filter))).await.column(field);
-        assert_eq!(kept.len(), *left, "{path} where {filter}: {kept:?}");
-        assert!(kept.iter().all(|id| whole.contains(id)));
-        let rest = world.get(&format!("{path}{joint}filter={}", escape(&format!("not ({filter})")))).await.column(field);
-        assert_eq!(kept.len() + rest.len(), whole.len(), "{path} where not {filter}");
+    for (path, field, min_rows, filter, matching) in LISTS {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let unfiltered = world.get(path).await.column(field);
+        assert!(unfiltered.len() >= *min_rows, "{path}: {unfiltered:?}");
+        let kept = world.get(&format!("{path}{separator}filter={}", escape(filter))).await.column(field);
+        assert_eq!(kept.len(), *matching, "{path} where {filter}: {kept:?}");
+        assert!(kept.iter().all(|id| unfiltered.contains(id)));
+        let rest = world.get(&format!("{path}{separator}filter={}", escape(&format!("not ({filter})")))).await.column(field);
+        assert_eq!(kept.len() + rest.len(), unfiltered.len(), "{path} where not {filter}");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn every_list_comes_in_pages() {
-    let world = World::full().await;
+async fn every_list_is_paginated() {
+    let world = World::populated().await;
     world.wait("/v1/deployments?namespace=*", |d| d.as_array().unwrap().iter().all(|d| d["Status"] == "successful")).await;
     for (path, field, ..) in LISTS {
-        let joint = if path.contains('?') { '&' } else { '?' };
+        let separator = if path.contains('?') { '&' } else { '?' };
         for reverse in ["", "&reverse=true"] {
-            let whole = world.get(&format!("{path}{joint}{reverse}")).await.ok();
+            let unpaged = world.get(&format!("{path}{separator}{reverse}")).await.ok();
             let (mut pages, mut token) = (Vec::new(), String::new());
             loop {
-                let page = world.get(&format!("{path}{joint}per_page=1{reverse}&next_token={}", escape(&token))).await;
+                let page = world.get(&format!("{path}{separator}per_page=1{reverse}&next_token={}", escape(&token))).await;
                 assert_eq!(page.column(field).len(), 1, "{path}");
                 pages.extend(page.ok().as_array().unwrap().clone());
                 match page.header("x-nomad-nexttoken") {
@@ -62,40 +62,40 @@ async fn every_list_comes_in_pages() {
                     None => break,
                 }
             }
-            assert_eq!(serde_json::Value::from(pages), whole, "{path}{reverse}");
+            assert_eq!(serde_json::Value::from(pages), unpaged, "{path}{reverse}");
         }
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn a_filter_that_makes_no_sense_is_refused_with_its_place() {
-    let world = World::full().await;
-    let ask = |path: &str, filter: &str| format!("{path}?filter={}", escape(filter));
+async fn invalid_filter_is_rejected_with_its_position() {
+    let world = World::populated().await;
+    let with_filter = |path: &str, filter: &str| format!("{path}?filter={}", escape(filter));
     world
-        .get(&ask("/v1/jobs", "Status = running"))
+        .get(&with_filter("/v1/jobs", "Status = running"))
         .await
         .fails(400, "filter: unexpected \"=\": equality is == at character 8\n  Status = running\n         ^");
-    world.get(&ask("/v1/jobs", "Statsu == running")).await.fails(
+    world.get(&with_filter("/v1/jobs", "Statsu == running")).await.fails(
         400,
         "filter: no object of this list has a field \"Statsu\" (did you mean Status?) at character 1\n  Statsu == running\n  ^",
     );
     // A syntax error is rejected even if the list is empty, but an unknown field is not.
-    world.get(&ask("/v1/service/none", "((")).await.fails_with(400, "expected a field");
-    assert!(world.get(&ask("/v1/service/none", "Whatever == 1")).await.column("ID").is_empty());
+    world.get(&with_filter("/v1/service/none", "((")).await.fails_with(400, "expected a field");
+    assert!(world.get(&with_filter("/v1/service/none", "Whatever == 1")).await.column("ID").is_empty());
     // A blocking query must reject an invalid filter before it blocks.
-    world.get(&format!("{}&index=1000000&wait=5m", ask("/v1/jobs", "Status"))).await.fails_with(400, "expected an operator");
+    world.get(&format!("{}&index=1000000&wait=5m", with_filter("/v1/jobs", "Status"))).await.fails_with(400, "expected an operator");
     for path in ["/v1/job/web", "/v1/job/web/summary", "/v1/job/web/deployment", "/v1/node/n1", "/v1/agent/self", "/v1/status/peers"] {
-        let words = format!("query parameter filter: GET {path} does not return a filterable list");
-        world.get(&ask(path, "ID == x")).await.fails(400, &words);
-        assert_eq!(world.get(&ask(path, "")).await.status, 200, "{path}: an empty filter is none");
+        let message = format!("query parameter filter: GET {path} does not return a filterable list");
+        world.get(&with_filter(path, "ID == x")).await.fails(400, &message);
+        assert_eq!(world.get(&with_filter(path, "")).await.status, 200, "{path}: an empty filter is ignored");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn filters_and_pages_go_together() {
-    let world = World::full().await;
+async fn filters_work_with_pagination() {
+    let world = World::populated().await;
     let all = world.get(&format!("/v1/allocations?namespace=*&filter={}", escape("JobID == web"))).await.column("ID");
     assert_eq!(all.len(), 3);
     for per_page in 1..5_usize {
@@ -115,30 +115,30 @@ async fn filters_and_pages_go_together() {
     }
     world.get("/v1/allocations?next_token=nonsense").await.fails_with(400, "invalid next_token \"nonsense\"");
     world.get("/v1/allocations?per_page=-1").await.fails_with(400, "invalid query parameter per_page");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn lists_are_in_the_order_that_clients_know() {
-    let world = World::full().await;
+async fn lists_use_nomads_sort_order() {
+    let world = World::populated().await;
     let created =
         |list: &serde_json::Value| list.as_array().unwrap().iter().map(|r| r["CreateIndex"].as_u64().unwrap()).collect::<Vec<_>>();
     for path in ["/v1/allocations", "/v1/evaluations", "/v1/deployments"] {
-        let (up, down) =
+        let (ascending, descending) =
             (world.get(&format!("{path}?namespace=*")).await.ok(), world.get(&format!("{path}?namespace=*&reverse=true")).await.ok());
-        assert!(created(&up).is_sorted(), "{path}: the oldest first");
-        let mut turned = down.as_array().unwrap().clone();
-        turned.reverse();
-        assert_eq!(up, serde_json::Value::from(turned), "{path}");
+        assert!(created(&ascending).is_sorted(), "{path}: the oldest first");
+        let mut reversed = descending.as_array().unwrap().clone();
+        reversed.reverse();
+        assert_eq!(ascending, serde_json::Value::from(reversed), "{path}");
     }
     assert_eq!(world.get("/v1/jobs?namespace=*").await.column("Namespace"), ["default", "default", "other"]);
     assert_eq!(world.get("/v1/jobs?namespace=*&reverse=1").await.column("ID"), ["web", "web", "batch/one"]);
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn prefixes_and_namespaces_narrow() {
-    let world = World::full().await;
+async fn prefixes_and_namespaces_narrow_lists() {
+    let world = World::populated().await;
     assert_eq!(world.get("/v1/jobs?prefix=ba").await.column("ID"), ["batch/one"]);
     assert_eq!(world.get("/v1/jobs?namespace=other").await.column("ID"), ["web"]);
     assert!(world.get("/v1/jobs?namespace=none").await.column("ID").is_empty());
@@ -157,5 +157,5 @@ async fn prefixes_and_namespaces_narrow() {
             .iter()
             .all(|a| a["TaskStates"] == serde_json::json!({}))
     );
-    world.end().await;
+    world.stop().await;
 }

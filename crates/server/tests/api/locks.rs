@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_excludes_others_and_hides_its_id() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     let rules = "namespace \"default\" {\n variables {\n path \"*\" { capabilities = [\"read\", \"write\", \"list\", \"destroy\"] }\n }\n}";
     let token = world.token_with("writer", rules).await;
     let send = async |method, query: &str, body: Value| world.send_as(method, &format!("/v1/var/a?{query}"), &token, &body).await;
@@ -26,8 +26,8 @@ async fn a_lock_excludes_others_and_hides_its_id() {
         ("PUT", "", json!({"Items": {"k": "v"}}), 409),
         ("DELETE", "", Value::Null, 409),
     ] {
-        let answer = send(method, query, body).await;
-        assert!(answer.status == status && !answer.text().contains(lock["ID"].as_str().unwrap()), "{answer:?}");
+        let response = send(method, query, body).await;
+        assert!(response.status == status && !response.text().contains(lock["ID"].as_str().unwrap()), "{response:?}");
     }
     assert_eq!(world.as_operator("GET", "/v1/vars", &Value::Null).await[0]["Lock"], lock);
     let written = send("PUT", "", json!({"Lock": lock, "Items": {"k": "new"}})).await.ok();
@@ -35,5 +35,5 @@ async fn a_lock_excludes_others_and_hides_its_id() {
     send("PUT", "lock-release", json!({"Lock": lock})).await.ok();
     assert_eq!(send("GET", "", Value::Null).await.ok()["Items"]["k"], "new");
     assert_eq!(send("DELETE", "", Value::Null).await.status, 204);
-    world.end().await;
+    world.stop().await;
 }

@@ -3,7 +3,7 @@
 use crate::{
     access::OPERATOR,
     auth::text,
-    world::{Answer, World},
+    world::{TestResponse, World},
 };
 use axum::{Json, Router, extract::State, http::Uri};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
@@ -70,7 +70,7 @@ async fn set_up(kind: &str, config: Value) -> (World, Arc<Provider>) {
     let url = format!("http://{}", listener.local_addr().unwrap());
     let provider = Arc::new(Provider { url, key: new_key(), claims: Mutex::default(), requests: Mutex::default() });
     tokio::spawn(axum::serve(listener, Router::new().fallback(respond).with_state(provider.clone())).into_future());
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     world.token_with("shop", "node { policy = \"read\" }").await;
     let config = with(json!({"OIDCDiscoveryURL": provider.url, "SigningAlgs": ["ES256"]}), config);
     world.as_operator("PUT", "/v1/acl/auth-method", &method(kind, config)).await;
@@ -81,7 +81,7 @@ fn method(kind: &str, config: Value) -> Value {
     json!({"Name": "idp", "Type": kind, "TokenLocality": "local", "MaxTokenTTL": "5m", "Config": config})
 }
 
-async fn add_rule(world: &World, selector: &str, name: &str) -> Answer {
+async fn add_rule(world: &World, selector: &str, name: &str) -> TestResponse {
     let rule = json!({"AuthMethod": "idp", "Selector": selector, "BindType": "policy", "BindName": name});
     world.send_as("PUT", "/v1/acl/binding-rule", OPERATOR, &rule).await
 }
@@ -121,7 +121,7 @@ async fn only_a_valid_jwt_that_a_rule_matches_gets_a_token() {
     login(sign(&provider.key, "none", &valid)).await.fails_with(401, "not a signed JWT");
     world.as_operator("DELETE", "/v1/acl/auth-method/idp", &Value::Null).await;
     assert_eq!(world.as_operator("GET", "/v1/acl/binding-rules", &Value::Null).await, json!([]));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +143,7 @@ async fn mistakes_in_methods_and_rules_are_refused() {
     }
     add_rule(&world, "values.a != b", "shop").await.fails_with(400, "did you mean value");
     add_rule(&world, "", "${value.unmapped}").await.fails_with(400, "unknown variable");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,9 +156,9 @@ async fn an_oidc_login_is_bound_to_its_client_and_keeps_the_client_secret_encryp
     let (world, provider) = set_up("OIDC", config).await;
     add_rule(&world, "admins in list.groups", "shop").await.ok();
     // Writing back what was read keeps the secret.
-    let shown = world.as_operator("GET", "/v1/acl/auth-method/idp", &Value::Null).await;
-    world.as_operator("PUT", "/v1/acl/auth-method/idp", &shown).await;
-    assert!(!format!("{shown} {:?}", world.server.view()).contains("hunter2"));
+    let stored = world.as_operator("GET", "/v1/acl/auth-method/idp", &Value::Null).await;
+    world.as_operator("PUT", "/v1/acl/auth-method/idp", &stored).await;
+    assert!(!format!("{stored} {:?}", world.server.view()).contains("hunter2"));
     assert_eq!(world.as_operator("GET", "/v1/vars?namespace=*", &Value::Null).await, json!([]));
 
     let request = json!({"AuthMethodName": "idp", "RedirectURI": redirect, "ClientNonce": "secret"});
@@ -183,5 +183,5 @@ async fn an_oidc_login_is_bound_to_its_client_and_keeps_the_client_secret_encryp
     world.put("/v1/acl/login", &id_token).await.fails_with(400, "JWT auth method \"idp\" not found");
     world.as_operator("DELETE", "/v1/acl/auth-method/idp", &Value::Null).await;
     assert_eq!(world.server.view().variables().count(), 0);
-    world.end().await;
+    world.stop().await;
 }

@@ -19,7 +19,7 @@ async fn each_namespace_has_its_own_idempotency_tokens() {
         assert_eq!(submit(name, name).await.ok(), first);
         submit(name, "other").await.fails_with(422, "the idempotency token \"deploy-42\" was used");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
@@ -43,5 +43,5 @@ async fn an_invalid_interpolated_service_name_is_not_registered() {
         world.server.propose(Command::UpdateAllocs { updates: vec![update] }).await.unwrap();
         assert_eq!(world.get("/v1/job/web/services").await.column("ServiceName"), expected);
     }
-    world.end().await;
+    world.stop().await;
 }

@@ -4,8 +4,8 @@ use crate::world::{World, escape, web};
 use serde_json::json;
 
 #[tokio::test]
-async fn a_job_is_read_in_all_its_parts() {
-    let world = World::full().await;
+async fn job_and_its_subresources_are_readable() {
+    let world = World::populated().await;
     let job = world.get("/v1/job/web").await.ok();
     assert_eq!(
         (&job["ID"], &job["Namespace"], &job["Status"], &job["Version"]),
@@ -19,13 +19,13 @@ async fn a_job_is_read_in_all_its_parts() {
     let deployment = world.get("/v1/job/web/deployment").await.ok();
     assert_eq!((&deployment["JobID"], &deployment["TaskGroups"]["g"]["DesiredTotal"]), (&json!("web"), &json!(2)));
     assert_eq!(world.get("/v1/job/batch/one/deployment").await.ok(), json!(null));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn what_does_not_exist_is_said_in_the_words_that_clients_match() {
+async fn not_found_messages_match_what_clients_expect() {
     let world = World::new().await;
-    for (path, words) in [
+    for (path, message) in [
         ("/v1/job/nope", "job not found"),
         ("/v1/job/nope/summary", "job not found"),
         ("/v1/job/nope/versions", "job versions not found"),
@@ -39,7 +39,7 @@ async fn what_does_not_exist_is_said_in_the_words_that_clients_match() {
         ("/v1/node/nope", "node not found"),
         ("/v1/client/fs/logs/nope?task=t", "alloc not found"),
     ] {
-        world.get(path).await.fails(404, words);
+        world.get(path).await.fails(404, message);
     }
     // As in Nomad, the lists of a missing job are empty.
     for list in ["allocations", "evaluations", "deployments"] {
@@ -48,12 +48,12 @@ async fn what_does_not_exist_is_said_in_the_words_that_clients_match() {
     assert_eq!(world.get("/v1/job/nope/deployment").await.ok(), json!(null));
     assert_eq!(world.get("/v1/evaluation/nope/allocations").await.ok(), json!([]));
     assert_eq!(world.get("/v1/node/nope/allocations").await.ok(), json!([]));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn allocations_evaluations_and_deployments_lead_to_each_other() {
-    let world = World::full().await;
+async fn allocations_evaluations_and_deployments_are_linked() {
+    let world = World::populated().await;
     let eval_id = world.get("/v1/job/web/evaluations").await.column("ID").pop().unwrap();
     let eval = world.get(&format!("/v1/evaluation/{eval_id}?related=true")).await.ok();
     assert_eq!((&eval["JobID"], &eval["Status"], &eval["RelatedEvals"]), (&json!("web"), &json!("complete"), &json!([])));
@@ -66,31 +66,31 @@ async fn allocations_evaluations_and_deployments_lead_to_each_other() {
     assert_eq!(world.get(&format!("/v1/deployment/{deployment}")).await.ok()["ID"], deployment);
     let services = world.get(&format!("/v1/allocation/{}/services", allocs[0])).await;
     assert_eq!(services.column("ServiceName"), ["www"]);
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
 async fn a_node_and_its_allocations_are_read() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let node = world.get("/v1/node/n1").await.ok();
     assert_eq!((&node["ID"], &node["Status"], &node["SchedulingEligibility"]), (&json!("n1"), &json!("ready"), &json!("eligible")));
     let allocs = world.get("/v1/node/n1/allocations").await.ok();
-    assert!(allocs.as_array().unwrap().iter().all(|a| a["NodeID"] == "n1" && a["Job"].is_object()), "in their long form");
+    assert!(allocs.as_array().unwrap().iter().all(|a| a["NodeID"] == "n1" && a["Job"].is_object()), "full allocations, not stubs");
     let stub = &world.get("/v1/nodes?resources=true&os=true").await.ok()[0];
     assert_eq!((&stub["Attributes"]["os.name"], &stub["Address"]), (&json!("nixos"), &json!("10.0.0.1")));
     assert!(stub["NodeResources"].is_object() && stub["ReservedResources"].is_object());
     let stub = &world.get("/v1/nodes").await.ok()[0];
     assert!(stub.get("Attributes").is_none() && stub.get("NodeResources").is_none());
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
 async fn services_are_read_the_way_proxies_do() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let list = world.get("/v1/services?namespace=default&stale").await.ok();
     assert_eq!(list, json!([{"Namespace": "default", "Services": [{"ServiceName": "www", "Tags": ["blue", "traefik.enable=true"]}]}]));
-    let asked = format!("/v1/service/www?filter={}&namespace=default&stale=", escape("Tags contains \"traefik.enable=true\""));
-    let instances = world.get(&asked).await.ok();
+    let query = format!("/v1/service/www?filter={}&namespace=default&stale=", escape("Tags contains \"traefik.enable=true\""));
+    let instances = world.get(&query).await.ok();
     assert_eq!(instances.as_array().unwrap().len(), 2);
     for instance in instances.as_array().unwrap() {
         let keys: Vec<&str> = instance.as_object().unwrap().keys().map(String::as_str).collect();
@@ -119,18 +119,18 @@ async fn services_are_read_the_way_proxies_do() {
     let index = world.get("/v1/service/www").await.index();
     world.delete("/v1/job/web").await.ok();
     let path = "/v1/service/www";
-    let mut answer = world.get(&format!("{path}?index={index}&wait=20s")).await;
-    while !answer.ok().as_array().unwrap().is_empty() {
-        let seen = answer.index();
-        answer = world.get(&format!("{path}?index={seen}&wait=20s")).await;
-        assert!(answer.index() > seen, "the instances went in time");
+    let mut response = world.get(&format!("{path}?index={index}&wait=20s")).await;
+    while !response.ok().as_array().unwrap().is_empty() {
+        let seen = response.index();
+        response = world.get(&format!("{path}?index={seen}&wait=20s")).await;
+        assert!(response.index() > seen, "the instances were deregistered in time");
     }
-    assert!(answer.index() > index);
-    world.end().await;
+    assert!(response.index() > index);
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn the_source_of_a_version_is_kept() {
+async fn job_source_is_stored_per_version() {
     let world = World::new().await;
     let body = json!({"Job": web(), "Submission": {"Source": "job \"web\" {}", "Format": "hcl2"}});
     world.put("/v1/jobs", &body).await.ok();
@@ -138,11 +138,11 @@ async fn the_source_of_a_version_is_kept() {
         assert_eq!(world.get(path).await.ok()["Source"], "job \"web\" {}", "{path}");
     }
     world.get("/v1/job/web/submission?version=1").await.fails(404, "job source not found");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn versions_differ_from_those_before_them() {
+async fn versions_are_diffed_against_their_predecessors() {
     let world = World::new().await;
     for priority in [50, 60, 70] {
         let mut job = web();
@@ -157,7 +157,7 @@ async fn versions_differ_from_those_before_them() {
     assert_eq!(changes, [(&edited, &json!("60"), &json!("70")), (&edited, &json!("50"), &json!("60"))]);
     assert_eq!(world.get("/v1/job/web/versions").await.ok()["Diffs"], json!([]));
     world.get("/v1/job/web/versions?diff_version=9").await.fails_with(400, "version 9 not found");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,5 +169,5 @@ async fn the_node_list_has_the_nixos_attributes_on_request() {
     world.server.propose(floe_state::Command::RegisterNode { node: Box::new(node) }).await.unwrap();
     let listed = world.get("/v1/nodes?os=true").await.ok();
     assert_eq!(listed[0]["Attributes"], json!({"os.name": "nixos", "os.nixos.generation": "42"}));
-    world.end().await;
+    world.stop().await;
 }

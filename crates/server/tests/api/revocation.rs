@@ -2,7 +2,7 @@
 
 use crate::{
     access::OPERATOR,
-    world::{Answer, World, job},
+    world::{TestResponse, World, job},
 };
 use floe_model::{Nanos, acl::Token};
 use floe_state::{Command, acl::AclChange};
@@ -12,7 +12,7 @@ use std::{pin::pin, time::Duration};
 
 const READS_VARIABLES: &str = "namespace \"default\" {\n variables {\n path \"*\" { capabilities = [\"read\", \"list\"] }\n }\n}";
 
-async fn soon<T>(future: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), future).await.expect("the request ends")
 }
 
@@ -21,7 +21,7 @@ impl World {
         self.send_as("PUT", &format!("/v1/var/{path}"), OPERATOR, &json!({"Items": {"a": value}})).await.index()
     }
 
-    async fn read_after(&self, path: &str, index: u64, token: &str) -> Answer {
+    async fn read_after(&self, path: &str, index: u64, token: &str) -> TestResponse {
         self.send_as("GET", &format!("{path}?index={index}&wait=5m"), token, &Value::Null).await
     }
 
@@ -36,7 +36,7 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_blocking_read_does_not_return_what_was_written_after_its_token_was_deleted() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     let token = world.token_with("reader", READS_VARIABLES).await;
     let (index, idle_index) = (world.put_secret("db", "old").await, world.put_secret("idle", "old").await);
     {
@@ -46,15 +46,15 @@ async fn a_blocking_read_does_not_return_what_was_written_after_its_token_was_de
         // Neither read is polled again until both changes are made.
         world.delete_token("reader").await;
         world.put_secret("db", "new").await;
-        soon(rotated).await.fails(403, "ACL token not found");
-        soon(idle).await.fails(403, "ACL token not found");
+        with_timeout(rotated).await.fails(403, "ACL token not found");
+        with_timeout(idle).await.fails(403, "ACL token not found");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_blocking_read_goes_on_with_the_narrowed_policy() {
-    let world = World::guarded(OPERATOR).await;
+async fn a_blocking_read_continues_with_the_narrowed_policy() {
+    let world = World::with_acl(OPERATOR).await;
     let token = world.token_with("reader", READS_VARIABLES).await;
     world.put_secret("mine", "old").await;
     let index = world.put_secret("theirs", "old").await;
@@ -64,18 +64,18 @@ async fn a_blocking_read_goes_on_with_the_narrowed_policy() {
         let mut theirs = pin!(world.read_after("/v1/var/theirs", index, &token));
         assert!(poll!(&mut list).is_pending() && poll!(&mut mine).is_pending() && poll!(&mut theirs).is_pending());
         world.as_operator("PUT", "/v1/acl/policy/reader", &json!({"Rules": READS_VARIABLES.replace('*', "mine")})).await;
-        soon(theirs).await.fails_with(403, "read on the variable \"theirs\"");
+        with_timeout(theirs).await.fails_with(403, "read on the variable \"theirs\"");
         assert!(poll!(&mut mine).is_pending());
         world.put_secret("mine", "new").await;
-        assert_eq!(soon(mine).await.ok()["Items"]["a"], "new");
-        assert_eq!(soon(list).await.column("Path"), ["mine"]);
+        assert_eq!(with_timeout(mine).await.ok()["Items"]["a"], "new");
+        assert_eq!(with_timeout(list).await.column("Path"), ["mine"]);
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_and_a_blocking_read_end_when_their_token_expires() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     let secret = world.token_with("brief", "agent { policy = \"read\" }\nnode { policy = \"read\" }").await;
     let token = world.token_named("brief");
     world.delete_token("brief").await;
@@ -84,14 +84,15 @@ async fn a_stream_and_a_blocking_read_end_when_their_token_expires() {
     let monitor = world.open("GET", "/v1/agent/monitor", &secret).await;
     assert_eq!(monitor.status(), 200);
     let (_, nodes) =
-        soon(async { tokio::join!(monitor.into_body().into_data_stream().count(), world.read_after("/v1/nodes", index, &secret)) }).await;
+        with_timeout(async { tokio::join!(monitor.into_body().into_data_stream().count(), world.read_after("/v1/nodes", index, &secret)) })
+            .await;
     nodes.fails(403, "ACL token expired");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_whose_body_arrives_after_the_deletion_is_refused() {
-    let world = World::guarded(OPERATOR).await;
+    let world = World::with_acl(OPERATOR).await;
     let token = world.token_with("writer", "namespace \"default\" { policy = \"write\" }").await;
     {
         let (sender, body) = futures::channel::oneshot::channel::<String>();
@@ -100,7 +101,7 @@ async fn a_write_whose_body_arrives_after_the_deletion_is_refused() {
         assert!(poll!(&mut write).is_pending());
         world.delete_token("writer").await;
         sender.send(json!({"Job": job("late", "batch", 1)}).to_string()).unwrap();
-        soon(write).await.fails(403, "ACL token not found");
+        with_timeout(write).await.fails(403, "ACL token not found");
     }
-    world.end().await;
+    world.stop().await;
 }

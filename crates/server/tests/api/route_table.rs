@@ -24,7 +24,7 @@ fn policy(permission: Permission, namespace: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_requires_exactly_its_declared_permission() {
-    let (world, mut wrong) = (World::guarded(OPERATOR).await, Vec::new());
+    let (world, mut wrong) = (World::with_acl(OPERATOR).await, Vec::new());
     for spec in specs().filter(|spec| spec.permission != Permission::Public) {
         let mut callers = vec![("unknown", "no-such-token".to_owned(), false)];
         if spec.permission != Permission::Handler || spec.name == "BootstrapAcl" {
@@ -33,8 +33,8 @@ async fn every_route_requires_exactly_its_declared_permission() {
         for namespace in ["default", "other"] {
             if let Some(rules) = policy(spec.permission, namespace) {
                 // Snapshots belong to a plugin, and their routes document this second permission.
-                let is_of_plugin = matches!(spec.name, "CsiSnapshots" | "DeleteCsiSnapshot");
-                let rules = if is_of_plugin { rules + "\nplugin { policy = \"read\" }" } else { rules };
+                let needs_plugin = matches!(spec.name, "CsiSnapshots" | "DeleteCsiSnapshot");
+                let rules = if needs_plugin { rules + "\nplugin { policy = \"read\" }" } else { rules };
                 callers.push((namespace, world.token_with(namespace, &rules).await, namespace == "default"));
             }
         }
@@ -48,7 +48,7 @@ async fn every_route_requires_exactly_its_declared_permission() {
         }
     }
     assert_eq!(wrong, [""; 0]);
-    world.end().await;
+    world.stop().await;
 }
 
 /// Whether a value has the schema's type, and no field that the schema lacks.
@@ -72,7 +72,7 @@ fn conforms(value: &Value, schema: &Value, document: &Value) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_match_the_openapi_document() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let (document, mut checked) = (world.get("/v1/openapi.json").await.ok(), 0);
     let alloc = world.server.view().allocs().find(|a| a.node_id == "n1" && a.job_id == "web").unwrap().clone();
     for spec in specs().filter(|spec| spec.method == Method::Get) {
@@ -83,11 +83,11 @@ async fn responses_match_the_openapi_document() {
         for id in ["web", "www", "n1", "default", alloc.id.as_str(), alloc.eval_id.as_str(), alloc.deployment_id.as_str()] {
             let response = world.get(&spec.path_with(&[id])).await;
             if response.status == 200 {
-                assert!(conforms(&response.json(), &content["schema"], &document), "{}: {}", response.asked, response.text());
+                assert!(conforms(&response.json(), &content["schema"], &document), "{}: {}", response.request_line, response.text());
                 checked += 1;
             }
         }
     }
     assert!(checked > 100, "{checked}");
-    world.end().await;
+    world.stop().await;
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn search_finds_prefixes_and_parts_of_names() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let search = async |path: &str, context: &str, text: &str| {
         world.put(&format!("/v1/search{path}"), &json!({"Context": context, "Prefix": text, "Text": text})).await
     };
@@ -26,12 +26,12 @@ async fn search_finds_prefixes_and_parts_of_names() {
             assert_eq!(found["Truncations"]["nodes"], count > limit);
         }
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn statuses_list_all_jobs_or_the_named_ones() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let web = &world.get("/v1/jobs/statuses?filter=ID==web").await.ok()[0];
     assert!(
         web["GroupCountSum"] == 2 && web["Allocs"][1]["ClientStatus"] == "running" && web["LatestDeployment"]["JobVersion"] == 0,
@@ -42,5 +42,5 @@ async fn statuses_list_all_jobs_or_the_named_ones() {
     let named = json!({"Jobs": [{"ID": "web", "Namespace": "other"}, {"ID": "missing"}]});
     assert_eq!(world.put("/v1/jobs/statuses", &named).await.column("Namespace"), ["other"]);
     world.put("/v1/jobs/statuses", &json!({})).await.fails_with(400, "no jobs");
-    world.end().await;
+    world.stop().await;
 }

@@ -1,17 +1,17 @@
 //! Child jobs, namespaces, node pools and the scheduler's settings.
 
-use crate::world::{Answer, World, job};
+use crate::world::{TestResponse, World, job};
 use axum::{body::Body, http::Request};
 use floe_api::types::JobDispatchRequest;
 use serde_json::{Value, json};
 
-fn with(field: &str, value: Value) -> Value {
+fn job_with(field: &str, value: Value) -> Value {
     let mut job = job("j", "batch", 1);
     job[field] = value;
     json!({ "Job": job })
 }
 
-async fn call(world: &World, token: &str, line: &str, body: Value) -> Answer {
+async fn call(world: &World, token: &str, line: &str, body: Value) -> TestResponse {
     let (method, path) = line.split_once(' ').unwrap();
     world.send(Request::builder().method(method).uri(path).header("X-Nomad-Token", token).body(Body::from(body.to_string())).unwrap()).await
 }
@@ -20,7 +20,7 @@ async fn call(world: &World, token: &str, line: &str, body: Value) -> Answer {
 async fn dispatch_checks_its_arguments_and_avoids_older_clients() {
     let world = World::new().await;
     world.add_node("old").await;
-    world.put("/v1/jobs", &with("ParameterizedJob", json!({ "Payload": "required", "MetaRequired": ["a"] }))).await.ok();
+    world.put("/v1/jobs", &job_with("ParameterizedJob", json!({ "Payload": "required", "MetaRequired": ["a"] }))).await.ok();
     let sized = |bytes| json!({ "Payload": JobDispatchRequest::with_payload(&vec![0; bytes]).payload, "Meta": { "a": "1" } });
     for (body, cause) in [
         (sized(0), "requires a payload"),
@@ -42,11 +42,11 @@ async fn dispatch_checks_its_arguments_and_avoids_older_clients() {
     assert!(eval["FailedTGAllocs"].to_string().contains("needs a newer floe"), "{eval}");
     world.delete("/v1/job/j").await.ok();
     world.put(path, &sized(1)).await.fails_with(400, "stopped");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn what_cannot_run_is_refused_at_submission() {
+async fn unrunnable_jobs_are_rejected_at_submission() {
     let world = World::new().await;
     for (field, value, cause) in [
         ("Periodic", json!({ "Spec": "0 0 31 4 *" }), "never fires"),
@@ -55,7 +55,7 @@ async fn what_cannot_run_is_refused_at_submission() {
         ("Namespace", json!("apps"), "namespace \"apps\" does not exist"),
         ("Region", json!("north"), "federation"),
     ] {
-        world.put("/v1/jobs", &with(field, value)).await.fails_with(400, cause);
+        world.put("/v1/jobs", &job_with(field, value)).await.fails_with(400, cause);
     }
     world.put("/v1/namespace", &json!({ "Name": "*" })).await.fails_with(400, "invalid name");
     world.put("/v1/namespace/default", &json!({ "Hash": "AAAA" })).await.ok();
@@ -66,10 +66,10 @@ async fn what_cannot_run_is_refused_at_submission() {
         (json!({ "NodePoolConfiguration": { "Default": "edge", "Denied": ["g*"] } }), "node pool"),
     ] {
         world.put("/v1/namespace/apps", &rules).await.ok();
-        world.put("/v1/jobs?namespace=apps", &with("NodePool", json!("gpu"))).await.fails_with(400, cause);
+        world.put("/v1/jobs?namespace=apps", &job_with("NodePool", json!("gpu"))).await.fails_with(400, cause);
     }
     world.put("/v1/node/pool/edge", &json!({})).await.ok();
-    world.put("/v1/jobs", &with("Namespace", json!("apps"))).await.ok();
+    world.put("/v1/jobs", &job_with("Namespace", json!("apps"))).await.ok();
     assert_eq!(world.get("/v1/node/pool/edge/jobs?namespace=*").await.column("ID"), ["j"]);
     for (path, cause) in
         [("namespace/apps", "jobs"), ("node/pool/edge", "jobs"), ("namespace/default", "built in"), ("node/pool/all", "built in")]
@@ -81,21 +81,21 @@ async fn what_cannot_run_is_refused_at_submission() {
         world.delete(path).await.ok();
         world.get(path).await.fails_with(404, "not found");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
 async fn a_token_sees_only_its_namespaces_and_pools() {
-    let world = World::guarded("root").await;
+    let world = World::with_acl("root").await;
     world.add_node("n9").await;
     let root = async |line: &str, body| call(&world, "root", line, body).await.ok();
     for name in ["mine", "other"] {
         root(&format!("PUT /v1/namespace/{name}"), json!({})).await;
         root(&format!("PUT /v1/node/pool/{name}"), json!({})).await;
-        root("PUT /v1/jobs", with("Namespace", json!(name))).await;
-        let mut answer = call(&world, "root", &format!("GET /v1/allocations?namespace={name}"), json!({})).await;
-        while answer.ok() == json!([]) {
-            answer = call(&world, "root", &format!("GET /v1/allocations?namespace={name}&index={}", answer.index()), json!({})).await;
+        root("PUT /v1/jobs", job_with("Namespace", json!(name))).await;
+        let mut response = call(&world, "root", &format!("GET /v1/allocations?namespace={name}"), json!({})).await;
+        while response.ok() == json!([]) {
+            response = call(&world, "root", &format!("GET /v1/allocations?namespace={name}&index={}", response.index()), json!({})).await;
         }
     }
     let rules = "namespace \"mine\" { policy = \"write\" }\nnode_pool \"mi*\" { capabilities = [\"read\"] }";
@@ -107,9 +107,9 @@ async fn a_token_sees_only_its_namespaces_and_pools() {
     {
         assert_eq!(user(&format!("GET /v1/{list}?namespace=*"), json!({})).await.column(column), ["mine"], "{list}");
     }
-    user("PUT /v1/jobs", with("Namespace", json!("mine"))).await.ok();
+    user("PUT /v1/jobs", job_with("Namespace", json!("mine"))).await.ok();
     for (query, namespace) in [("", "other"), ("", ""), ("?namespace=mine", "other"), ("?namespace=*", "other")] {
-        user(&format!("PUT /v1/jobs{query}"), with("Namespace", json!(namespace))).await.fails_with(403, "register-job");
+        user(&format!("PUT /v1/jobs{query}"), job_with("Namespace", json!(namespace))).await.fails_with(403, "register-job");
     }
     let alloc = root("GET /v1/allocations?namespace=other", json!({})).await[0].clone();
     for line in [
@@ -128,19 +128,19 @@ async fn a_token_sees_only_its_namespaces_and_pools() {
     ] {
         user(line, json!({})).await.fails_with(403, "Permission denied");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
 async fn the_broker_pauses_and_registration_can_be_rejected() {
     let (world, path) = (World::new().await, "/v1/operator/scheduler/configuration");
     world.put(path, &json!({ "PauseEvalBroker": true })).await.ok();
-    let registered = world.put("/v1/jobs", &with("Priority", json!(50))).await.ok();
+    let registered = world.put("/v1/jobs", &job_with("Priority", json!(50))).await.ok();
     let eval = format!("/v1/evaluation/{}", registered["EvalID"].as_str().unwrap());
     assert_eq!(world.put(&format!("{path}?cas=0"), &json!({})).await.ok()["Updated"], false);
     assert_eq!(world.get(&format!("{eval}?index={}&wait=300ms", registered["Index"])).await.ok()["Status"], "pending");
     world.put(path, &json!({ "RejectJobRegistration": true })).await.ok();
     world.wait(&eval, |e| e["Status"] == "complete").await;
-    world.put("/v1/jobs", &with("Priority", json!(50))).await.fails_with(403, "rejects job registration");
-    world.end().await;
+    world.put("/v1/jobs", &job_with("Priority", json!(50))).await.fails_with(403, "rejects job registration");
+    world.stop().await;
 }

@@ -23,14 +23,14 @@ use tower::ServiceExt;
 
 /// An authenticated client with this ID.
 pub fn client(id: &AgentId) -> Caller {
-    let cluster = ClusterId::draw();
+    let cluster = ClusterId::generate();
     let not_after = floe_model::Timestamp(0);
     Caller::Member(Arc::new(Peer { id: *id, role: Role::Client, cluster, name: "x".parse().unwrap(), not_after }))
 }
 
 impl World {
-    async fn ask(&self, caller: Caller, asked: &AskValues) -> (StatusCode, Vec<u8>) {
-        self.rpc(caller, Request::post(rpc::VALUES).body(Body::from(rmp_serde::to_vec_named(asked).unwrap())).unwrap()).await
+    async fn call_values(&self, caller: Caller, request: &AskValues) -> (StatusCode, Vec<u8>) {
+        self.rpc(caller, Request::post(rpc::VALUES).body(Body::from(rmp_serde::to_vec_named(request).unwrap())).unwrap()).await
     }
 
     /// Calls the RPC port of a server with ACLs.
@@ -48,13 +48,13 @@ impl World {
             access: AccessControl::with_operator(crate::access::OPERATOR),
             version: "0",
         };
-        let port = router(self.server.clone(), Peers::new(channels, "one.test:4647"), agent);
-        let answer = port.layer(Extension(caller)).oneshot(request).await.unwrap();
-        (answer.status(), axum::body::to_bytes(answer.into_body(), usize::MAX).await.unwrap().to_vec())
+        let rpc_router = router(self.server.clone(), Peers::new(channels, "one.test:4647"), agent);
+        let response = rpc_router.layer(Extension(caller)).oneshot(request).await.unwrap();
+        (response.status(), axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap().to_vec())
     }
 
-    pub async fn values(&self, caller: Caller, asked: &AskValues) -> Values {
-        let (status, body) = self.ask(caller, asked).await;
+    pub async fn values(&self, caller: Caller, request: &AskValues) -> Values {
+        let (status, body) = self.call_values(caller, request).await;
         assert_eq!(status, StatusCode::OK, "{}", String::from_utf8_lossy(&body));
         rmp_serde::from_slice(&body).unwrap()
     }
@@ -76,7 +76,7 @@ fn items(value: &Value) -> Vec<(&str, &str)> {
 
 /// Starts a server with a keyring, and a registered node that runs an allocation of job `j`.
 async fn cluster() -> (World, AgentId, AllocId) {
-    let world = World::sealing().await;
+    let world = World::with_keyring().await;
     let node = Keypair::generate().id();
     world.add_node(&node.to_string()).await;
     world.run(&job("j", "service", 1)).await;
@@ -84,7 +84,7 @@ async fn cluster() -> (World, AgentId, AllocId) {
     (world, node, alloc)
 }
 
-pub fn asked(node: &AgentId, wants: Vec<Want>) -> AskValues {
+pub fn values_request(node: &AgentId, wants: Vec<Want>) -> AskValues {
     AskValues { node_id: node.to_string().into(), wants, ..AskValues::default() }
 }
 
@@ -95,61 +95,61 @@ async fn a_node_reads_the_variables_of_its_own_jobs_and_no_others() {
         world.put(&format!("/v1/var/{}", path.replace('/', "%2F")), &json!({"Items": {"at": path}})).await.ok();
     }
     let own = ["nomad/jobs", "nomad/jobs/j", "nomad/jobs/j/g", "nomad/jobs/j/g/task"];
-    let found = world.values(client(&node), &asked(&node, own.map(|path| want(&alloc, VARIABLE, path)).to_vec())).await;
+    let found = world.values(client(&node), &values_request(&node, own.map(|path| want(&alloc, VARIABLE, path)).to_vec())).await;
     let found: Vec<_> = found.values.iter().map(|v| (v.want, items(v), v.trouble.as_str())).collect();
-    let there = |path| vec![("at", path)];
-    assert_eq!(found, [(0, there(own[0]), ""), (1, there(own[1]), ""), (2, vec![], ""), (3, there(own[3]), "")]);
+    let expected = |path| vec![("at", path)];
+    assert_eq!(found, [(0, expected(own[0]), ""), (1, expected(own[1]), ""), (2, vec![], ""), (3, expected(own[3]), "")]);
     for path in ["nomad/jobs/other", "nomad/jobs/j/g/else", "app/db", "nomad/jobs/", "nomad/jobs/j/../other", ""] {
-        let answer = world.values(client(&node), &asked(&node, vec![want(&alloc, VARIABLE, path)])).await;
-        let trouble = &answer.values[0].trouble;
-        assert!(answer.values[0].variable.is_none() && own.iter().all(|p| trouble.contains(p)), "{path}: {trouble}");
+        let response = world.values(client(&node), &values_request(&node, vec![want(&alloc, VARIABLE, path)])).await;
+        let error = &response.values[0].trouble;
+        assert!(response.values[0].variable.is_none() && own.iter().all(|p| error.contains(p)), "{path}: {error}");
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn a_node_speaks_for_itself_and_for_what_runs_on_it() {
+async fn a_node_may_only_query_for_its_own_running_allocations() {
     let (world, node, alloc) = cluster().await;
     world.put("/v1/var/nomad%2Fjobs", &json!({"Items": {"a": "secret"}})).await.ok();
     let wants = vec![want(&alloc, VARIABLE, "nomad/jobs")];
     let other = Keypair::generate().id();
     world.add_node(&other.to_string()).await;
-    assert_eq!(world.ask(client(&other), &asked(&node, wants.clone())).await.0, StatusCode::FORBIDDEN);
-    assert_eq!(world.ask(Caller::Stranger, &asked(&node, wants.clone())).await.0, StatusCode::UNAUTHORIZED);
-    let trouble = async |node: &AgentId, want: Want| {
-        let mut answer = world.values(client(node), &asked(node, vec![want])).await;
-        let value = answer.values.remove(0);
+    assert_eq!(world.call_values(client(&other), &values_request(&node, wants.clone())).await.0, StatusCode::FORBIDDEN);
+    assert_eq!(world.call_values(Caller::Anonymous, &values_request(&node, wants.clone())).await.0, StatusCode::UNAUTHORIZED);
+    let error = async |node: &AgentId, want: Want| {
+        let mut response = world.values(client(node), &values_request(node, vec![want])).await;
+        let value = response.values.remove(0);
         assert!(value.variable.is_none() && value.service.is_none());
         value.trouble
     };
-    assert!(trouble(&other, wants[0].clone()).await.contains("does not run on this node"));
-    assert!(trouble(&other, want(&alloc, SERVICE, "www")).await.contains("does not run on this node"));
-    assert!(trouble(&node, Want { alloc: "none".into(), ..wants[0].clone() }).await.contains("does not run on this node"));
-    assert!(trouble(&node, Want { task: "none".to_owned(), ..wants[0].clone() }).await.contains("no task"));
-    assert!(trouble(&node, want(&alloc, "lock", "x")).await.contains("not supported yet"));
+    assert!(error(&other, wants[0].clone()).await.contains("does not run on this node"));
+    assert!(error(&other, want(&alloc, SERVICE, "www")).await.contains("does not run on this node"));
+    assert!(error(&node, Want { alloc: "none".into(), ..wants[0].clone() }).await.contains("does not run on this node"));
+    assert!(error(&node, Want { task: "none".to_owned(), ..wants[0].clone() }).await.contains("no task"));
+    assert!(error(&node, want(&alloc, "lock", "x")).await.contains("not supported yet"));
     // A terminal allocation no longer has access to secrets.
-    let end = AllocUpdate {
+    let update = AllocUpdate {
         id: alloc.clone(),
         node_id: node.to_string().into(),
         client_status: AllocClientStatus::Complete,
         ..AllocUpdate::default()
     };
-    world.server.propose(Command::UpdateAllocs { updates: vec![end] }).await.unwrap();
-    assert!(trouble(&node, wants[0].clone()).await.contains("does not run on this node"));
+    world.server.propose(Command::UpdateAllocs { updates: vec![update] }).await.unwrap();
+    assert!(error(&node, wants[0].clone()).await.contains("does not run on this node"));
     let many = vec![wants[0].clone(); MAX_WANTS + 1];
-    assert_eq!(world.ask(client(&node), &asked(&node, many.clone())).await.0, StatusCode::BAD_REQUEST);
-    assert_eq!(world.ask(client(&node), &asked(&node, many[1..].to_vec())).await.0, StatusCode::OK);
-    world.end().await;
+    assert_eq!(world.call_values(client(&node), &values_request(&node, many.clone())).await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(world.call_values(client(&node), &values_request(&node, many[1..].to_vec())).await.0, StatusCode::OK);
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn a_call_waits_for_what_the_node_does_not_know() {
+async fn a_call_blocks_until_a_value_changes() {
     let (world, node, alloc) = cluster().await;
     let wants = |known: &[u64]| -> Vec<Want> {
         let all = [want(&alloc, VARIABLE, "nomad/jobs/j"), want(&alloc, SERVICE, "www"), want(&alloc, SERVICES, "")];
         all.into_iter().zip(known).map(|(want, known)| Want { known: *known, ..want }).collect()
     };
-    let first = world.values(client(&node), &asked(&node, wants(&[0; 3]))).await;
+    let first = world.values(client(&node), &values_request(&node, wants(&[0; 3]))).await;
     let known: Vec<u64> = first.values.iter().map(|v| v.version).collect();
     assert!(known.len() == 3 && known.iter().all(|v| *v > 0) && first.index > 0);
     assert!(
@@ -158,22 +158,22 @@ async fn a_call_waits_for_what_the_node_does_not_know() {
             && first.values[2].services.as_deref() == Some(&[])
     );
     // All versions are known, so a call that does not block returns nothing.
-    assert!(world.values(client(&node), &asked(&node, wants(&known))).await.values.is_empty());
-    let waiting = AskValues { wait_ms: 30_000, ..asked(&node, wants(&known)) };
+    assert!(world.values(client(&node), &values_request(&node, wants(&known))).await.values.is_empty());
+    let blocking = AskValues { wait_ms: 30_000, ..values_request(&node, wants(&known)) };
     let put = json!({"Items": {"a": "one"}});
-    let (answer, _) = tokio::join!(world.values(client(&node), &waiting), world.put("/v1/var/nomad%2Fjobs%2Fj", &put));
-    assert_eq!((answer.values.len(), items(&answer.values[0])), (1, vec![("a", "one")]));
-    let known = [answer.values[0].version, known[1], known[2]];
-    let waiting = AskValues { wait_ms: 30_000, ..asked(&node, wants(&known)) };
+    let (response, _) = tokio::join!(world.values(client(&node), &blocking), world.put("/v1/var/nomad%2Fjobs%2Fj", &put));
+    assert_eq!((response.values.len(), items(&response.values[0])), (1, vec![("a", "one")]));
+    let known = [response.values[0].version, known[1], known[2]];
+    let blocking = AskValues { wait_ms: 30_000, ..values_request(&node, wants(&known)) };
     let web = web();
-    let (answer, _) = tokio::join!(world.values(client(&node), &waiting), world.run(&web));
-    assert!(!answer.values.is_empty() && answer.values.iter().all(|v| v.want > 0), "{answer:?}");
-    let now = world.values(client(&node), &asked(&node, wants(&[known[0], 0, 0]))).await;
+    let (response, _) = tokio::join!(world.values(client(&node), &blocking), world.run(&web));
+    assert!(!response.values.is_empty() && response.values.iter().all(|v| v.want > 0), "{response:?}");
+    let now = world.values(client(&node), &values_request(&node, wants(&[known[0], 0, 0]))).await;
     let services = now.values[0].service.as_deref().unwrap();
     assert!(services.len() == 2 && services.iter().all(|s| s.service_name == "www"));
     assert_eq!(now.values[1].services.as_ref().unwrap()[0].name, "www");
     // A lagging server reports itself unavailable instead of denying what it has not applied yet.
-    let ahead = AskValues { index: u64::MAX, ..asked(&node, wants(&[0; 3])) };
-    assert_eq!(world.ask(client(&node), &ahead).await.0, StatusCode::SERVICE_UNAVAILABLE);
-    world.end().await;
+    let ahead = AskValues { index: u64::MAX, ..values_request(&node, wants(&[0; 3])) };
+    assert_eq!(world.call_values(client(&node), &ahead).await.0, StatusCode::SERVICE_UNAVAILABLE);
+    world.stop().await;
 }

@@ -11,18 +11,18 @@ fn items(pairs: &[(&str, &str)]) -> Value {
 
 #[tokio::test]
 async fn a_variable_is_written_read_listed_and_removed() {
-    let world = World::sealing().await;
+    let world = World::with_keyring().await;
     world.get("/v1/var/app/db").await.fails(404, "variable not found");
     let written = world.put("/v1/var/app/db", &items(&[("user", "u"), ("password", "hunter2")])).await;
     let index = written.index();
-    let shown = written.ok();
-    assert_eq!((&shown["Namespace"], &shown["Path"]), (&"default".into(), &"app/db".into()));
-    assert_eq!((&shown["CreateIndex"], &shown["ModifyIndex"]), (&index.into(), &index.into()));
-    assert!(shown["CreateTime"].as_i64().unwrap() > 0 && shown["CreateTime"] == shown["ModifyTime"]);
+    let variable = written.ok();
+    assert_eq!((&variable["Namespace"], &variable["Path"]), (&"default".into(), &"app/db".into()));
+    assert_eq!((&variable["CreateIndex"], &variable["ModifyIndex"]), (&index.into(), &index.into()));
+    assert!(variable["CreateTime"].as_i64().unwrap() > 0 && variable["CreateTime"] == variable["ModifyTime"]);
     let read = world.get("/v1/var/app/db").await;
-    assert_eq!((read.index(), read.ok()), (index, shown.clone()));
-    assert_eq!(shown["Items"], json!({"user": "u", "password": "hunter2"}));
-    assert!(shown.get("Lock").is_none());
+    assert_eq!((read.index(), read.ok()), (index, variable.clone()));
+    assert_eq!(variable["Items"], json!({"user": "u", "password": "hunter2"}));
+    assert!(variable.get("Lock").is_none());
     // The state contains no plaintext.
     let state = world.server.view().encode();
     assert!(!state.windows(7).any(|w| w == b"hunter2") && !state.windows(8).any(|w| w == b"password"));
@@ -37,46 +37,46 @@ async fn a_variable_is_written_read_listed_and_removed() {
     assert!(world.get("/v1/vars").await.ok()[0].get("Items").is_none(), "a list shows no secret");
 
     let before = world.get("/v1/vars").await.index();
-    let gone = world.delete("/v1/var/app/db").await;
-    assert_eq!((gone.status.as_u16(), gone.body.len()), (204, 0));
-    assert!(gone.index() > before);
-    assert_eq!(world.delete("/v1/var/app/db").await.status.as_u16(), 204, "what is gone is gone");
+    let deleted = world.delete("/v1/var/app/db").await;
+    assert_eq!((deleted.status.as_u16(), deleted.body.len()), (204, 0));
+    assert!(deleted.index() > before);
+    assert_eq!(world.delete("/v1/var/app/db").await.status.as_u16(), 204, "deletion is idempotent");
     let missing = world.get("/v1/var/app/db").await;
-    assert_eq!((missing.status.as_u16(), missing.index()), (404, gone.index()), "who waits hears that it went");
-    world.end().await;
+    assert_eq!((missing.status.as_u16(), missing.index()), (404, deleted.index()), "the 404 carries the index of the deletion");
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn who_names_an_index_gets_what_was_in_the_way() {
-    let world = World::sealing().await;
+async fn cas_conflict_returns_the_current_variable() {
+    let world = World::with_keyring().await;
     let first = world.put("/v1/var/a?cas=0", &items(&[("k", "1")])).await.ok();
-    for answer in [world.put("/v1/var/a?cas=0", &items(&[("k", "2")])).await, world.delete("/v1/var/a?cas=1").await] {
-        assert_eq!((answer.status.as_u16(), answer.json()), (409, first.clone()));
+    for response in [world.put("/v1/var/a?cas=0", &items(&[("k", "2")])).await, world.delete("/v1/var/a?cas=1").await] {
+        assert_eq!((response.status.as_u16(), response.json()), (409, first.clone()));
     }
-    let none = world.put("/v1/var/b?cas=7", &items(&[("k", "2")])).await;
-    assert_eq!((none.status.as_u16(), &none.json()["ModifyIndex"], &none.json()["Path"]), (409, &0.into(), &"b".into()));
+    let missing = world.put("/v1/var/b?cas=7", &items(&[("k", "2")])).await;
+    assert_eq!((missing.status.as_u16(), &missing.json()["ModifyIndex"], &missing.json()["Path"]), (409, &0.into(), &"b".into()));
     let second = world.put(&format!("/v1/var/a?cas={}", first["ModifyIndex"]), &items(&[("k", "2")])).await.ok();
     assert_eq!((&second["CreateIndex"], &second["CreateTime"]), (&first["CreateIndex"], &first["CreateTime"]));
     assert!(second["ModifyIndex"].as_u64() > first["ModifyIndex"].as_u64());
     assert_eq!(world.delete(&format!("/v1/var/a?cas={}", second["ModifyIndex"])).await.status.as_u16(), 204);
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn a_write_under_an_id_is_done_once() {
-    let world = World::sealing().await;
+async fn idempotent_write_is_applied_once() {
+    let world = World::with_keyring().await;
     let one = world.put("/v1/var/a?idempotency_token=one", &items(&[("k", "1")])).await.ok();
     world.put("/v1/var/a", &items(&[("k", "2")])).await.ok();
     assert_eq!(world.put("/v1/var/a?idempotency_token=one", &items(&[("k", "1")])).await.ok(), one);
-    assert_eq!(world.get("/v1/var/a").await.ok()["Items"]["k"], "2", "and not again");
-    world.end().await;
+    assert_eq!(world.get("/v1/var/a").await.ok()["Items"]["k"], "2", "the retry is not applied");
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_in_words() {
-    let world = World::sealing().await;
+async fn invalid_variables_are_rejected_with_a_reason() {
+    let world = World::with_keyring().await;
     let good = items(&[("k", "v")]);
-    for (path, part) in [
+    for (path, expected) in [
         ("nomad/x", "is reserved"),
         ("a//b", "empty segment"),
         ("a.b", "characters that are not allowed"),
@@ -84,10 +84,10 @@ async fn what_makes_no_sense_is_refused_in_words() {
         ("a?cas=x", "cas"),
         ("a?namespace=*", "one namespace"),
     ] {
-        world.put(&format!("/v1/var/{path}"), &good).await.fails_with(400, part);
+        world.put(&format!("/v1/var/{path}"), &good).await.fails_with(400, expected);
     }
     world.put(&format!("/v1/var/{}", "x".repeat(129)), &good).await.fails_with(400, "at most 128");
-    for (body, part) in [
+    for (body, expected) in [
         (json!({}), "missing required Items"),
         (items(&[("", "v")]), "empty key"),
         (json!({"Items": {"k": 1}}), "Items"),
@@ -96,17 +96,17 @@ async fn what_makes_no_sense_is_refused_in_words() {
         (json!({"Items": {"k": "v"}, "Owner": "x"}), "Owner"),
         (items(&[("k", &"v".repeat(64 << 10))]), "at most 65536"),
     ] {
-        world.put("/v1/var/a", &body).await.fails_with(400, part);
+        world.put("/v1/var/a", &body).await.fails_with(400, expected);
     }
     let other = json!({"Items": {"k": "v"}, "Namespace": "b"});
     world.put("/v1/var/a?namespace=c", &other).await.fails_with(400, "does not match the request");
     assert_eq!(world.put("/v1/var/a", &other).await.ok()["Namespace"], "b");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn a_full_rotation_seals_all_anew_and_nobody_sees_it() {
-    let world = World::sealing().await;
+async fn full_rotation_reencrypts_without_visible_changes() {
+    let world = World::with_keyring().await;
     for n in 0..30 {
         world.put(&format!("/v1/var/v{n}"), &items(&[("k", &"x".repeat(20_000))])).await.ok();
     }
@@ -114,7 +114,7 @@ async fn a_full_rotation_seals_all_anew_and_nobody_sees_it() {
     let first = world.server.view().active_root_key().unwrap().id.clone();
     world.put("/v1/operator/keyring/rotate?full=true", &Value::Null).await.ok();
     for _ in 0..400 {
-        if world.server.view().sealed_with(&first) == 0 {
+        if world.server.view().count_encrypted_with(&first) == 0 {
             break;
         }
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
@@ -123,25 +123,25 @@ async fn a_full_rotation_seals_all_anew_and_nobody_sees_it() {
     assert_eq!((&keys[0]["State"], &keys[0]["Sealed"], &keys[1]["Sealed"]), (&"inactive".into(), &0.into(), &30.into()));
     let after = world.get("/v1/var/v7").await;
     assert_eq!((after.index(), after.ok()), (before.index(), before.ok()));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn without_a_key_it_is_said_what_is_missing() {
+async fn write_fails_without_a_key_encryption_key() {
     let world = World::new().await;
     world.put("/v1/var/a", &items(&[("k", "v")])).await.fails_with(400, "no key-encryption key");
     assert!(world.get("/v1/vars").await.ok().as_array().unwrap().is_empty());
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn the_items_of_one_are_not_taken_for_those_of_another() {
-    let world = World::sealing().await;
+async fn ciphertext_is_bound_to_its_path() {
+    let world = World::with_keyring().await;
     world.put("/v1/var/a", &items(&[("k", "v")])).await.ok();
     let key = |path: &str| VariableKey { namespace: "default".into(), path: path.to_owned() };
     let stolen: Sealed = world.server.view().variable(&key("a")).unwrap().items.clone();
     let put = VariableChange::Put { key: key("b"), items: stolen, check_index: None };
     world.server.propose(Command::Variable(Box::new(put))).await.unwrap();
     world.get("/v1/var/b").await.fails_with(500, "not encrypted with root key");
-    world.end().await;
+    world.stop().await;
 }

@@ -1,6 +1,6 @@
 //! Host volumes over HTTP, created and removed by the local node.
 
-use crate::world::{Answer, World, job};
+use crate::world::{TestResponse, World, job};
 use floe_model::{Node, host_volume::HostVolumeState, node::HostVolumeInfo};
 use floe_state::Command;
 use serde_json::{Value, json};
@@ -21,18 +21,18 @@ async fn world() -> World {
 }
 
 /// Creates or registers a volume. The node advertises it as soon as it is ready.
-async fn put(world: &World, verb: &str, volume: Value) -> Answer {
-    let offer = async {
+async fn put(world: &World, verb: &str, volume: Value) -> TestResponse {
+    let advertise = async {
         let mut changes = world.server.consensus().watch();
-        let made = loop {
+        let created = loop {
             let view = changes.borrow_and_update().clone();
-            if let Some(made) = view.host_volumes().find(|v| v.name == volume["Name"] && v.state == HostVolumeState::Ready) {
-                break made.clone();
+            if let Some(created) = view.host_volumes().find(|v| v.name == volume["Name"] && v.state == HostVolumeState::Ready) {
+                break created.clone();
             }
             changes.changed().await.unwrap();
         };
-        let info = HostVolumeInfo { path: made.host_path.clone(), id: made.id.to_string(), read_only: false };
-        register(world, |node| _ = node.host_volumes.insert(made.name.clone(), info)).await;
+        let info = HostVolumeInfo { path: created.host_path.clone(), id: created.id.to_string(), read_only: false };
+        register(world, |node| _ = node.host_volumes.insert(created.name.clone(), info)).await;
     };
     let path = format!("/v1/volume/host/{verb}");
     let request = json!({ "Volume": volume });
@@ -40,28 +40,28 @@ async fn put(world: &World, verb: &str, volume: Value) -> Answer {
     // A rejected volume is never advertised.
     tokio::pin!(request);
     tokio::select! {
-        answer = &mut request => answer,
-        () = offer => request.await,
+        response = &mut request => response,
+        () = advertise => request.await,
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_volume_is_made_shown_used_and_removed() {
+async fn volume_is_created_listed_used_and_removed() {
     let world = world().await;
     assert_eq!(world.get("/v1/volumes").await.ok(), json!([]));
-    let answer = put(&world, "create", json!({ "Name": "data", "RequestedCapacityMinBytes": 5 })).await.ok();
-    assert!(answer["Warnings"].as_str().unwrap().contains("plugin does not enforce capacity"), "{answer}");
-    let made = &answer["Volume"];
-    let id = made["ID"].as_str().unwrap();
+    let response = put(&world, "create", json!({ "Name": "data", "RequestedCapacityMinBytes": 5 })).await.ok();
+    assert!(response["Warnings"].as_str().unwrap().contains("plugin does not enforce capacity"), "{response}");
+    let created = &response["Volume"];
+    let id = created["ID"].as_str().unwrap();
     let expected = json!(["default", "mkdir", "n1", "default", 7, format!("/volumes/{id}"), "ready"]);
     let fields = ["Namespace", "PluginID", "NodeID", "NodePool", "CapacityBytes", "HostPath", "State"];
-    assert_eq!(fields.iter().map(|f| made[f].clone()).collect::<Value>(), expected);
-    assert_eq!(made["RequestedCapabilities"], json!([{ "AttachmentMode": "file-system", "AccessMode": "single-node-writer" }]));
+    assert_eq!(fields.iter().map(|f| created[f].clone()).collect::<Value>(), expected);
+    assert_eq!(created["RequestedCapabilities"], json!([{ "AttachmentMode": "file-system", "AccessMode": "single-node-writer" }]));
 
-    let short = world.get("/v1/volumes?type=host&node_id=n1&plugin_id=mkdir").await.ok();
-    assert_eq!((&short[0]["ID"], &short[0]["State"], short[0].get("HostPath")), (&json!(id), &json!("ready"), None));
-    for nothing in ["type=csi", "node_id=n2", "plugin_id=zfs", "node_pool=gpu", "prefix=x", "namespace=other"] {
-        assert_eq!(world.get(&format!("/v1/volumes?{nothing}")).await.ok(), json!([]), "{nothing}");
+    let stubs = world.get("/v1/volumes?type=host&node_id=n1&plugin_id=mkdir").await.ok();
+    assert_eq!((&stubs[0]["ID"], &stubs[0]["State"], stubs[0].get("HostPath")), (&json!(id), &json!("ready"), None));
+    for query in ["type=csi", "node_id=n2", "plugin_id=zfs", "node_pool=gpu", "prefix=x", "namespace=other"] {
+        assert_eq!(world.get(&format!("/v1/volumes?{query}")).await.ok(), json!([]), "{query}");
     }
 
     let mut web = job("web", "service", 1);
@@ -77,25 +77,25 @@ async fn a_volume_is_made_shown_used_and_removed() {
 
     world.delete("/v1/job/web?purge=true").await.ok();
     let alloc = details["Allocations"][0]["ID"].as_str().unwrap();
-    let over = floe_state::command::AllocUpdate {
+    let update = floe_state::command::AllocUpdate {
         id: alloc.into(),
         node_id: "n1".into(),
         client_status: floe_model::AllocClientStatus::Complete,
         ..floe_state::command::AllocUpdate::default()
     };
-    world.server.propose(Command::UpdateAllocs { updates: vec![over] }).await.unwrap();
+    world.server.propose(Command::UpdateAllocs { updates: vec![update] }).await.unwrap();
     assert_eq!(world.delete(&path).await.ok(), json!({}));
     world.get(&path).await.fails(404, "volume not found");
     world.delete(&path).await.fails(404, "volume not found");
     world.delete("/v1/volumes/claim/x").await.fails(404, "volume claim not found");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_made_leaves_nothing_and_what_is_not_removed_is_given_to_nobody() {
+async fn failed_create_leaves_nothing_and_failed_delete_blocks_scheduling() {
     let world = world().await;
-    let refused = put(&world, "create", json!({ "Name": "a", "Parameters": { "refuse": "no room" } })).await;
-    refused.fails(500, "node node-n1 failed to create the volume: no room");
+    let rejected = put(&world, "create", json!({ "Name": "a", "Parameters": { "refuse": "no room" } })).await;
+    rejected.fails(500, "node node-n1 failed to create the volume: no room");
     assert_eq!(world.get("/v1/volumes").await.ok(), json!([]));
     put(&world, "create", json!({ "Name": "a", "PluginID": "zfs" }))
         .await
@@ -118,20 +118,20 @@ async fn what_is_not_made_leaves_nothing_and_what_is_not_removed_is_given_to_nob
     assert_eq!((&again["Volume"]["ID"], &again["Volume"]["State"]), (&json!(id), &json!("ready")));
     world.delete(&format!("{path}?force=true")).await.ok();
     assert_eq!(world.get("/v1/volumes").await.ok(), json!([]));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_waits_until_something_became_of_a_volume() {
+async fn volume_list_blocks_until_a_volume_changes() {
     let world = world().await;
     let index = world.get("/v1/volumes").await.index();
     let path = format!("/v1/volumes?index={index}&wait=20s");
     let waiting = world.get(&path);
-    let made = async {
+    let created = async {
         tokio::time::sleep(Duration::from_millis(1)).await;
         put(&world, "create", json!({ "Name": "data" })).await.ok();
     };
-    let (seen, ()) = tokio::join!(waiting, made);
+    let (seen, ()) = tokio::join!(waiting, created);
     assert!(seen.index() > index && seen.ok()[0]["Name"] == "data");
-    world.end().await;
+    world.stop().await;
 }

@@ -6,7 +6,7 @@ use floe_api::{MAX_BODY_BYTES, MAX_JOB_BODY_BYTES};
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn put_and_post_write_alike_and_keys_match_in_any_case() {
+async fn put_equals_post_and_keys_are_case_insensitive() {
     let world = World::new().await;
     let lower: Value = serde_json::from_str(&json!({"Job": web()}).to_string().to_lowercase()).unwrap();
     for method in ["PUT", "POST"] {
@@ -16,11 +16,11 @@ async fn put_and_post_write_alike_and_keys_match_in_any_case() {
         }
     }
     assert_eq!(world.get("/v1/job/web").await.ok()["TaskGroups"][0]["Services"][0]["Name"], "www");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_refused_in_plain_text() {
+async fn invalid_requests_get_plain_text_errors() {
     let world = World::new().await;
     world.get("/v1/nonsense").await.fails(404, "no such path: /v1/nonsense");
     world.get("/").await.fails(404, "no such path: /");
@@ -34,7 +34,7 @@ async fn what_is_not_there_is_refused_in_plain_text() {
     world.get("/v1/jobs?index=1&wait=5").await.fails_with(400, "invalid query parameter wait");
     world.get("/v1/jobs?region=mars").await.fails_with(504, "No path to region");
     assert_eq!(world.get("/v1/jobs?region=global&stale&namespace=").await.ok(), json!([]));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
@@ -45,7 +45,7 @@ async fn bodies_are_bounded() {
         assert_ne!(world.send(sized(path, limit)).await.status, 413, "{path}");
         world.send(sized(path, limit + 1)).await.fails(413, &format!("the body is larger than the limit of {limit} bytes"));
     }
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
@@ -54,41 +54,41 @@ async fn reads_carry_their_headers_and_a_blocking_query_never_gets_index_zero() 
     for path in
         ["/v1/jobs", "/v1/nodes", "/v1/allocations", "/v1/evaluations", "/v1/deployments", "/v1/services", "/v1/service/x", "/v1/volumes"]
     {
-        let answer = world.get(&format!("{path}?index=0")).await;
-        assert_eq!(answer.ok(), json!([]), "{path}: an empty list is [], never null");
-        assert_eq!((answer.index(), answer.header("x-nomad-knownleader")), (1, Some("true")), "{path}");
-        assert_eq!(answer.header("x-nomad-lastcontact"), Some("0"), "{path}: the leader has just heard of the leader");
-        assert_eq!(answer.header("x-nomad-nexttoken"), None, "{path}");
+        let response = world.get(&format!("{path}?index=0")).await;
+        assert_eq!(response.ok(), json!([]), "{path}: an empty list is [], never null");
+        assert_eq!((response.index(), response.header("x-nomad-knownleader")), (1, Some("true")), "{path}");
+        assert_eq!(response.header("x-nomad-lastcontact"), Some("0"), "{path}: the leader's last contact is zero");
+        assert_eq!(response.header("x-nomad-nexttoken"), None, "{path}");
     }
     let written = world.put("/v1/jobs", &json!({"Job": web()})).await;
     assert_eq!(written.index(), written.ok()["Index"].as_u64().unwrap());
     assert_eq!(written.header("x-nomad-knownleader"), Some("true"));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn answers_are_indented_and_compressed_when_asked_for() {
-    let world = World::full().await;
+async fn responses_are_indented_and_compressed_on_request() {
+    let world = World::populated().await;
     let (plain, pretty) = (world.get("/v1/job/web").await, world.get("/v1/job/web?pretty").await);
     assert_eq!(plain.ok(), pretty.ok());
     assert!(!plain.text().contains('\n') && pretty.text().starts_with("{\n  \"") && pretty.text().ends_with("}\n"));
     assert_eq!(world.get("/v1/job/web?pretty=0").await.body, plain.body);
 
     let gzip = |path: &str| Request::get(path).header("accept-encoding", "gzip").body(Body::empty()).unwrap();
-    let packed = world.send(gzip("/v1/job/web")).await;
-    assert_eq!((packed.header("content-encoding"), packed.header("vary")), (Some("gzip"), Some("accept-encoding")));
-    assert!(packed.body.starts_with(&[0x1f, 0x8b]) && packed.body.len() < plain.body.len());
-    assert_eq!(packed.index(), plain.index());
+    let compressed = world.send(gzip("/v1/job/web")).await;
+    assert_eq!((compressed.header("content-encoding"), compressed.header("vary")), (Some("gzip"), Some("accept-encoding")));
+    assert!(compressed.body.starts_with(&[0x1f, 0x8b]) && compressed.body.len() < plain.body.len());
+    assert_eq!(compressed.index(), plain.index());
     assert_eq!(plain.header("content-encoding"), None);
     // Log streams are not compressed, because the compressor would buffer them.
     let alloc = world.get("/v1/job/web/allocations?filter=NodeID==n1").await.column("ID").remove(0);
     assert_eq!(world.send(gzip(&format!("/v1/client/fs/logs/{alloc}?task=task"))).await.header("content-encoding"), None);
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
 async fn head_is_get_without_the_body() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let listener = floe_server::listen("127.0.0.1:0".parse().unwrap(), "a test").await.unwrap();
     let base = format!("http://{}", listener.address);
     let serving = floe_server::serve(listener, world.router.clone(), floe_rpc::Acceptor::new(floe_rpc::Security::Plain));
@@ -106,16 +106,16 @@ async fn head_is_get_without_the_body() {
         assert!(head.bytes().await.unwrap().is_empty() && !get.bytes().await.unwrap().is_empty());
     }
     serving.stop().await;
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn ids_of_jobs_may_hold_slashes() {
+async fn job_ids_may_contain_slashes() {
     let world = World::new().await;
     world.put("/v1/jobs", &json!({"Job": job("a/dispatch-1", "batch", 1)})).await.ok();
     for path in ["/v1/job/a/dispatch-1", "/v1/job/a%2Fdispatch-1", "/v1/job/a%2fdispatch-1/"] {
         assert_eq!(world.get(path).await.ok()["ID"], "a/dispatch-1", "{path}");
     }
     assert_eq!(world.get("/v1/job/a/dispatch-1/summary").await.ok()["JobID"], "a/dispatch-1");
-    world.end().await;
+    world.stop().await;
 }

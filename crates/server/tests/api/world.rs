@@ -15,7 +15,7 @@ use floe_api::{
     },
     types::PartHealth,
 };
-use floe_consensus::{Config, Consensus, DataFolder, ServerAddress};
+use floe_consensus::{Config, Consensus, DataDir, ServerAddress};
 use floe_keyring::Keks;
 use floe_model::{
     AllocClientStatus, AllocId, HostVolume, Job, Node, NodeId, TaskState, alloc::AllocDeploymentStatus, alloc::TaskPhase, node::DriverInfo,
@@ -40,34 +40,34 @@ use tempfile::TempDir;
 use tower::ServiceExt;
 
 /// The wait time of blocking queries. Only a failing test waits this long.
-const PATIENCE: &str = "20s";
+const WAIT: &str = "20s";
 
 pub struct World {
     pub server: Server,
     pub router: Router,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl World {
     pub async fn new() -> World {
-        Self::with(None, AccessControl::off()).await
+        Self::start(None, AccessControl::off()).await
     }
 
     /// A server with a key-encryption key.
-    pub async fn sealing() -> World {
-        Self::with(Some(Arc::new(Keks::throwaway().unwrap())), AccessControl::off()).await
+    pub async fn with_keyring() -> World {
+        Self::start(Some(Arc::new(Keks::ephemeral().unwrap())), AccessControl::off()).await
     }
 
     /// A server with ACLs and a key-encryption key.
-    pub async fn guarded(operator: &str) -> World {
-        Self::with(Some(Arc::new(Keks::throwaway().unwrap())), AccessControl::with_operator(operator)).await
+    pub async fn with_acl(operator: &str) -> World {
+        Self::start(Some(Arc::new(Keks::ephemeral().unwrap())), AccessControl::with_operator(operator)).await
     }
 
-    pub async fn with(keks: Option<Arc<Keks>>, access: AccessControl) -> World {
-        let folder = tempfile::tempdir().unwrap();
+    pub async fn start(keks: Option<Arc<Keks>>, access: AccessControl) -> World {
+        let dir = tempfile::tempdir().unwrap();
         let address = ServerAddress::new("one".to_owned(), "127.0.0.1:4647".to_owned());
         let consensus =
-            Consensus::open(Config::single("one".to_owned().into(), DataFolder::open(folder.path()).unwrap(), address)).await.unwrap();
+            Consensus::open(Config::single("one".to_owned().into(), DataDir::open(dir.path()).unwrap(), address)).await.unwrap();
         let server = Server::start(ServerConfig { workers: 1, keks, ..ServerConfig::default() }, consensus, None);
         let router = http::user_router(
             Agent {
@@ -82,12 +82,12 @@ impl World {
             },
             true,
         );
-        World { server, router, _folder: folder }
+        World { server, router, _dir: dir }
     }
 
     /// A server with two nodes and three jobs: `web` (a service job with two running allocations and the service `www`), `batch/one` in the
     /// same namespace, and `web` in another namespace.
-    pub async fn full() -> World {
+    pub async fn populated() -> World {
         let world = World::new().await;
         world.add_node("n1").await;
         world.add_node("n2").await;
@@ -114,9 +114,9 @@ impl World {
 
     /// Registers a job, waits until it is placed, and marks its allocations as running. Returns the evaluation ID.
     pub async fn run(&self, job: &Value) -> String {
-        let answer = self.put("/v1/jobs", &json!({"Job": job})).await.ok();
-        let eval = answer["EvalID"].as_str().unwrap().to_owned();
-        self.bring_up(&eval).await;
+        let response = self.put("/v1/jobs", &json!({"Job": job})).await.ok();
+        let eval = response["EvalID"].as_str().unwrap().to_owned();
+        self.start_allocs(&eval).await;
         eval
     }
 
@@ -130,10 +130,10 @@ impl World {
         let command = RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
         let (_, outcome) = self.server.propose(Command::RegisterJob(command)).await.unwrap();
         let Outcome::Job { eval_id, .. } = outcome else { panic!("{outcome:?}") };
-        self.bring_up(eval_id.as_str()).await;
+        self.start_allocs(eval_id.as_str()).await;
     }
 
-    async fn bring_up(&self, eval: &str) {
+    async fn start_allocs(&self, eval: &str) {
         self.wait(&format!("/v1/evaluation/{eval}"), |e| e["Status"] == "complete").await;
         let allocs: Vec<_> = self.server.view().allocs().filter(|a| a.eval_id == *eval).cloned().collect();
         let updates = allocs.iter().map(|a| AllocUpdate {
@@ -148,59 +148,59 @@ impl World {
     }
 
     /// Repeats a blocking query on `path` until the response satisfies `predicate`.
-    pub async fn wait(&self, path: &str, is: impl Fn(&Value) -> bool) -> Value {
+    pub async fn wait(&self, path: &str, predicate: impl Fn(&Value) -> bool) -> Value {
         let mut index = 0;
-        let joint = if path.contains('?') { '&' } else { '?' };
+        let separator = if path.contains('?') { '&' } else { '?' };
         loop {
-            let answer = self.get(&format!("{path}{joint}index={index}&wait={PATIENCE}")).await;
-            assert!(answer.index() > index, "nothing new came of {path} in {PATIENCE}; last: {}", answer.text());
-            index = answer.index();
-            let value = answer.ok();
-            if is(&value) {
+            let response = self.get(&format!("{path}{separator}index={index}&wait={WAIT}")).await;
+            assert!(response.index() > index, "{path} did not change within {WAIT}; last: {}", response.text());
+            index = response.index();
+            let value = response.ok();
+            if predicate(&value) {
                 return value;
             }
         }
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> TestResponse {
         self.send(Request::get(path).body(Body::empty()).unwrap()).await
     }
 
-    pub async fn put(&self, path: &str, body: &Value) -> Answer {
+    pub async fn put(&self, path: &str, body: &Value) -> TestResponse {
         self.send(Request::put(path).body(Body::from(body.to_string())).unwrap()).await
     }
 
-    pub async fn put_bytes(&self, path: &str, body: Vec<u8>) -> Answer {
+    pub async fn put_bytes(&self, path: &str, body: Vec<u8>) -> TestResponse {
         self.send(Request::put(path).body(Body::from(body)).unwrap()).await
     }
 
-    pub async fn delete(&self, path: &str) -> Answer {
+    pub async fn delete(&self, path: &str) -> TestResponse {
         self.send(Request::delete(path).body(Body::empty()).unwrap()).await
     }
 
-    pub async fn send(&self, request: Request<Body>) -> Answer {
-        let asked = format!("{} {}", request.method(), request.uri());
+    pub async fn send(&self, request: Request<Body>) -> TestResponse {
+        let request_line = format!("{} {}", request.method(), request.uri());
         let response = self.router.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
-        Answer { asked, status: parts.status, headers: parts.headers, body }
+        TestResponse { request_line, status: parts.status, headers: parts.headers, body }
     }
 
-    pub async fn end(self) {
+    pub async fn stop(self) {
         tokio::time::timeout(Duration::from_secs(20), self.server.stop()).await.expect("the server stops");
     }
 }
 
 /// A buffered HTTP response.
 #[derive(Debug)]
-pub struct Answer {
-    pub asked: String,
+pub struct TestResponse {
+    pub request_line: String,
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Bytes,
 }
 
-impl Answer {
+impl TestResponse {
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -212,32 +212,32 @@ impl Answer {
         self.header("x-nomad-index").map_or(0, |v| v.parse().unwrap())
     }
     pub fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{}: {e}: {}", self.asked, self.text()))
+        serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{}: {e}: {}", self.request_line, self.text()))
     }
     /// Asserts a successful JSON response and returns its body.
     #[track_caller]
     pub fn ok(&self) -> Value {
-        assert_eq!(self.status, 200, "{}: {}", self.asked, self.text());
-        assert_eq!(self.header("content-type"), Some("application/json"), "{}", self.asked);
+        assert_eq!(self.status, 200, "{}: {}", self.request_line, self.text());
+        assert_eq!(self.header("content-type"), Some("application/json"), "{}", self.request_line);
         self.json()
     }
     /// Returns one field of each row of a list response.
     #[track_caller]
     pub fn column(&self, field: &str) -> Vec<String> {
         let value = self.ok();
-        let rows = value.as_array().unwrap_or_else(|| panic!("{} answers no list: {value}", self.asked));
-        rows.iter().map(|r| r[field].as_str().unwrap_or_else(|| panic!("{}: {field} in {r}", self.asked)).to_owned()).collect()
+        let rows = value.as_array().unwrap_or_else(|| panic!("{} did not return a list: {value}", self.request_line));
+        rows.iter().map(|r| r[field].as_str().unwrap_or_else(|| panic!("{}: {field} in {r}", self.request_line)).to_owned()).collect()
     }
     /// Asserts a plain-text error with this status and message.
     #[track_caller]
     pub fn fails(&self, status: u16, text: &str) {
-        assert_eq!((self.status.as_u16(), self.text().as_str()), (status, text), "{}", self.asked);
-        assert_eq!(self.header("content-type"), Some("text/plain; charset=utf-8"), "{}", self.asked);
+        assert_eq!((self.status.as_u16(), self.text().as_str()), (status, text), "{}", self.request_line);
+        assert_eq!(self.header("content-type"), Some("text/plain; charset=utf-8"), "{}", self.request_line);
     }
     /// Asserts a plain-text error with this status whose message contains `part`.
     #[track_caller]
     pub fn fails_with(&self, status: u16, part: &str) {
-        assert!(self.text().contains(part), "{}: {part:?} is not in {:?}", self.asked, self.text());
+        assert!(self.text().contains(part), "{}: {part:?} is not in {:?}", self.request_line, self.text());
         self.fails(status, &self.text());
     }
 }
@@ -292,11 +292,11 @@ impl NodeApi for FakeNode {
     fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, DiskError>> {
         async move { Err(DiskError::UnknownAlloc(alloc)) }.boxed()
     }
-    fn package(&self, wanted: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, NodeError>> {
+    fn package(&self, file: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, NodeError>> {
         async move {
-            match wanted {
+            match file {
                 PackageFile::About(hash) if hash == "none" => Err(NodeError::NotFound("no such path".to_owned())),
-                wanted => Ok(stream::iter([Ok(Bytes::from(format!("{wanted:?}")))]).boxed()),
+                file => Ok(stream::iter([Ok(Bytes::from(format!("{file:?}")))]).boxed()),
             }
         }
         .boxed()
@@ -307,14 +307,14 @@ impl NodeApi for FakeNode {
                 return Err(LogError::UnknownTask { alloc: request.alloc, task: request.task, tasks: "task".to_owned() });
             }
             let text = format!("{} {} {}", request.kind.as_str(), request.offset, request.from_end);
-            let piece = LogPiece { file: "task.stdout.0".to_owned(), offset: 10, data: Bytes::from(text) };
-            Ok(stream::iter([Ok(piece)]).boxed())
+            let chunk = LogPiece { file: "task.stdout.0".to_owned(), offset: 10, data: Bytes::from(text) };
+            Ok(stream::iter([Ok(chunk)]).boxed())
         }
         .boxed()
     }
-    fn list_files(&self, folder: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>> {
-        let only = AllocFileInfo { name: format!("in {}", folder.path), size: 10, ..AllocFileInfo::default() };
-        async move { Ok(vec![only]) }.boxed()
+    fn list_files(&self, dir: FilePath) -> BoxFuture<'static, Result<Vec<AllocFileInfo>, NodeError>> {
+        let entry = AllocFileInfo { name: format!("in {}", dir.path), size: 10, ..AllocFileInfo::default() };
+        async move { Ok(vec![entry]) }.boxed()
     }
     fn file_info(&self, file: FilePath) -> BoxFuture<'static, Result<AllocFileInfo, NodeError>> {
         async move {
@@ -327,15 +327,15 @@ impl NodeApi for FakeNode {
     }
     fn read_file(&self, read: FileRead) -> BoxFuture<'static, Result<BoxStream<'static, Result<FilePiece, NodeError>>, NodeError>> {
         let text = format!("{} {} {} {:?} {}", read.file.path, read.offset, read.from_end, read.limit, read.follow);
-        let piece = FilePiece { offset: 10, data: Bytes::from(text), event: None };
-        let gone = FilePiece { offset: 10, data: Bytes::new(), event: Some(FileEvent::Deleted) };
-        async move { Ok(stream::iter([Ok(piece), Ok(gone)]).boxed()) }.boxed()
+        let chunk = FilePiece { offset: 10, data: Bytes::from(text), event: None };
+        let deleted = FilePiece { offset: 10, data: Bytes::new(), event: Some(FileEvent::Deleted) };
+        async move { Ok(stream::iter([Ok(chunk), Ok(deleted)]).boxed()) }.boxed()
     }
     fn alloc_usage(&self, _: AllocId) -> BoxFuture<'static, Result<AllocResourceUsage, NodeError>> {
         async { Ok(AllocResourceUsage { timestamp: 7, ..AllocResourceUsage::default() }) }.boxed()
     }
-    fn metadata(&self, more: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {
-        async { Ok(NodeMetadata { dynamic: more, ..NodeMetadata::default() }) }.boxed()
+    fn metadata(&self, dynamic: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {
+        async { Ok(NodeMetadata { dynamic, ..NodeMetadata::default() }) }.boxed()
     }
     fn host_usage(&self) -> BoxFuture<'static, Result<HostStats, NodeError>> {
         async { Ok(HostStats { uptime: 7, ..HostStats::default() }) }.boxed()
@@ -349,26 +349,26 @@ impl NodeApi for FakeNode {
             if request.task.is_some() {
                 return Err(NodeError::Invalid("task \"x\" is not running".to_owned()));
             }
-            let said = format!("{} {} {}", request.command.join(" "), request.terminal, request.asked_by);
-            let said = ExecData { data: Bytes::from(said), close: false };
-            let begin = stream::iter([ExecOutput { stdout: Some(said), ..ExecOutput::default() }]);
+            let stdout = format!("{} {} {}", request.command.join(" "), request.terminal, request.asked_by);
+            let stdout = ExecData { data: Bytes::from(stdout), close: false };
+            let first = stream::iter([ExecOutput { stdout: Some(stdout), ..ExecOutput::default() }]);
             let echo = input.take_while(|frame| std::future::ready(*frame != ExecInput::end()));
             let echo = echo.map(|frame| ExecOutput { stderr: frame.stdin, ..ExecOutput::default() });
-            Ok(begin.chain(echo).chain(stream::iter([ExecOutput::exited(3)])).boxed())
+            Ok(first.chain(echo).chain(stream::iter([ExecOutput::exited(3)])).boxed())
         }
         .boxed()
     }
     fn make_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<MadeHostVolume, NodeError>> {
         async move {
             match volume.parameters.get("refuse") {
-                Some(why) => Err(NodeError::Failed(why.clone())),
+                Some(reason) => Err(NodeError::Failed(reason.clone())),
                 None => Ok(MadeHostVolume { host_path: format!("/volumes/{}", volume.id), capacity_bytes: 7 }),
             }
         }
         .boxed()
     }
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>> {
-        async move { volume.parameters.get("keep").map_or(Ok(()), |why| Err(NodeError::Failed(why.clone()))) }.boxed()
+        async move { volume.parameters.get("keep").map_or(Ok(()), |reason| Err(NodeError::Failed(reason.clone()))) }.boxed()
     }
     fn collect_folders(&self, only: Option<AllocId>) -> BoxFuture<'static, Result<usize, NodeError>> {
         let running = NodeError::Invalid("has not ended".to_owned());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 #[tokio::test]
 async fn tasks_are_restarted_and_signalled_where_they_run() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let alloc = world.server.view().allocs().find(|a| a.node_id == "n1").unwrap().id.to_string();
     let at = |verb: &str| format!("/v1/client/allocation/{alloc}/{verb}");
     assert_eq!(world.put(&at("restart"), &json!({"TaskName": "task"})).await.ok(), json!({}));
@@ -18,7 +18,7 @@ async fn tasks_are_restarted_and_signalled_where_they_run() {
     world.put(&at("signal"), &json!({"Task": "task", "Signal": "x"})).await.fails_with(400, "invalid signal \"x\"");
     world.put("/v1/client/allocation/none/signal", &json!({"Signal": "SIGHUP"})).await.fails(404, "alloc not found");
     world.get(&at("restart")).await.fails_with(405, "method GET not allowed");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
@@ -39,76 +39,76 @@ async fn a_job_is_registered_changed_stopped_and_purged() {
     assert_eq!(world.get("/v1/job/web").await.ok()["Stop"], true);
     world.delete("/v1/job/web?purge=true&global=false").await.ok();
     world.get("/v1/job/web").await.fails(404, "job not found");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn what_is_over_is_forgotten_when_somebody_asks() {
+async fn system_gc_collects_dead_jobs() {
     let world = World::new().await;
     world.put("/v1/jobs", &json!({"Job": web()})).await.ok();
     world.put("/v1/jobs", &json!({"Job": job("other", "service", 1)})).await.ok();
     world.delete("/v1/job/web").await.ok();
     // The job is only collected once its last evaluation is complete.
-    let forgotten = async {
+    let collected = async {
         while world.server.view().job(&JobKey::new("default", "web")).is_some() {
             world.put("/v1/system/gc", &json!({})).await.ok();
             // With nothing to collect the request returns immediately, so yield this thread to the server.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), forgotten).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), collected).await.unwrap();
     world.get("/v1/job/other").await.ok();
     world.get("/v1/system/gc").await.fails_with(405, "method GET not allowed");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn an_index_that_another_has_changed_is_refused() {
+async fn stale_modify_index_is_rejected() {
     let world = World::new().await;
     let body = |index: u64| json!({"Job": web(), "EnforceIndex": true, "JobModifyIndex": index});
     world.put("/v1/jobs", &body(7)).await.fails(500, "Enforcing job modify index 7: job does not exist");
     let index = world.put("/v1/jobs", &body(0)).await.ok()["JobModifyIndex"].as_u64().unwrap();
     for wrong in [0, index + 1000] {
-        let words = format!("Enforcing job modify index {wrong}: job exists with conflicting job modify index: {index}");
-        world.put("/v1/jobs", &body(wrong)).await.fails(500, &words);
+        let message = format!("Enforcing job modify index {wrong}: job exists with conflicting job modify index: {index}");
+        world.put("/v1/jobs", &body(wrong)).await.fails(500, &message);
     }
     world.put("/v1/jobs", &body(index)).await.ok();
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn jobs_that_make_no_sense_are_refused() {
+async fn invalid_jobs_are_rejected() {
     let world = World::new().await;
     world.put("/v1/jobs", &json!({})).await.fails(400, "Job must be specified");
     world.put("/v1/jobs", &json!({"Job": {}})).await.fails(400, "Job ID hasn't been provided");
     world.put("/v1/job/other", &json!({"Job": web()})).await.fails(400, "Job ID does not match name");
     world.put("/v1/validate/job", &json!({})).await.fails(400, "Job must be specified");
     world.put("/v1/jobs", &json!({"Job": {"ID": 7}})).await.fails_with(400, "Job.ID: ");
-    let mut nonsense = web();
-    nonsense["Priority"] = json!(1000);
-    nonsense["TaskGroups"][0]["Tasks"][0]["Driver"] = json!("");
-    world.put("/v1/jobs", &json!({"Job": nonsense})).await.fails_with(400, "2 problems in the job:");
-    let mut wild = web();
-    wild["Namespace"] = json!("*");
-    world.put("/v1/jobs", &json!({"Job": wild})).await.fails_with(400, "namespace");
+    let mut invalid = web();
+    invalid["Priority"] = json!(1000);
+    invalid["TaskGroups"][0]["Tasks"][0]["Driver"] = json!("");
+    world.put("/v1/jobs", &json!({"Job": invalid})).await.fails_with(400, "2 problems in the job:");
+    let mut wildcard = web();
+    wildcard["Namespace"] = json!("*");
+    world.put("/v1/jobs", &json!({"Job": wildcard})).await.fails_with(400, "namespace");
     world.put("/v1/jobs?namespace=*", &json!({"Job": web()})).await.fails_with(400, "namespace");
     let broken = axum::http::Request::put("/v1/jobs").body("{".into()).unwrap();
     world.send(broken).await.fails_with(400, "invalid JSON");
     assert_eq!(world.get("/v1/jobs").await.ok(), json!([]));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn writes_to_what_does_not_exist_are_refused() {
+async fn writes_to_missing_objects_return_404() {
     let world = World::new().await;
     world.put("/v1/job/nope/evaluate", &json!({})).await.fails(404, "job not found");
     world.put("/v1/allocation/nope/stop", &json!({})).await.fails(404, "alloc not found");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn what_is_not_supported_is_refused_and_not_ignored() {
-    let world = World::full().await;
+async fn unsupported_options_are_rejected_not_ignored() {
+    let world = World::populated().await;
     world.delete("/v1/job/web?global=true").await.fails(400, "not supported yet: query parameter global");
     let alloc = world.get("/v1/job/web/allocations").await.column("ID").remove(0);
     let stop = format!("/v1/allocation/{alloc}/stop?reschedule=true");
@@ -116,11 +116,11 @@ async fn what_is_not_supported_is_refused_and_not_ignored() {
     assert_eq!(world.get(&format!("/v1/allocation/{alloc}")).await.ok()["DesiredTransition"]["Reschedule"], true);
     let force = json!({"JobID": "web", "EvalOptions": {"ForceReschedule": true}});
     world.put("/v1/job/web/evaluate", &force).await.ok();
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn unknown_fields_are_warned_of_but_not_the_envelope_of_gos_client() {
+async fn unknown_fields_warn_except_the_go_client_envelope() {
     let world = World::new().await;
     let mut body = json!({"Job": web(), "Region": "", "Namespace": "", "SecretID": ""});
     assert_eq!(world.put("/v1/jobs", &body).await.ok()["Warnings"], "");
@@ -131,20 +131,20 @@ async fn unknown_fields_are_warned_of_but_not_the_envelope_of_gos_client() {
     // The envelope's namespace applies if the job has none.
     let body = json!({"Job": job("spaced", "batch", 1), "Namespace": "other"});
     world.put("/v1/jobs", &body).await.fails_with(400, "does not exist");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
 async fn an_allocation_that_is_stopped_is_replaced() {
-    let world = World::full().await;
+    let world = World::populated().await;
     let alloc = world.get("/v1/job/web/allocations").await.column("ID").remove(0);
-    let answer = world.put(&format!("/v1/allocation/{alloc}/stop"), &json!({})).await;
-    let eval = answer.ok()["EvalID"].as_str().unwrap().to_owned();
-    assert_eq!(answer.ok()["Index"].as_u64(), Some(answer.index()));
+    let response = world.put(&format!("/v1/allocation/{alloc}/stop"), &json!({})).await;
+    let eval = response.ok()["EvalID"].as_str().unwrap().to_owned();
+    assert_eq!(response.ok()["Index"].as_u64(), Some(response.index()));
     world.wait(&format!("/v1/evaluation/{eval}"), |e| e["Status"] == "complete").await;
     assert_eq!(world.get("/v1/job/web/allocations").await.column("ID").len(), 3);
     assert_eq!(world.get(&format!("/v1/allocation/{alloc}")).await.ok()["DesiredStatus"], "stop");
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
@@ -165,27 +165,27 @@ async fn jobs_are_parsed_and_validated_without_being_registered() {
     assert_eq!(invalid["ValidationErrors"].as_array().unwrap().len(), 1);
     assert!(invalid["Error"].as_str().unwrap().contains("1 problem in the job"));
     assert_eq!(world.get("/v1/jobs").await.ok(), json!([]));
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn counts_are_kept_when_asked_for() {
+async fn preserve_counts_keeps_group_counts() {
     let world = World::new().await;
     world.put("/v1/jobs", &json!({"Job": job("web", "service", 3)})).await.ok();
     world.put("/v1/jobs", &json!({"Job": job("web", "service", 1), "PreserveCounts": true})).await.ok();
     assert_eq!(world.get("/v1/job/web").await.ok()["TaskGroups"][0]["Count"], 3);
     world.put("/v1/jobs", &json!({"Job": job("web", "service", 1)})).await.ok();
     assert_eq!(world.get("/v1/job/web").await.ok()["TaskGroups"][0]["Count"], 1);
-    world.end().await;
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn a_write_that_is_sent_again_under_its_id_is_done_once() {
+async fn retried_write_with_idempotency_token_is_applied_once() {
     let world = World::new().await;
     let body = json!({"Job": web()});
     let first = world.put("/v1/jobs?idempotency_token=one", &body).await.ok();
     let again = world.put("/v1/jobs?idempotency_token=one", &body).await;
-    assert_eq!(again.ok(), first, "the same answer, with the index of the first");
+    assert_eq!(again.ok(), first, "the same response, with the original index");
     let evaluate = |id: &str| {
         let request = axum::http::Request::put("/v1/job/web/evaluate").header("idempotency-key", format!("\"{id}\""));
         request.body(axum::body::Body::from("{}")).unwrap()
@@ -195,22 +195,22 @@ async fn a_write_that_is_sent_again_under_its_id_is_done_once() {
     assert_ne!(world.send(evaluate("three")).await.ok(), second);
     // Ignore the blocked evaluations that the scheduler creates for unplaced allocations.
     let evals = world.get("/v1/job/web/evaluations").await.ok();
-    let asked = evals.as_array().unwrap().iter().filter(|e| e["TriggeredBy"] != "queued-allocs").count();
-    assert_eq!(asked, 3, "registered, and evaluated twice: {evals:#}");
+    let requested = evals.as_array().unwrap().iter().filter(|e| e["TriggeredBy"] != "queued-allocs").count();
+    assert_eq!(requested, 3, "registered, and evaluated twice: {evals:#}");
     let mut other = web();
     other["Priority"] = json!(70);
     let reused = world.put("/v1/jobs?idempotency_token=one", &json!({"Job": other})).await;
     reused.fails_with(422, "was used for another request");
     assert_eq!(world.get("/v1/job/web").await.ok()["Version"], 0);
     // An error is replayed too.
-    let gone = "/v1/job/none/evaluate?idempotency_token=four";
-    world.put(gone, &json!({})).await.fails(404, "job not found");
-    world.put(gone, &json!({})).await.fails(404, "job not found");
-    world.end().await;
+    let missing = "/v1/job/none/evaluate?idempotency_token=four";
+    world.put(missing, &json!({})).await.fails(404, "job not found");
+    world.put(missing, &json!({})).await.fails(404, "job not found");
+    world.stop().await;
 }
 
 #[tokio::test]
-async fn an_id_at_the_bound_is_taken_and_one_past_it_or_elsewhere_refused() {
+async fn idempotency_token_is_bounded_and_only_for_writes() {
     let world = World::new().await;
     let body = json!({"Job": web()});
     let register = |bytes: usize| format!("/v1/jobs?idempotency_token={}", "x".repeat(bytes));
@@ -219,5 +219,5 @@ async fn an_id_at_the_bound_is_taken_and_one_past_it_or_elsewhere_refused() {
     world.put(&register(limit + 1), &body).await.fails_with(400, "128 are allowed");
     world.put("/v1/validate/job?idempotency_token=x", &body).await.fails_with(400, "not supported yet");
     world.get("/v1/jobs?idempotency_token=x").await.fails_with(400, "not supported yet");
-    world.end().await;
+    world.stop().await;
 }

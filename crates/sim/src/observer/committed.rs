@@ -2,8 +2,8 @@
 
 use super::Observer;
 use crate::{
-    clients::written,
-    host::Fate,
+    clients::written_value,
+    host::DiskHealth,
     invariant::Invariant,
     trace::digest,
     wire::{self, Content, Membership},
@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 /// One committed entry.
 pub(super) struct Entry {
     pub(super) term: u64,
-    sum: u64,
+    checksum: u64,
     value: Option<String>,
     membership: Option<Membership>,
     /// The state after the entry.
     state: State,
     /// Digest of the encoded state, computed lazily.
-    bytes: Option<u64>,
+    state_digest: Option<u64>,
 }
 
 /// The committed entries.
@@ -56,7 +56,7 @@ impl Committed {
         self.entries.get(&index)?.value.as_deref()
     }
 
-    pub(super) fn is_written(&self, value: &str) -> Option<u64> {
+    pub(super) fn index_of(&self, value: &str) -> Option<u64> {
         self.values.get(value).copied()
     }
 
@@ -73,17 +73,17 @@ impl Committed {
     pub(super) fn state_digest(&mut self, index: u64) -> Option<u64> {
         let entry = self.entries.get_mut(&index)?;
         let state = &entry.state;
-        Some(*entry.bytes.get_or_insert_with(|| digest(&state.encode())))
+        Some(*entry.state_digest.get_or_insert_with(|| digest(&state.encode())))
     }
 }
 
 impl Observer {
     /// Called when a server considers an entry committed.
     pub(super) fn commit(&mut self, world: &World, name: &str, record: &LogRecord) {
-        let (index, term, sum) = (record.index(), record.position.term, digest(&record.payload));
-        if let Some(known) = self.committed.entries.get(&index) {
-            if (known.term, known.sum) != (term, sum) {
-                let text = format!("{name} committed entry {index} of term {term}, another server one of term {}", known.term);
+        let (index, term, checksum) = (record.index(), record.position.term, digest(&record.payload));
+        if let Some(existing) = self.committed.entries.get(&index) {
+            if (existing.term, existing.checksum) != (term, checksum) {
+                let text = format!("{name} committed entry {index} of term {term}, another server one of term {}", existing.term);
                 world.violated(Invariant::StateMachineSafety, text);
             }
             return;
@@ -94,7 +94,7 @@ impl Observer {
 
     /// Appends the next committed entry and checks its effects.
     fn append(&mut self, world: &World, name: &str, record: &LogRecord) {
-        let (index, term, sum) = (record.index(), record.position.term, digest(&record.payload));
+        let (index, term, checksum) = (record.index(), record.position.term, digest(&record.payload));
         let next = self.committed.entries.keys().next_back().map_or(index, |last| last + 1);
         if index != next {
             return world.violated(Invariant::LeaderCompleteness, format!("{name} committed entry {index}, but nobody entry {next}"));
@@ -105,12 +105,12 @@ impl Observer {
             Content::Command(entry) => {
                 let before = state.clone();
                 let outcome = state.apply(index, &entry).outcome;
-                super::work::look(world, &state, &entry.command);
+                super::plans::check(world, &state, &entry.command);
                 let earlier = self.committed.entries.values().rev().map(|entry| (entry.term, &entry.state));
                 crate::periodic::check_launch(world, (term, &state), (&entry.command, &outcome), earlier);
                 crate::rollouts::check(world, (&before, &state), &outcome);
-                look_at_restore(world, &before, &state, (&entry.command, &outcome));
-                value = written(&entry.command).map(str::to_owned);
+                check_restore(world, &before, &state, (&entry.command, &outcome));
+                value = written_value(&entry.command).map(str::to_owned);
             }
             Content::Membership(found) => {
                 state.skip(index);
@@ -125,37 +125,37 @@ impl Observer {
             world.violated(Invariant::IndexNeverGoesBack, format!("entry {index} makes the index {}, after {before}", state.index()));
         }
         if let Some(value) = &value {
-            self.first_and_wanted(world, index, value);
+            self.check_value(world, index, value);
         }
-        self.committed.entries.insert(index, Entry { term, sum, value, membership, state, bytes: None });
+        self.committed.entries.insert(index, Entry { term, checksum, value, membership, state, state_digest: None });
     }
 
     /// Records a restore that was reported as successful.
-    pub(crate) fn told_restored(&mut self, told: Restored) {
-        self.restored.push(told);
+    pub(crate) fn on_restore_acknowledged(&mut self, reported: Restored) {
+        self.restored.push(reported);
     }
 
     /// Checks that every reported restore was committed.
     pub(crate) fn check_restores(&self, world: &World) {
-        for told in &self.restored {
-            let found = self.committed.entries.values().map(|entry| entry.state.restored()).find(|found| found.id == told.id);
-            if found != Some(told) {
-                world.violated(Invariant::RestoreIsWhole, format!("{told:?} was said to be done, and the entries make {found:?}"));
+        for reported in &self.restored {
+            let found = self.committed.entries.values().map(|entry| entry.state.restored()).find(|found| found.id == reported.id);
+            if found != Some(reported) {
+                world.violated(Invariant::RestoreIsAtomic, format!("{reported:?} was said to be done, and the entries make {found:?}"));
             }
         }
     }
 
-    fn first_and_wanted(&mut self, world: &World, index: u64, value: &str) {
+    fn check_value(&mut self, world: &World, index: u64, value: &str) {
         if let Some(before) = self.committed.values.insert(value.to_owned(), index) {
             world.violated(Invariant::AppliedAtMostOnce, format!("{value} stands at {before} and again at {index}"));
         }
         if self.refused.contains(value) {
-            world.violated(Invariant::RefusedIsNotDone, format!("{value} was refused, and is entry {index}"));
+            world.violated(Invariant::RefusedIsNotApplied, format!("{value} was refused, and is entry {index}"));
         }
-        if let Some(told) = self.told.get(&index)
-            && told != value
+        if let Some(reported) = self.acknowledged_values.get(&index)
+            && reported != value
         {
-            world.violated(Invariant::AnswerIsInLog, format!("entry {index} was said to hold {told}, and holds {value}"));
+            world.violated(Invariant::ResponseMatchesLog, format!("entry {index} was said to hold {reported}, and holds {value}"));
         }
     }
 
@@ -164,18 +164,19 @@ impl Observer {
         self.committed
             .entries
             .get(&record.index())
-            .is_some_and(|known| (known.term, known.sum) == (record.position.term, digest(&record.payload)))
+            .is_some_and(|existing| (existing.term, existing.checksum) == (record.position.term, digest(&record.payload)))
     }
 
     /// Creates the observer for a cluster recovered from `records`. Exactly the entries of that log count as committed.
-    pub(crate) fn succeeded(&mut self, world: &World, name: &str, records: &[LogRecord], recovery: u64) -> Observer {
+    pub(crate) fn after_recovery(&mut self, world: &World, name: &str, records: &[LogRecord], recovery: u64) -> Observer {
         let (refused, mut memberships) = (self.refused.clone(), self.memberships.clone());
         // The new cluster may reuse the old cluster's terms for different entries.
         memberships.retain(|(index, _), _| *index < recovery);
         let mut next = Observer { recovery: Some(recovery), refused, memberships, ..Observer::default() };
         let first = records.first().map_or(0, LogRecord::index);
         let keeps = |index: u64, entry: &Entry| {
-            index < first || records.iter().any(|r| r.index() == index && (r.position.term, digest(&r.payload)) == (entry.term, entry.sum))
+            index < first
+                || records.iter().any(|r| r.index() == index && (r.position.term, digest(&r.payload)) == (entry.term, entry.checksum))
         };
         let mut entries = std::mem::take(&mut self.committed.entries);
         let lost = entries.iter().find(|(index, entry)| !keeps(**index, entry)).map(|(index, _)| *index);
@@ -194,18 +195,20 @@ impl Observer {
 
     /// A membership takes effect once it is in the log, so the quorum may belong to the membership at this entry or to a later one.
     fn check_quorum(&self, world: &World, name: &str, index: u64, term: u64) {
-        let has = |id: &String| {
-            let of = id.strip_prefix("id-").unwrap_or(id);
+        let has_entry = |id: &String| {
+            let host_name = id.strip_prefix("id-").unwrap_or(id);
             // A server that lost its log may have had the entry when it acknowledged it.
-            let is_lost = world.hosts.borrow().get(of).is_some_and(|host| host.fate == Fate::LostLog);
-            is_lost || self.known.get(of).is_some_and(|known| known.log.holds(index, term))
+            let is_lost = world.hosts.borrow().get(host_name).is_some_and(|host| host.health == DiskHealth::LostLog);
+            is_lost || self.servers.get(host_name).is_some_and(|server| server.log.holds(index, term))
         };
-        let is_majority = |m: &Membership| m.configs.iter().all(|voters| voters.iter().filter(|id| has(id)).count() > voters.len() / 2);
-        let later = self.known.get(name).into_iter().flat_map(|known| known.log.entries.range(index..));
+        let is_majority =
+            |m: &Membership| m.configs.iter().all(|voters| voters.iter().filter(|id| has_entry(id)).count() > voters.len() / 2);
+        let later = self.servers.get(name).into_iter().flat_map(|server| server.log.entries.range(index..));
         let mut memberships =
             later.filter_map(|(i, (t, _))| self.memberships.get(&(*i, *t))).chain(self.membership_before(name, index + 1));
         if !memberships.any(is_majority) {
-            let holders: Vec<&String> = self.known.iter().filter(|(_, known)| known.log.holds(index, term)).map(|(name, _)| name).collect();
+            let holders: Vec<&String> =
+                self.servers.iter().filter(|(_, server)| server.log.holds(index, term)).map(|(name, _)| name).collect();
             world.violated(
                 Invariant::CommittedIsOnQuorum,
                 format!("{name} committed entry {index} of term {term}, which only {holders:?} have"),
@@ -215,14 +218,14 @@ impl Observer {
 }
 
 /// Checks a restore entry's effect on the state.
-fn look_at_restore(world: &World, before: &State, after: &State, (command, outcome): (&Command, &Outcome)) {
+fn check_restore(world: &World, before: &State, after: &State, (command, outcome): (&Command, &Outcome)) {
     let is_same = || before.content_digest() == after.content_digest() && before.restored() == after.restored();
-    let is_well = match (command, outcome) {
+    let is_valid = match (command, outcome) {
         (Command::StageRestore(_), _) => is_same(),
-        (Command::Restore(wish), Outcome::Restored(_)) if before.restored().id == wish.id => is_same(),
-        (Command::Restore(wish), Outcome::Restored(restored)) => {
+        (Command::Restore(restore), Outcome::Restored(_)) if before.restored().id == restore.id => is_same(),
+        (Command::Restore(restore), Outcome::Restored(restored)) => {
             world.trace.count("restore committed");
-            after.content_digest() == wish.digest && *restored == *after.restored() && after.staged_bytes() == 0
+            after.content_digest() == restore.digest && *restored == *after.restored() && after.staged_bytes() == 0
         }
         (Command::Restore(_), _) => {
             world.trace.count("restore refused");
@@ -230,7 +233,7 @@ fn look_at_restore(world: &World, before: &State, after: &State, (command, outco
         }
         _ => true,
     };
-    if !is_well {
-        world.violated(Invariant::RestoreIsWhole, format!("{} came to {outcome:?}, and the content is another", command.name()));
+    if !is_valid {
+        world.violated(Invariant::RestoreIsAtomic, format!("{} came to {outcome:?}, and the content is another", command.name()));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Observer;
 use crate::{
-    host::{Fate, Host},
+    host::{DiskHealth, Host},
     invariant::Invariant,
     trace::digest,
     wire::{self, Content, Membership},
@@ -14,12 +14,12 @@ use std::{collections::BTreeMap, rc::Rc};
 
 /// A log as last observed: the term and digest of each entry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Mirror {
+pub(crate) struct LogMirror {
     pub(crate) entries: BTreeMap<u64, (u64, u64)>,
     pub(crate) purged: Option<u64>,
 }
 
-impl Mirror {
+impl LogMirror {
     pub(crate) fn last(&self) -> Option<u64> {
         self.entries.keys().next_back().copied().max(self.purged)
     }
@@ -30,84 +30,85 @@ impl Mirror {
     }
 }
 
-fn of(record: &LogRecord) -> (u64, u64) {
+fn fingerprint(record: &LogRecord) -> (u64, u64) {
     (record.position.term, digest(&record.payload))
 }
 
 impl Observer {
-    pub(super) fn look_at_log(&mut self, world: &Rc<World>, host: &Host) {
+    pub(super) fn observe_log(&mut self, world: &Rc<World>, host: &Host) {
         let Some(log) = &host.log else { return };
-        if let Err(error) = self.follow(world, host, log)
+        if let Err(error) = self.update_mirror(world, host, log)
             && !host.is_disk_faulty
-            && host.fate == Fate::Well
+            && host.health == DiskHealth::Intact
         {
             world.violated(Invariant::HealthyServersRun, format!("the log of {} cannot be read: {error}", host.name));
         }
     }
 
-    fn follow(&mut self, world: &Rc<World>, host: &Host, log: &LogStore) -> Result<(), floe_store::LogError> {
-        let known = self.known.entry(host.name.clone()).or_default();
+    fn update_mirror(&mut self, world: &Rc<World>, host: &Host, log: &LogStore) -> Result<(), floe_store::LogError> {
+        let server = self.servers.entry(host.name.clone()).or_default();
         let bounds = log.bounds();
         let end = bounds.last.map(|last| last.index);
-        let seen = known.log.entries.last_key_value().map(|(index, (term, _))| (*index, *term));
-        if seen.is_some() && seen == bounds.last.map(|last| (last.index, last.term)) && known.log.purged == bounds.purged.map(|p| p.index) {
+        let seen = server.log.entries.last_key_value().map(|(index, (term, _))| (*index, *term));
+        if seen.is_some() && seen == bounds.last.map(|last| (last.index, last.term)) && server.log.purged == bounds.purged.map(|p| p.index)
+        {
             return Ok(());
         }
-        let mut cut: Option<u64> = None;
+        let mut truncated_from: Option<u64> = None;
         // Walk backwards while the log differs from the last observation.
-        while let Some((index, was)) = known.log.entries.last_key_value().map(|(index, was)| (*index, *was)) {
-            let is_there = bounds.purged.is_some_and(|p| p.index >= index)
-                || (Some(index) <= end && log.read(index..index + 1)?.first().map(of) == Some(was));
-            if is_there {
+        while let Some((index, previous)) = server.log.entries.last_key_value().map(|(index, previous)| (*index, *previous)) {
+            let is_present = bounds.purged.is_some_and(|p| p.index >= index)
+                || (Some(index) <= end && log.read(index..index + 1)?.first().map(fingerprint) == Some(previous));
+            if is_present {
                 break;
             }
-            known.log.entries.remove(&index);
-            cut = Some(index);
-            if self.committed.term(index) == Some(was.0) && bounds.purged.is_none_or(|purged| purged.index < index) {
-                let text = format!("{} cut its log off from entry {index} of term {}, which is committed", host.name, was.0);
+            server.log.entries.remove(&index);
+            truncated_from = Some(index);
+            if self.committed.term(index) == Some(previous.0) && bounds.purged.is_none_or(|purged| purged.index < index) {
+                let text = format!("{} cut its log off from entry {index} of term {}, which is committed", host.name, previous.0);
                 world.violated(Invariant::CommittedIsNeverTruncated, text);
             }
         }
         if let Some(purged) = bounds.purged {
-            if known.log.last().is_some_and(|last| last < purged.index) {
-                world.happened(&host.name, "snapshot from the leader");
+            if server.log.last().is_some_and(|last| last < purged.index) {
+                world.on_rare_event(&host.name, "snapshot from the leader");
             }
-            known.log.purged = known.log.purged.max(Some(purged.index));
-            known.log.entries = known.log.entries.split_off(&(purged.index + 1));
+            server.log.purged = server.log.purged.max(Some(purged.index));
+            server.log.entries = server.log.entries.split_off(&(purged.index + 1));
         }
-        if let Some(from) = cut {
-            known.acknowledged = known.acknowledged.filter(|at| *at < from).or(from.checked_sub(1)).min(known.acknowledged);
-            self.truncated(world, &host.name, from);
+        if let Some(from) = truncated_from {
+            server.acknowledged = server.acknowledged.filter(|at| *at < from).or(from.checked_sub(1)).min(server.acknowledged);
+            self.on_truncated(world, &host.name, from);
         }
-        let known = self.known.entry(host.name.clone()).or_default();
-        let next = known.log.last().map_or(0, |last| last + 1);
+        let server = self.servers.entry(host.name.clone()).or_default();
+        let next = server.log.last().map_or(0, |last| last + 1);
         if end >= Some(next) {
             for record in log.read(next..u64::MAX)? {
-                self.appended(world, &host.name, &record);
+                self.on_appended(world, &host.name, &record);
             }
         }
         Ok(())
     }
 
-    fn truncated(&mut self, world: &Rc<World>, name: &str, from: u64) {
-        world.happened(name, "truncation");
+    fn on_truncated(&mut self, world: &Rc<World>, name: &str, from: u64) {
+        world.on_rare_event(name, "truncation");
         world.trace.mix(format!("{name} truncates from {from}").as_bytes());
-        let known = self.known.entry(name.to_owned()).or_default();
-        known.cut = Some(from);
-        known.compared = known.compared.min(from);
+        let server = self.servers.entry(name.to_owned()).or_default();
+        server.truncated_from = Some(from);
+        server.compared = server.compared.min(from);
     }
 
-    fn appended(&mut self, world: &Rc<World>, name: &str, record: &LogRecord) {
-        let (index, (term, sum)) = (record.index(), of(record));
-        let known = self.known.entry(name.to_owned()).or_default();
-        let before = index.checked_sub(1).and_then(|before| known.log.entries.get(&before)).map(|(term, _)| *term);
+    fn on_appended(&mut self, world: &Rc<World>, name: &str, record: &LogRecord) {
+        let (index, (term, checksum)) = (record.index(), fingerprint(record));
+        let server = self.servers.entry(name.to_owned()).or_default();
+        let before = index.checked_sub(1).and_then(|before| server.log.entries.get(&before)).map(|(term, _)| *term);
         if before.is_some_and(|before| before > term) {
             world.violated(Invariant::TermsInOrder, format!("{name}: entry {index} has term {term}, the one before {before:?}"));
         }
-        known.log.entries.insert(index, (term, sum));
+        server.log.entries.insert(index, (term, checksum));
         match self.entries.get(&(index, term)) {
-            None => drop(self.entries.insert((index, term), (sum, before))),
-            Some((other, _)) if *other != sum => {
+            None => drop(self.entries.insert((index, term), (checksum, before))),
+            Some((other, _)) if *other != checksum => {
                 world.violated(Invariant::LogMatching, format!("{name}: entry {index} of term {term} is another than elsewhere"));
             }
             Some((_, Some(other))) if before.is_some_and(|before| before != *other) => {
@@ -116,25 +117,25 @@ impl Observer {
             }
             Some((_, known_before)) => {
                 let merged = (*known_before).or(before);
-                self.entries.insert((index, term), (sum, merged));
+                self.entries.insert((index, term), (checksum, merged));
             }
         }
         match wire::content(record) {
-            Content::Membership(membership) => self.membership_appended(world, name, (index, term), membership),
+            Content::Membership(membership) => self.on_membership_appended(world, name, (index, term), membership),
             Content::Command(entry) if matches!(entry.command, Command::Restore(_)) => {
                 if let Some(host) = world.hosts.borrow().get(name) {
-                    world.restore_appended(host);
+                    world.on_restore_appended(host);
                 }
-                world.happened(name, "entry of a restore");
+                world.on_rare_event(name, "entry of a restore");
             }
             Content::Command(entry) if matches!(entry.command, Command::StageRestore(_)) => {
-                world.happened(name, "entry of a restore");
+                world.on_rare_event(name, "entry of a restore");
             }
             _ => {}
         }
     }
 
-    fn membership_appended(&mut self, world: &Rc<World>, name: &str, at: (u64, u64), membership: Membership) {
+    fn on_membership_appended(&mut self, world: &Rc<World>, name: &str, at: (u64, u64), membership: Membership) {
         let (index, term) = at;
         if membership.configs.len() != 1 {
             world.violated(Invariant::NoJointMembership, format!("{name}: entry {index} of term {term} is {membership:?}"));
@@ -144,83 +145,85 @@ impl Observer {
         if let Some(new) = before
             .into_iter()
             .filter(|_| is_new)
-            .flat_map(|then| membership.voters().into_iter().filter(move |id| !then.contains(id)))
+            .flat_map(|old_voters| membership.voters().into_iter().filter(move |id| !old_voters.contains(id)))
             .next()
         {
-            let of = new.strip_prefix("id-").unwrap_or(&new);
-            if self.known.get(of).is_none_or(|known| known.log.last().is_none()) {
-                world.violated(Invariant::VoterHasEntries, format!("{name}: entry {index} gives {of} a vote, which has no entries"));
+            let host_name = new.strip_prefix("id-").unwrap_or(&new);
+            if self.servers.get(host_name).is_none_or(|server| server.log.last().is_none()) {
+                world.violated(Invariant::VoterHasEntries, format!("{name}: entry {index} gives {host_name} a vote, which has no entries"));
             }
         }
         if let Some(before) = self.membership_before(name, index) {
-            let (now, then) = (membership.voters(), before.voters());
+            let (new_voters, old_voters) = (membership.voters(), before.voters());
             let members = membership.nodes.symmetric_difference(&before.nodes).count();
-            if now.symmetric_difference(&then).count() + members > 1 && self.recovery != Some(index) && is_new {
+            if new_voters.symmetric_difference(&old_voters).count() + members > 1 && self.recovery != Some(index) && is_new {
                 let text = format!("{name}: entry {index} makes {membership:?} of {before:?}");
                 world.violated(Invariant::OneMemberAChange, text);
             }
-            if now.symmetric_difference(&then).count() > 1 && self.recovery != Some(index) {
+            if new_voters.symmetric_difference(&old_voters).count() > 1 && self.recovery != Some(index) {
                 world.violated(
                     Invariant::OneVoterAChange,
-                    format!("{name}: entry {index} makes the voters {now:?}, before they were {then:?}"),
+                    format!("{name}: entry {index} makes the voters {new_voters:?}, before they were {old_voters:?}"),
                 );
             }
         }
-        world.happened(name, "membership");
+        world.on_rare_event(name, "membership");
         self.memberships.insert(at, membership);
     }
 
     /// The last membership before `index` in one server's log.
     pub(super) fn membership_before(&self, name: &str, index: u64) -> Option<&Membership> {
-        let own = self.known.get(name).map(|known| &known.log.entries);
+        let own = self.servers.get(name).map(|server| &server.log.entries);
         let in_log =
             own.into_iter().flat_map(|entries| entries.range(..index).rev()).find_map(|(i, (t, _))| self.memberships.get(&(*i, *t)));
         in_log.or_else(|| self.committed.membership_before(index))
     }
 
     /// Called when a server opens its log. Its votes and acknowledged entries must have survived.
-    pub(crate) fn reopened(&mut self, world: &World, name: &str, log: &LogStore) {
-        let (fate, is_faulty) = world.hosts.borrow().get(name).map_or((Fate::Well, false), |host| (host.fate, host.is_disk_faulty));
-        if fate == Fate::LostLog {
-            self.known.remove(name);
+    pub(crate) fn on_log_opened(&mut self, world: &World, name: &str, log: &LogStore) {
+        let (health, is_faulty) =
+            world.hosts.borrow().get(name).map_or((DiskHealth::Intact, false), |host| (host.health, host.is_disk_faulty));
+        if health == DiskHealth::LostLog {
+            self.servers.remove(name);
             return;
         }
         self.check_vote(world, name, log);
-        let known = self.known.entry(name.to_owned()).or_default();
+        let server = self.servers.entry(name.to_owned()).or_default();
         let bounds = log.bounds();
-        if let Some(at) = known.acknowledged
+        if let Some(at) = server.acknowledged
             && bounds.purged.is_none_or(|purged| purged.index < at)
         {
-            let was = known.log.entries.get(&at).map(|(term, _)| *term);
+            let previous = server.log.entries.get(&at).map(|(term, _)| *term);
             let found = log.read(at..at + 1).ok().and_then(|records| records.first().map(|record| record.position.term));
-            if found.is_none() || was.is_some_and(|was| Some(was) != found) {
-                let invariant = if fate == Fate::Flipped { Invariant::DamageIsNoticed } else { Invariant::AcknowledgedIsDurable };
-                let text = format!("{name} acknowledged entry {at} of term {was:?}, and found term {found:?} there when it started");
+            if found.is_none() || previous.is_some_and(|previous| Some(previous) != found) {
+                let invariant =
+                    if health == DiskHealth::BitFlipped { Invariant::DamageIsNoticed } else { Invariant::AcknowledgedIsDurable };
+                let text = format!("{name} acknowledged entry {at} of term {previous:?}, and found term {found:?} there when it started");
                 if !is_faulty {
                     world.violated(invariant, text);
                 }
             }
         }
         // Unsynced entries may be gone, which does not count as truncation.
-        let known = self.known.entry(name.to_owned()).or_default();
-        known.log = Mirror::default();
-        known.compared = 0;
-        known.snapshot = 0;
+        let server = self.servers.entry(name.to_owned()).or_default();
+        server.log = LogMirror::default();
+        server.compared = 0;
+        server.snapshot = 0;
     }
 
     fn check_vote(&self, world: &World, name: &str, log: &LogStore) {
         let own = crate::host::id(name);
-        let given = self.votes.range((own.as_str().to_owned(), 0)..=(own.as_str().to_owned(), u64::MAX)).next_back();
-        let Some(((_, term), candidate)) = given else { return };
-        let kept = log.vote().and_then(|bytes| wire::vote(&bytes));
-        let is_kept = kept.as_ref().is_some_and(|kept| {
+        let last_vote = self.votes.range((own.as_str().to_owned(), 0)..=(own.as_str().to_owned(), u64::MAX)).next_back();
+        let Some(((_, term), candidate)) = last_vote else { return };
+        let stored = log.vote().and_then(|bytes| wire::vote(&bytes));
+        let is_stored = stored.as_ref().is_some_and(|stored| {
             // The vote may be replaced by that of a leader elected in the same term, since no other candidate of that term can get it any
             // more.
-            let is_same = kept.leader_id.voted_for.as_ref() == Some(candidate) || kept.committed;
-            kept.leader_id.term > *term || (kept.leader_id.term == *term && is_same)
+            let is_same = stored.leader_id.voted_for.as_ref() == Some(candidate) || stored.committed;
+            stored.leader_id.term > *term || (stored.leader_id.term == *term && is_same)
         });
-        if !is_kept {
-            let text = format!("{name} voted for {candidate} in term {term}, and found {kept:?} when it started");
+        if !is_stored {
+            let text = format!("{name} voted for {candidate} in term {term}, and found {stored:?} when it started");
             world.violated(Invariant::VoteSurvives, text);
         }
     }

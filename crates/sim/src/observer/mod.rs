@@ -8,16 +8,16 @@
 //! | `servers` | terms, leaders, views, snapshots |
 //! | `responses` | votes and acknowledgements as a server sends them; responses to clients |
 
-mod answers;
 mod committed;
 mod logs;
+mod plans;
+mod responses;
 mod servers;
-mod work;
 
 use crate::{executor::Owner, world::World};
 use committed::Committed;
 use floe_state::restore::Restored;
-use logs::Mirror;
+use logs::LogMirror;
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
@@ -25,19 +25,19 @@ use std::{
 
 /// The observer's record of one server.
 #[derive(Default)]
-pub(crate) struct Known {
-    log: Mirror,
+pub(crate) struct ServerRecord {
+    log: LogMirror,
     /// Identifies the server run that the following fields describe.
     owner: Option<Owner>,
     term: u64,
     committed: u64,
-    view: u64,
+    view_log_index: u64,
     /// The view's state index.
     index: u64,
     snapshot: u64,
-    is_leader_of: Option<u64>,
+    leader_term: Option<u64>,
     /// Index from which the log was truncated since the last check.
-    cut: Option<u64>,
+    truncated_from: Option<u64>,
     /// Entries before this index have been compared with the committed log.
     compared: u64,
     /// The last entry that the server acknowledged to a leader.
@@ -47,7 +47,7 @@ pub(crate) struct Known {
 /// Tracks all servers and checks the invariants.
 #[derive(Default)]
 pub(crate) struct Observer {
-    known: BTreeMap<String, Known>,
+    servers: BTreeMap<String, ServerRecord>,
     /// Each entry's digest and the preceding entry's term, keyed by index and term.
     entries: BTreeMap<(u64, u64), (u64, Option<u64>)>,
     memberships: BTreeMap<(u64, u64), crate::wire::Membership>,
@@ -56,7 +56,7 @@ pub(crate) struct Observer {
     votes: BTreeMap<(String, u64), String>,
     committed: Committed,
     refused: BTreeSet<String>,
-    told: BTreeMap<u64, String>,
+    acknowledged_values: BTreeMap<u64, String>,
     /// Restores reported as successful. Checked at the end, because the response may be observed before the entries.
     restored: Vec<Restored>,
     /// Index of the recovery's membership entry, which leaves one voter regardless of the previous voters.
@@ -65,20 +65,22 @@ pub(crate) struct Observer {
 
 impl Observer {
     /// Checks the servers whose tasks ran.
-    pub(crate) fn look(&mut self, world: &Rc<World>, touched: &BTreeSet<Owner>) {
+    pub(crate) fn observe(&mut self, world: &Rc<World>, touched: &BTreeSet<Owner>) {
         let hosts = world.hosts.borrow();
-        let touched: Vec<_> =
-            hosts.values().filter(|host| host.era == world.present_era.get() && host.owner.is_some_and(|o| touched.contains(&o))).collect();
+        let touched: Vec<_> = hosts
+            .values()
+            .filter(|host| host.generation == world.generation.get() && host.owner.is_some_and(|o| touched.contains(&o)))
+            .collect();
         for host in &touched {
-            let known = self.known.entry(host.name.clone()).or_default();
-            if known.owner != host.owner {
-                (known.owner, known.term, known.committed, known.is_leader_of) = (host.owner, 0, 0, None);
-                (known.view, known.index) = (0, 0);
+            let server = self.servers.entry(host.name.clone()).or_default();
+            if server.owner != host.owner {
+                (server.owner, server.term, server.committed, server.leader_term) = (host.owner, 0, 0, None);
+                (server.view_log_index, server.index) = (0, 0);
             }
-            self.look_at_log(world, host);
+            self.observe_log(world, host);
         }
         for host in &touched {
-            self.look_at_server(world, host);
+            self.observe_server(world, host);
         }
     }
 }

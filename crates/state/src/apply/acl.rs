@@ -17,13 +17,13 @@ impl Writer<'_> {
                 }
             }
             AclChange::CreateToken(token) => self.create_token(token)?,
-            AclChange::Bootstrap(_) if self.state.has_management(self.now) => return Err(AclRefusal::Bootstrapped.into()),
+            AclChange::Bootstrap(_) if self.state.has_management_token(self.now) => return Err(AclRefusal::Bootstrapped.into()),
             AclChange::Bootstrap(token) => self.create_token(token)?,
-            AclChange::UpdateToken(wanted) => {
-                let old = self.state.token(&wanted.accessor).ok_or(AclRefusal::TokenNotFound)?;
-                let Token { name, kind, policies, roles, global, .. } = wanted.clone();
+            AclChange::UpdateToken(update) => {
+                let old = self.state.token(&update.accessor).ok_or(AclRefusal::TokenNotFound)?;
+                let Token { name, kind, policies, roles, global, .. } = update.clone();
                 let token = Token { name, kind, policies, roles, global, ..(**old).clone() };
-                self.check_policies_of(&token)?;
+                self.check_token_policies(&token)?;
                 self.put(token);
             }
             AclChange::DeleteToken { accessor } => {
@@ -43,20 +43,20 @@ impl Writer<'_> {
     }
 
     pub(super) fn create_token(&mut self, token: &Token) -> Result<(), AclRefusal> {
-        let over = self.state.tokens().filter(|t| t.is_expired(self.now)).map(|t| t.hash.clone());
-        for hash in over.collect::<Vec<_>>() {
+        let expired = self.state.tokens().filter(|t| t.is_expired(self.now)).map(|t| t.hash.clone());
+        for hash in expired.collect::<Vec<_>>() {
             self.remove::<Token>(&hash);
         }
         if self.state.acl_tokens.len() >= MAX_TOKENS {
             return Err(AclRefusal::TooManyTokens);
         }
-        self.check_policies_of(token)?;
+        self.check_token_policies(token)?;
         self.put(Token { create_index: self.index, ..token.clone() });
         Ok(())
     }
 
-    fn check_policies_of(&self, token: &Token) -> Result<(), AclRefusal> {
-        if self.state.cluster_version() >= crate::acl::POLICIES_MAY_FOLLOW {
+    fn check_token_policies(&self, token: &Token) -> Result<(), AclRefusal> {
+        if self.state.cluster_version() >= crate::acl::DANGLING_POLICIES {
             return Ok(());
         }
         let missing = token.policies.iter().find(|name| self.state.policy(name).is_none());

@@ -3,7 +3,7 @@
 use super::writer::Writer;
 use crate::{
     command::{AllocUpdate, Outcome, Refusal},
-    restore::ENDED_AFTER_A_PLAN,
+    restore::RESTORED_ALLOC_EVALS,
 };
 use floe_model::{AllocClientStatus, AllocId, Allocation, EvalTrigger, alloc::AllocDeploymentStatus};
 use std::{
@@ -14,7 +14,7 @@ use std::{
 impl Writer<'_> {
     /// Applies client status updates. Updates for nonexistent or client-terminal allocations, or from the wrong node, are ignored.
     pub(super) fn update_allocs(&mut self, updates: &[AllocUpdate]) -> Result<Outcome, Refusal> {
-        let mut ended_badly = BTreeSet::new();
+        let mut failed_jobs = BTreeSet::new();
         let mut touched = BTreeSet::new();
         let mut reconnected = BTreeMap::new();
         for update in updates {
@@ -33,17 +33,17 @@ impl Writer<'_> {
                 reconnected.insert(key.clone(), old.node_id.clone());
             }
             let is_failed = alloc.client_status == AllocClientStatus::Failed
-                || self.ended_unseen(&old, &alloc)
+                || self.ended_after_backup(&old, &alloc)
                 || self.is_ended_service(&alloc)
                 || self.is_unfinished_batch(&alloc);
             if is_failed && !alloc.is_server_terminal() {
-                ended_badly.insert(key.clone());
+                failed_jobs.insert(key.clone());
             }
             self.put_alloc(alloc);
             touched.insert(key);
         }
         let mut evals = Vec::new();
-        for key in ended_badly {
+        for key in failed_jobs {
             let Some(job) = self.state.job(&key).cloned() else { continue };
             if !job.stop {
                 evals.push(self.new_eval(&job, EvalTrigger::RetryFailedAlloc, |_| {}));
@@ -58,9 +58,9 @@ impl Writer<'_> {
 
     /// Whether a service allocation that a restore brought back turns out to be terminal, because it was stopped after the backup was
     /// taken. Its node may report that only after a later plan has updated the allocation in place.
-    fn ended_unseen(&self, old: &Allocation, new: &Allocation) -> bool {
+    fn ended_after_backup(&self, old: &Allocation, new: &Allocation) -> bool {
         let is_service = new.job.as_ref().is_some_and(|j| !j.job_type.is_batch());
-        let since = if self.state.cluster_version() >= ENDED_AFTER_A_PLAN { old.create_index } else { old.modify_index };
+        let since = if self.state.cluster_version() >= RESTORED_ALLOC_EVALS { old.create_index } else { old.modify_index };
         is_service && new.client_status.is_terminal() && since < self.state.restored().index
     }
 
@@ -72,7 +72,7 @@ impl Writer<'_> {
 
     /// Interrupted work is placed again, and a timeout ends the groups that depend on the work. Both need an evaluation.
     fn is_unfinished_batch(&self, alloc: &Allocation) -> bool {
-        self.state.cluster_version() >= crate::rollout::PRESENT_OUTCOMES
+        self.state.cluster_version() >= crate::rollout::CURRENT_OUTCOMES
             && alloc.batch_outcome().is_some_and(|outcome| outcome != floe_model::alloc::BatchOutcome::Succeeded)
     }
 

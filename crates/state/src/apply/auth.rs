@@ -109,7 +109,7 @@ impl Writer<'_> {
 
     fn remove_secret(&mut self, method: &AuthMethod) {
         self.remove_variable(&method.secret_key());
-        self.end_rekeying();
+        self.finish_rekeying();
     }
 
     /// At most one per ACL token is kept, which bounds the table.

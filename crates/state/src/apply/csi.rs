@@ -13,8 +13,8 @@ use floe_model::{
     ids::short,
 };
 
-fn conflict(volume: &CsiVolume, why: impl Into<String>) -> Refusal {
-    CsiRefusal::Conflict(volume.id.clone(), why.into()).into()
+fn conflict(volume: &CsiVolume, reason: impl Into<String>) -> Refusal {
+    CsiRefusal::Conflict(volume.id.clone(), reason.into()).into()
 }
 
 /// Begins to detach the volume from a node that has no claims left.
@@ -55,7 +55,7 @@ impl Writer<'_> {
             }
             CsiAction::Revoke { node, force } => self.revoke_claims(&mut volume, node, *force)?,
             CsiAction::Report { node, create_index, state, context, error } => {
-                match volume.attachments.get_mut(node).filter(|now| (now.create_index, now.state) == (*create_index, *state)) {
+                match volume.attachments.get_mut(node).filter(|current| (current.create_index, current.state) == (*create_index, *state)) {
                     None => {}
                     Some(attachment) if !error.is_empty() => attachment.error.clone_from(error),
                     Some(_) if *state == AttachmentState::Detaching => drop(volume.attachments.remove(node)),
@@ -78,9 +78,9 @@ impl Writer<'_> {
         if old.is_none() && self.state.csi_volumes.len() >= MAX_CSI_VOLUMES {
             return Err(conflict(volume, format!("would exceed the limit of {MAX_CSI_VOLUMES} volumes: delete some first")));
         }
-        let moves =
+        let changes_identity =
             |old: &CsiVolume| old.plugin_id != volume.plugin_id || (!old.external_id.is_empty() && old.external_id != volume.external_id);
-        if old.is_some_and(moves) {
+        if old.is_some_and(changes_identity) {
             return Err(conflict(volume, "exists with another plugin_id or external_id: deregister it first"));
         }
         // Two rows for one volume would have separate claims. Providers return the existing volume for a name that they know.
@@ -124,8 +124,8 @@ impl Writer<'_> {
         if !volume.is_ready() {
             return Err(conflict(volume, "is being created or deleted"));
         }
-        if let Some((_, why)) = self.state.csi_holder(volume, &wanted, &alloc.node_id) {
-            return Err(conflict(volume, why));
+        if let Some((_, reason)) = self.state.csi_holder(volume, &wanted, &alloc.node_id) {
+            return Err(conflict(volume, reason));
         }
         let plugin = self.state.node(&alloc.node_id).and_then(|node| node.healthy_csi_plugin(&volume.plugin_id));
         let plugin = plugin.ok_or_else(|| conflict(volume, format!("needs a healthy node plugin {:?}", volume.plugin_id)))?;

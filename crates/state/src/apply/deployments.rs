@@ -10,15 +10,15 @@ use floe_model::{Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, depl
 impl Writer<'_> {
     /// Updates a deployment's health counts after one of its allocations changed. A new health result triggers an evaluation for the next
     /// batch. The deployment succeeds once every group has its desired number of healthy allocations.
-    pub(super) fn count_health(&mut self, old: Option<&Allocation>, new: &Allocation) {
+    pub(super) fn update_deployment_health(&mut self, old: Option<&Allocation>, new: &Allocation) {
         // The allocation's previous deployment needs no update: it has finished or was superseded by a job update.
         let old = old.filter(|o| o.deployment_id == new.deployment_id);
         let skips_unknown = self.state.cluster_version() >= crate::disconnect::DISCONNECTS;
         let count =
-            |a: &Allocation| if skips_unknown && a.client_status == floe_model::AllocClientStatus::Unknown { 0 } else { healthy_now(a) };
+            |a: &Allocation| if skips_unknown && a.client_status == floe_model::AllocClientStatus::Unknown { 0 } else { healthy_count(a) };
         let healthy = count(new) - old.map_or(0, count);
-        let has_verdict = verdict(new) != old.and_then(verdict);
-        if new.deployment_id.is_empty() || (healthy == 0 && !has_verdict) {
+        let health_changed = reported_health(new) != old.and_then(reported_health);
+        if new.deployment_id.is_empty() || (healthy == 0 && !health_changed) {
             return;
         }
         let Some(deployment) = self.state.deployment(&new.deployment_id).filter(|d| d.is_active()) else { return };
@@ -31,21 +31,21 @@ impl Writer<'_> {
             group.require_progress_by = group.require_progress_by.max(since.plus(group.progress_deadline));
         }
         let (id, key) = (deployment.id.clone(), deployment.job_key());
-        if !self.put_progress(deployment) && has_verdict {
+        if !self.put_progress(deployment) && health_changed {
             self.continue_deployment(&key, id);
         }
     }
 
     /// Creates a plan's deployment. An existing one takes only the desired totals: its health counts may be newer than the plan.
     pub(super) fn plan_deployment(&mut self, planned: &Deployment) {
-        let Some(present) = self.state.deployment(&planned.id).filter(|_| self.state.cluster_version() >= SYSTEM_DEPLOYMENTS) else {
+        let Some(current) = self.state.deployment(&planned.id).filter(|_| self.state.cluster_version() >= SYSTEM_DEPLOYMENTS) else {
             return self.put_deployment(Deployment { create_index: 0, ..planned.clone() });
         };
-        if !present.is_active() {
+        if !current.is_active() {
             // It ended without the nodes that the plan adds, and no health report will wake the scheduler for them.
             return self.continue_deployment(&planned.job_key(), planned.id.clone());
         }
-        let mut deployment = (**present).clone();
+        let mut deployment = (**current).clone();
         for (name, group) in &mut deployment.task_groups {
             group.desired_total = planned.task_groups.get(name).map_or(group.desired_total, |planned| planned.desired_total);
             group.desired_canaries = planned.task_groups.get(name).map_or(group.desired_canaries, |planned| planned.desired_canaries);
@@ -96,21 +96,21 @@ impl Writer<'_> {
         Ok(Outcome::Evals(evals.into_iter().collect()))
     }
 
-    pub(super) fn cancel_deployments(&mut self, key: &JobKey, why: &str) {
+    pub(super) fn cancel_deployments(&mut self, key: &JobKey, reason: &str) {
         let active: Vec<Deployment> = self.state.deployments_of_job(key).filter(|d| d.is_active()).map(|d| (**d).clone()).collect();
         for mut deployment in active {
             deployment.status = DeploymentStatus::Cancelled;
-            why.clone_into(&mut deployment.status_description);
+            reason.clone_into(&mut deployment.status_description);
             self.put_deployment(deployment);
         }
     }
 }
 
-fn verdict(alloc: &Allocation) -> Option<bool> {
+fn reported_health(alloc: &Allocation) -> Option<bool> {
     alloc.deployment_status.as_ref().and_then(|s| s.healthy)
 }
 
 /// 1 if the allocation is healthy and not terminal, else 0, so that it is not counted in addition to its replacement.
-fn healthy_now(alloc: &Allocation) -> i64 {
+fn healthy_count(alloc: &Allocation) -> i64 {
     i64::from(alloc.is_healthy() && !alloc.is_terminal())
 }

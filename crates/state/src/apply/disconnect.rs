@@ -3,7 +3,7 @@
 use super::writer::Writer;
 use crate::{
     command::{NodeStatusUpdate, Outcome, Refusal},
-    disconnect::{DISCONNECTS, absence},
+    disconnect::{DISCONNECTS, downtime},
     plan::Plan,
 };
 use floe_model::{
@@ -30,34 +30,34 @@ impl Writer<'_> {
         if self.state.cluster_version() < DISCONNECTS {
             return Vec::new();
         }
-        let absence = if status == NodeStatus::Disconnected { Nanos::ZERO } else { Nanos::MAX };
-        let can_return = !self.state.is_agent_refused(id.as_str());
+        let downtime = if status == NodeStatus::Disconnected { Nanos::ZERO } else { Nanos::MAX };
+        let can_return = !self.state.is_agent_revoked(id.as_str());
         let live: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(|a| !a.is_terminal()).cloned().collect();
         let mut lost = Vec::new();
         for alloc in live {
-            match (can_return && Policy::of(&alloc).keeps(absence), alloc.client_status == AllocClientStatus::Unknown) {
+            match (can_return && Policy::of(&alloc).keeps(downtime), alloc.client_status == AllocClientStatus::Unknown) {
                 (true, false) => self.put_alloc(unknown((*alloc).clone(), "its node is unreachable")),
                 (false, true) => lost.push(alloc),
                 _ => {}
             }
         }
-        self.lose(id, &lost, EvalTrigger::NodeUpdate)
+        self.mark_lost(id, &lost, EvalTrigger::NodeUpdate)
     }
 
     /// Ends the wait for the allocations of a disconnected node whose `lost_after` has passed. After the last one the node is down.
     pub(super) fn expire_disconnected(&mut self, id: &NodeId) -> Result<Outcome, Refusal> {
         let Some(node) = self.state.node(id).filter(|n| n.status == NodeStatus::Disconnected) else { return Ok(Outcome::Done) };
-        let absence = absence(node, self.now);
-        let expired = self.state.expired_allocs(id, absence);
-        self.lose(id, &expired, EvalTrigger::MaxDisconnectTimeout);
-        let status = self.state.status_after(id, absence);
+        let downtime = downtime(node, self.now);
+        let expired = self.state.expired_allocs(id, downtime);
+        self.mark_lost(id, &expired, EvalTrigger::MaxDisconnectTimeout);
+        let status = self.state.status_after(id, downtime);
         self.update_node_status(&[NodeStatusUpdate { id: id.clone(), status, message: "Node did not reconnect".to_owned() }])
     }
 
-    fn lose(&mut self, node: &NodeId, allocs: &[Arc<Allocation>], trigger: EvalTrigger) -> Vec<EvalId> {
+    fn mark_lost(&mut self, node: &NodeId, allocs: &[Arc<Allocation>], trigger: EvalTrigger) -> Vec<EvalId> {
         for alloc in allocs {
             let mut lost = self.stopped((**alloc).clone(), "lost since its node did not reconnect");
-            lost.desired_transition.adopt = self.is_worth_adopting(alloc);
+            lost.desired_transition.adopt = self.is_adoption_candidate(alloc);
             self.put_alloc(lost);
         }
         let jobs: BTreeSet<JobKey> = allocs.iter().map(|a| a.job_key()).collect();
@@ -65,7 +65,7 @@ impl Writer<'_> {
     }
 
     /// Whether an allocation that is about to be marked lost is stopped for no other reason.
-    pub(super) fn is_worth_adopting(&self, alloc: &Allocation) -> bool {
+    pub(super) fn is_adoption_candidate(&self, alloc: &Allocation) -> bool {
         self.state.cluster_version() >= DISCONNECTS
             && !alloc.is_terminal()
             && self.state.is_unreachable(&alloc.node_id)
@@ -123,9 +123,9 @@ impl Writer<'_> {
         if reported.create_index < other.create_index { keeps_original(reported, other) } else { !keeps_original(other, reported) }
     }
 
-    fn stopped(&self, mut alloc: Allocation, why: &str) -> Allocation {
+    fn stopped(&self, mut alloc: Allocation, reason: &str) -> Allocation {
         alloc.desired_status = AllocDesiredStatus::Stop;
-        why.clone_into(&mut alloc.desired_description);
+        reason.clone_into(&mut alloc.desired_description);
         alloc.alloc_modify_index = self.index;
         if !alloc.client_status.is_terminal() && self.state.is_unreachable(&alloc.node_id) {
             alloc.client_status = AllocClientStatus::Lost;
@@ -152,6 +152,6 @@ impl Writer<'_> {
     }
 }
 
-fn unknown(alloc: Allocation, why: &str) -> Allocation {
-    Allocation { client_status: AllocClientStatus::Unknown, client_description: why.to_owned(), ..alloc }
+fn unknown(alloc: Allocation, reason: &str) -> Allocation {
+    Allocation { client_status: AllocClientStatus::Unknown, client_description: reason.to_owned(), ..alloc }
 }

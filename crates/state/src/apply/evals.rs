@@ -19,12 +19,12 @@ impl Writer<'_> {
             }
             if eval.status == EvalStatus::Blocked {
                 // System jobs block once per node.
-                let why = format!("superseded by evaluation {}", eval.id);
-                self.cancel_blocked(&eval.job_key(), &why, |e| e.id != eval.id && e.node_id == eval.node_id);
+                let reason = format!("superseded by evaluation {}", eval.id);
+                self.cancel_blocked(&eval.job_key(), &reason, |e| e.id != eval.id && e.node_id == eval.node_id);
             }
             if eval.status == EvalStatus::Complete && eval.failed_tg_allocs.is_empty() {
-                let why = format!("evaluation {} found room for everything", eval.id);
-                self.cancel_blocked(&eval.job_key(), &why, |e| e.id != eval.id);
+                let reason = format!("evaluation {} found room for everything", eval.id);
+                self.cancel_blocked(&eval.job_key(), &reason, |e| e.id != eval.id);
             }
             jobs.insert(eval.job_key());
             written.push(self.put_eval(eval));
@@ -36,12 +36,12 @@ impl Writer<'_> {
     }
 
     /// Cancels the job's blocked evaluations that match `predicate`.
-    pub(super) fn cancel_blocked(&mut self, key: &JobKey, why: &str, which: impl Fn(&Evaluation) -> bool) {
+    pub(super) fn cancel_blocked(&mut self, key: &JobKey, reason: &str, predicate: impl Fn(&Evaluation) -> bool) {
         let blocked: Vec<Evaluation> =
-            self.state.open_evals_of_job(key).filter(|e| e.status == EvalStatus::Blocked && which(e)).map(|e| (**e).clone()).collect();
+            self.state.open_evals_of_job(key).filter(|e| e.status == EvalStatus::Blocked && predicate(e)).map(|e| (**e).clone()).collect();
         for mut eval in blocked {
             eval.status = EvalStatus::Canceled;
-            why.clone_into(&mut eval.status_description);
+            reason.clone_into(&mut eval.status_description);
             self.put_eval(eval);
         }
     }

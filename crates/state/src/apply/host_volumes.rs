@@ -3,7 +3,7 @@
 use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal},
-    host_volumes::{ClaimKey, HostVolumeChange, HostVolumeRefusal, MAX_HOST_VOLUMES, MAX_NODE_VOLUMES, keeps},
+    host_volumes::{ClaimKey, HostVolumeChange, HostVolumeRefusal, MAX_HOST_VOLUMES, MAX_NODE_VOLUMES, is_sticky},
 };
 use floe_model::{
     Allocation, Node, NodeId, VolumeId,
@@ -14,7 +14,7 @@ use std::sync::Arc;
 impl Writer<'_> {
     pub(super) fn host_volume(&mut self, change: &HostVolumeChange) -> Result<Outcome, Refusal> {
         match change {
-            HostVolumeChange::Begin(wish) => return self.begin_volume(wish),
+            HostVolumeChange::Begin(spec) => return self.begin_volume(spec),
             HostVolumeChange::Finish { id, host_path, capacity_bytes } => {
                 let volume = HostVolume { host_path: host_path.clone(), capacity_bytes: *capacity_bytes, ..self.volume(id)? };
                 self.put_host_volume(HostVolume { state: HostVolumeState::Ready, ..volume });
@@ -28,7 +28,7 @@ impl Writer<'_> {
                     return Err(HostVolumeRefusal::NotClosed(id.clone()).into());
                 }
                 self.remove::<HostVolume>(id);
-                self.forget_claims(|claim| claim.volume_id == *id);
+                self.remove_claims(|claim| claim.volume_id == *id);
             }
             HostVolumeChange::DeleteClaim { id } => {
                 if !self.state.volume_claims().any(|claim| claim.id == *id && !claim.released) {
@@ -46,33 +46,33 @@ impl Writer<'_> {
 
     fn unused_volume(&self, id: &VolumeId) -> Result<HostVolume, HostVolumeRefusal> {
         let volume = self.volume(id)?;
-        match self.state.users_in_words(&volume) {
+        match self.state.describe_users(&volume) {
             Some(users) => Err(HostVolumeRefusal::InUse { id: id.clone(), users }),
             None => Ok(volume),
         }
     }
 
-    fn begin_volume(&mut self, wish: &HostVolume) -> Result<Outcome, Refusal> {
-        let node = self.state.node(&wish.node_id).cloned().ok_or_else(|| Refusal::NodeNotFound(wish.node_id.clone()))?;
+    fn begin_volume(&mut self, spec: &HostVolume) -> Result<Outcome, Refusal> {
+        let node = self.state.node(&spec.node_id).cloned().ok_or_else(|| Refusal::NodeNotFound(spec.node_id.clone()))?;
         if self.state.cluster_version() >= crate::tenancy::TENANCY {
-            self.state.require_namespace(&wish.namespace)?;
+            self.state.require_namespace(&spec.namespace)?;
         }
-        self.check_name(wish, &node)?;
-        let mut volume = if wish.id.is_empty() {
-            self.check_volumes_of(&node.id)?;
+        self.check_name(spec, &node)?;
+        let mut volume = if spec.id.is_empty() {
+            self.check_volume_limits(&node.id)?;
             HostVolume { id: self.ids.next_uuid().into(), ..HostVolume::default() }
         } else {
-            self.volume(&wish.id)?
+            self.volume(&spec.id)?
         };
         let is_new = volume.create_index == 0;
-        let stays = (&volume.name, &volume.node_id, &volume.plugin_id) == (&wish.name, &wish.node_id, &wish.plugin_id);
-        if !is_new && !stays {
+        let is_same_volume = (&volume.name, &volume.node_id, &volume.plugin_id) == (&spec.name, &spec.node_id, &spec.plugin_id);
+        if !is_new && !is_same_volume {
             return Err(HostVolumeRefusal::Fixed(volume.id).into());
         }
         // Fields set by servers and nodes are kept, so a volume in use stays available during an update. For a registered volume (no
         // plugin), the request supplies the capacity and path.
-        if wish.plugin_id.is_empty() {
-            (volume.capacity_bytes, volume.host_path) = (wish.capacity_bytes, wish.host_path.clone());
+        if spec.plugin_id.is_empty() {
+            (volume.capacity_bytes, volume.host_path) = (spec.capacity_bytes, spec.host_path.clone());
         }
         volume = HostVolume {
             id: volume.id,
@@ -82,14 +82,14 @@ impl Writer<'_> {
             state: volume.state,
             create_index: volume.create_index,
             create_time: volume.create_time,
-            ..wish.clone()
+            ..spec.clone()
         };
         let id = volume.id.clone();
         self.put_host_volume(volume);
         Ok(Outcome::HostVolume(id))
     }
 
-    fn check_volumes_of(&self, node: &NodeId) -> Result<(), HostVolumeRefusal> {
+    fn check_volume_limits(&self, node: &NodeId) -> Result<(), HostVolumeRefusal> {
         if self.state.host_volumes.len() >= MAX_HOST_VOLUMES {
             return Err(HostVolumeRefusal::TooMany);
         }
@@ -98,13 +98,13 @@ impl Writer<'_> {
     }
 
     /// Checks that the volume's name is unique on its node.
-    fn check_name(&self, wish: &HostVolume, node: &Node) -> Result<(), HostVolumeRefusal> {
-        let has_name = |v: &&Arc<HostVolume>| v.name == wish.name && v.node_id == node.id && v.id != wish.id;
+    fn check_name(&self, spec: &HostVolume, node: &Node) -> Result<(), HostVolumeRefusal> {
+        let has_name = |v: &&Arc<HostVolume>| v.name == spec.name && v.node_id == node.id && v.id != spec.id;
         let taken = self.state.host_volumes().find(has_name).map(|v| v.id.clone());
         // An entry with an ID that is not in the table belongs to a deleted volume, and does not reserve the name.
-        let configured = || node.host_volumes.get(&wish.name).filter(|info| info.id.is_empty()).map(|_| VolumeId::default());
+        let configured = || node.host_volumes.get(&spec.name).filter(|info| info.id.is_empty()).map(|_| VolumeId::default());
         match taken.or_else(configured) {
-            Some(id) => Err(HostVolumeRefusal::NameTaken { node: node.id.clone(), name: wish.name.clone(), id }),
+            Some(id) => Err(HostVolumeRefusal::NameTaken { node: node.id.clone(), name: spec.name.clone(), id }),
             None => Ok(()),
         }
     }
@@ -116,7 +116,7 @@ impl Writer<'_> {
         }
         let Some((job, node)) = alloc.job.as_deref().zip(self.state.node(&alloc.node_id).cloned()) else { return };
         let requests = job.group(&alloc.task_group).into_iter().flat_map(|group| group.volumes.values());
-        for request in requests.filter(|request| keeps(job, request)) {
+        for request in requests.filter(|request| is_sticky(job, request)) {
             let volume_name = request.source_of(alloc.index());
             let Some(offered) = node.host_volumes.get(&volume_name).filter(|info| !info.id.is_empty()) else { continue };
             let old = self.state.volume_claims.get(&ClaimKey::new(&alloc.job_key(), &alloc.name, &volume_name)).cloned();
@@ -136,8 +136,8 @@ impl Writer<'_> {
         }
     }
 
-    pub(super) fn forget_claims(&mut self, is_gone: impl Fn(&VolumeClaim) -> bool) {
-        let gone: Vec<ClaimKey> = self.state.volume_claims().filter(|claim| is_gone(claim)).map(|claim| ClaimKey::of(claim)).collect();
-        gone.iter().for_each(|key| drop(self.remove::<VolumeClaim>(key)));
+    pub(super) fn remove_claims(&mut self, predicate: impl Fn(&VolumeClaim) -> bool) {
+        let keys: Vec<ClaimKey> = self.state.volume_claims().filter(|claim| predicate(claim)).map(|claim| ClaimKey::of(claim)).collect();
+        keys.iter().for_each(|key| drop(self.remove::<VolumeClaim>(key)));
     }
 }

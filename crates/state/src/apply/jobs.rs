@@ -12,27 +12,27 @@ impl Writer<'_> {
     pub(super) fn register_job(&mut self, request: &RegisterJob) -> Result<Outcome, Refusal> {
         let mut job = (*request.job).clone();
         let key = job.key();
-        let present = self.state.job(&key).cloned();
+        let current = self.state.job(&key).cloned();
         if self.state.cluster_version() >= crate::tenancy::TENANCY {
             self.state.require_namespace(&key.namespace)?;
         }
         self.refuse_dependency_cycle(&job)?;
         self.refuse_claimed_hostname(&job)?;
-        if let Some(wanted) = request.enforce_index {
-            let found = present.as_ref().map_or(0, |j| j.job_modify_index);
-            if wanted != found {
-                return Err(Refusal::IndexConflict { wanted, found });
+        if let Some(expected) = request.enforce_index {
+            let found = current.as_ref().map_or(0, |j| j.job_modify_index);
+            if expected != found {
+                return Err(Refusal::IndexConflict { wanted: expected, found });
             }
         }
-        if let Some(present) = &present {
-            self.keep_counts(&mut job, present);
+        if let Some(current) = &current {
+            self.preserve_counts(&mut job, current);
         }
         let unchanged = |old: &&Arc<Job>| !change::spec_changed(old, &job) && old.stop == job.stop && !self.awaits_retry(old);
-        let job = match present.as_ref().filter(unchanged) {
+        let job = match current.as_ref().filter(unchanged) {
             // Registering an unchanged job only re-evaluates it. Its modify index stays, so that earlier reads remain current.
             Some(old) => old.clone(),
             None => {
-                self.stamp_job(&mut job, present.as_deref());
+                self.set_server_fields(&mut job, current.as_deref());
                 self.put_job(job)
             }
         };
@@ -43,7 +43,7 @@ impl Writer<'_> {
         self.cancel_blocked(&key, "superseded by a newer version of the job", |_| true);
         // A job that becomes periodic or parameterized has to stop its own allocations.
         let stops_allocs =
-            self.state.cluster_version() >= crate::children::CHILD_JOBS && present.as_ref().is_some_and(|old| !old.is_template());
+            self.state.cluster_version() >= crate::children::CHILD_JOBS && current.as_ref().is_some_and(|old| !old.is_template());
         let eval_id = if job.is_template() && !stops_allocs {
             EvalId::default()
         } else {
@@ -60,13 +60,13 @@ impl Writer<'_> {
     }
 
     /// Sets the server-managed fields of a new or changed job.
-    fn stamp_job(&self, job: &mut Job, present: Option<&Job>) {
+    fn set_server_fields(&self, job: &mut Job, current: Option<&Job>) {
         job.job_modify_index = self.index;
         job.submit_time = self.now.0;
         job.status = JobStatus::Pending;
         job.status_description.clear();
         job.stable = false;
-        match present {
+        match current {
             None => {
                 job.create_index = self.index;
                 job.version = 0;
@@ -80,8 +80,8 @@ impl Writer<'_> {
     }
 
     pub(super) fn deregister_job(&mut self, key: &JobKey, purge: bool, no_shutdown_delay: bool) -> Result<Outcome, Refusal> {
-        let present = self.state.job(key).cloned().ok_or_else(|| Refusal::JobNotFound(key.clone()))?;
-        let mut job = (*present).clone();
+        let current = self.state.job(key).cloned().ok_or_else(|| Refusal::JobNotFound(key.clone()))?;
+        let mut job = (*current).clone();
         if !job.stop {
             job.stop = true;
             job.version += 1;
@@ -137,11 +137,11 @@ impl Writer<'_> {
         if self.awaits_retry(job) {
             return JobStatus::Pending;
         }
-        let any = derived.is_some_and(|d| !d.allocs.is_empty());
+        let has_allocs = derived.is_some_and(|d| !d.allocs.is_empty());
         if derived.is_some_and(|d| !d.open_evals.is_empty()) {
-            return if any && !job.stop && !job.job_type.is_batch() { JobStatus::Running } else { JobStatus::Pending };
+            return if has_allocs && !job.stop && !job.job_type.is_batch() { JobStatus::Running } else { JobStatus::Pending };
         }
-        match (job.stop, any, job.job_type.is_batch()) {
+        match (job.stop, has_allocs, job.job_type.is_batch()) {
             (true, ..) | (false, true, true) => JobStatus::Dead,
             (false, true, false) => JobStatus::Running,
             // A child with nothing to place must not block the next launch.

@@ -2,11 +2,11 @@
 
 use super::writer::Writer;
 use crate::{
-    authorities::Authorities,
+    ca::CaState,
     command::{Outcome, Refusal},
     keyring::{
-        Activation, KeyState, KeyringChange, KeyringRefusal, MAX_AUTHORITY_BYTES, MAX_ROOT_KEYS, MAX_SEALED_AUTHORITIES, NewKey,
-        SealedAuthority, WrappedKey, fingerprint, fit,
+        Activation, EncryptedCa, KeyState, KeyringChange, KeyringRefusal, MAX_CA_BYTES, MAX_ENCRYPTED_CAS, MAX_ROOT_KEYS, NewKey,
+        WrappedKey, fingerprint, wraps_within_limits,
     },
 };
 use floe_model::keyring::{KeyId, SigningKey, Wrapped};
@@ -19,7 +19,7 @@ impl Writer<'_> {
             KeyringChange::Publish { id } => self.publish_root_key(id),
             KeyringChange::Rewrap { id, modify_index, wraps } => self.rewrap_root_key(id, *modify_index, wraps),
             KeyringChange::Delete { id, force } => self.delete_root_key(id, *force),
-            KeyringChange::SealAuthority(sealed) => self.seal_authority(sealed),
+            KeyringChange::SealAuthority(encrypted) => self.put_encrypted_ca(encrypted),
             KeyringChange::AddSigningKey(signing) => self.add_signing_key(signing),
         }?;
         Ok(Outcome::Done)
@@ -39,7 +39,7 @@ impl Writer<'_> {
         if new.wraps.is_empty() {
             return Err(KeyringRefusal::NoWrap);
         }
-        if !fit(&new.wraps) {
+        if !wraps_within_limits(&new.wraps) {
             return Err(KeyringRefusal::WrapsTooLarge);
         }
         let state = match new.activation {
@@ -47,7 +47,7 @@ impl Writer<'_> {
             Activation::Now | Activation::Full | Activation::At(_) => KeyState::Active,
         };
         if state == KeyState::Active {
-            self.retire_others(new.activation == Activation::Full);
+            self.retire_keys(new.activation == Activation::Full);
         }
         let key = WrappedKey {
             id: new.id.clone(),
@@ -60,7 +60,7 @@ impl Writer<'_> {
             signing: None,
         };
         self.state.root_keys.insert(new.id.clone(), Arc::new(key));
-        self.end_rekeying();
+        self.finish_rekeying();
         Ok(())
     }
 
@@ -70,34 +70,36 @@ impl Writer<'_> {
             KeyState::Prepublished { .. } => {}
             KeyState::Inactive | KeyState::Rekeying => return Err(KeyringRefusal::NotPrepublished(id.clone())),
         }
-        self.retire_others(false);
-        self.turn(id, KeyState::Active);
+        self.retire_keys(false);
+        self.set_key_state(id, KeyState::Active);
         Ok(())
     }
 
     /// Deactivates the active key. In a full rotation, every key that still encrypts data is marked for rekeying.
-    fn retire_others(&mut self, full: bool) {
+    fn retire_keys(&mut self, full: bool) {
         let old: Vec<(KeyId, KeyState)> = self.state.root_keys().map(|key| (key.id.clone(), key.state)).collect();
         for (id, state) in old {
             match state {
-                KeyState::Active | KeyState::Inactive if full && self.state.sealed_with(&id) > 0 => self.turn(&id, KeyState::Rekeying),
-                KeyState::Active => self.turn(&id, KeyState::Inactive),
+                KeyState::Active | KeyState::Inactive if full && self.state.count_encrypted_with(&id) > 0 => {
+                    self.set_key_state(&id, KeyState::Rekeying)
+                }
+                KeyState::Active => self.set_key_state(&id, KeyState::Inactive),
                 KeyState::Prepublished { .. } | KeyState::Inactive | KeyState::Rekeying => {}
             }
         }
     }
 
     /// Marks rekeying keys as inactive once they no longer encrypt any data.
-    pub(super) fn end_rekeying(&mut self) {
+    pub(super) fn finish_rekeying(&mut self) {
         let rekeying = self.state.root_keys().filter(|key| key.state == KeyState::Rekeying).map(|key| key.id.clone());
         for id in rekeying.collect::<Vec<_>>() {
-            if self.state.sealed_with(&id) == 0 {
-                self.turn(&id, KeyState::Inactive);
+            if self.state.count_encrypted_with(&id) == 0 {
+                self.set_key_state(&id, KeyState::Inactive);
             }
         }
     }
 
-    pub(super) fn turn(&mut self, id: &KeyId, state: KeyState) {
+    pub(super) fn set_key_state(&mut self, id: &KeyId, state: KeyState) {
         let Some(key) = self.state.root_key(id) else { return };
         let key = WrappedKey { state, since: self.now, modify_index: self.index, ..(**key).clone() };
         self.state.root_keys.insert(id.clone(), Arc::new(key));
@@ -110,11 +112,11 @@ impl Writer<'_> {
         }
         let mut all = key.wraps.clone();
         for wrap in wraps {
-            if !all.iter().any(|known| known.kek == wrap.kek) {
+            if !all.iter().any(|existing| existing.kek == wrap.kek) {
                 all.push(wrap.clone());
             }
         }
-        if !fit(&all) {
+        if !wraps_within_limits(&all) {
             return Err(KeyringRefusal::WrapsTooLarge);
         }
         let key = WrappedKey { wraps: all, modify_index: self.index, ..(*key).clone() };
@@ -135,42 +137,42 @@ impl Writer<'_> {
         if self.root_key(id)?.state == KeyState::Active {
             return Err(KeyringRefusal::Active(id.clone()));
         }
-        let uses = self.state.sealed_with(id);
+        let uses = self.state.count_encrypted_with(id);
         if uses > 0 && !force {
             return Err(KeyringRefusal::InUse { id: id.clone(), uses });
         }
         self.state.root_keys.remove(id);
         // Drop CA keys that can no longer be decrypted. The leader encrypts them again with the active key.
-        self.keep_authorities(|sealed| sealed.key.key != *id);
+        self.retain_encrypted_cas(|encrypted| encrypted.key.key != *id);
         Ok(())
     }
 
-    fn seal_authority(&mut self, sealed: &SealedAuthority) -> Result<(), KeyringRefusal> {
-        if self.root_key(&sealed.key.key)?.state != KeyState::Active {
-            return Err(KeyringRefusal::NotActive(sealed.key.key.clone()));
+    fn put_encrypted_ca(&mut self, encrypted: &EncryptedCa) -> Result<(), KeyringRefusal> {
+        if self.root_key(&encrypted.key.key)?.state != KeyState::Active {
+            return Err(KeyringRefusal::NotActive(encrypted.key.key.clone()));
         }
-        let certificate = sealed.certificate.as_slice();
-        let is_ours = self.state.authorities.as_ref().is_none_or(|known| known.trusted().contains(&certificate));
-        let is_small = certificate.len().max(sealed.key.bytes.len()).max(sealed.key.nonce.len()) <= MAX_AUTHORITY_BYTES;
-        let has_room = self.state.sealed_authorities.len() < MAX_SEALED_AUTHORITIES || self.state.sealed_authority(certificate).is_some();
-        if !is_ours || !is_small || !has_room {
+        let certificate = encrypted.certificate.as_slice();
+        let is_trusted = self.state.authorities.as_ref().is_none_or(|ca| ca.trusted().contains(&certificate));
+        let is_within_limit = certificate.len().max(encrypted.key.bytes.len()).max(encrypted.key.nonce.len()) <= MAX_CA_BYTES;
+        let has_capacity = self.state.sealed_authorities.len() < MAX_ENCRYPTED_CAS || self.state.encrypted_ca(certificate).is_some();
+        if !is_trusted || !is_within_limit || !has_capacity {
             return Err(KeyringRefusal::OtherAuthority);
         }
-        self.state.sealed_authorities.insert(fingerprint(certificate), Arc::new(sealed.clone()));
-        self.end_rekeying();
+        self.state.sealed_authorities.insert(fingerprint(certificate), Arc::new(encrypted.clone()));
+        self.finish_rekeying();
         Ok(())
     }
 
     /// Removes the encrypted keys of CAs that are no longer trusted.
-    pub(super) fn forget_sealed_authorities(&mut self, present: &Authorities) {
-        let trusted: Vec<Vec<u8>> = present.trusted().into_iter().map(<[u8]>::to_vec).collect();
-        self.keep_authorities(|sealed| trusted.contains(&sealed.certificate));
-        self.end_rekeying();
+    pub(super) fn remove_untrusted_cas(&mut self, ca: &CaState) {
+        let trusted: Vec<Vec<u8>> = ca.trusted().into_iter().map(<[u8]>::to_vec).collect();
+        self.retain_encrypted_cas(|encrypted| trusted.contains(&encrypted.certificate));
+        self.finish_rekeying();
     }
 
-    fn keep_authorities(&mut self, is_kept: impl Fn(&SealedAuthority) -> bool) {
-        let gone = self.state.sealed_authorities.iter().filter(|(_, sealed)| !is_kept(sealed)).map(|(name, _)| name.clone());
-        for name in gone.collect::<Vec<String>>() {
+    fn retain_encrypted_cas(&mut self, predicate: impl Fn(&EncryptedCa) -> bool) {
+        let removed = self.state.sealed_authorities.iter().filter(|(_, encrypted)| !predicate(encrypted)).map(|(name, _)| name.clone());
+        for name in removed.collect::<Vec<String>>() {
             self.state.sealed_authorities.remove(&name);
         }
     }

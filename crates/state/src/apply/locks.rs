@@ -18,16 +18,16 @@ impl Writer<'_> {
                 }
                 let kept = if *keeps_items { self.touch_variable(&lock.key) } else { None };
                 let outcome = kept.map_or_else(|| self.put_items(&lock.key, items, None), Ok)?;
-                self.extend(lock.clone());
+                self.extend_lock(lock.clone());
                 outcome
             }
             LockChange::Put(key, id, items, check_index) => {
-                self.held(key, id)?;
+                self.held_lock(key, id)?;
                 self.put_items(key, items, *check_index)?
             }
             LockChange::Renew(key, id) => {
-                let lock = self.held(key, id)?;
-                self.extend(lock);
+                let lock = self.held_lock(key, id)?;
+                self.extend_lock(lock);
                 Outcome::Done
             }
             LockChange::Release(key, id) => {
@@ -43,12 +43,12 @@ impl Writer<'_> {
         self.state.lock(key, self.now).map_or(Ok(()), |_| Err(VariableRefusal::Locked))
     }
 
-    fn held(&self, key: &VariableKey, id: &str) -> Result<Lock, VariableRefusal> {
+    fn held_lock(&self, key: &VariableKey, id: &str) -> Result<Lock, VariableRefusal> {
         let lock = self.state.lock(key, self.now).filter(|lock| lock.id == id && self.now < lock.expires);
         lock.map(|lock| (**lock).clone()).ok_or(VariableRefusal::NotHeld)
     }
 
-    fn extend(&mut self, lock: Lock) {
+    fn extend_lock(&mut self, lock: Lock) {
         self.state.variable_locks.insert(lock.key.clone(), Arc::new(Lock { expires: self.now.plus(lock.ttl), ..lock }));
     }
 

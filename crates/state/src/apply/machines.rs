@@ -16,12 +16,12 @@ use floe_model::{
 /// The maximum number of deleted machines that a pool records.
 const MAX_DELETED: usize = 100;
 /// A revocation is dropped once the node's certificate, valid for 30 days, has expired. Otherwise a busy pool would fill the revocation list.
-const REVOKED_FOR: Nanos = Nanos::from_hours(31 * 24);
+const REVOCATION_TTL: Nanos = Nanos::from_hours(31 * 24);
 
 impl Writer<'_> {
     pub(super) fn machine(&mut self, change: &MachineChange) -> Result<Outcome, Refusal> {
-        let known = self.state.pool_scaling(&change.pool).map(|row| (**row).clone());
-        let mut pool = known.unwrap_or_else(|| PoolScaling { pool: change.pool.clone(), ..PoolScaling::default() });
+        let existing = self.state.pool_scaling(&change.pool).map(|row| (**row).clone());
+        let mut pool = existing.unwrap_or_else(|| PoolScaling { pool: change.pool.clone(), ..PoolScaling::default() });
         let name = &change.machine;
         match (&change.action, pool.machines.get(name).cloned()) {
             (MachineAction::Note, _) => {}
@@ -34,7 +34,7 @@ impl Writer<'_> {
                 pool.machines.insert(name.clone(), machine);
                 pool.last_scaled = self.now;
             }
-            (MachineAction::Gone { purge }, Some(machine)) => self.forget_machine(&mut pool, name, &machine, *purge)?,
+            (MachineAction::Gone { purge }, Some(machine)) => self.remove_machine(&mut pool, name, &machine, *purge)?,
             (action, Some(mut machine)) => {
                 self.advance_machine(&mut pool, &mut machine, action)?;
                 pool.machines.insert(name.clone(), Machine { modified: self.now, ..machine });
@@ -109,11 +109,11 @@ impl Writer<'_> {
         }
         self.check_no_data(&machine.node_id)?;
         let id = machine.node_id.as_str();
-        for (expired, _) in pool.revoked.extract_if(.., |_, at| at.plus(REVOKED_FOR) <= self.now).collect::<Vec<_>>() {
+        for (expired, _) in pool.revoked.extract_if(.., |_, at| at.plus(REVOCATION_TTL) <= self.now).collect::<Vec<_>>() {
             self.state.refused_clients.remove(&expired);
         }
         // A full revocation list must not keep a machine running.
-        if !id.is_empty() && !self.state.is_agent_refused(id) && self.refuse_client(id).is_ok() {
+        if !id.is_empty() && !self.state.is_agent_revoked(id) && self.revoke_client(id).is_ok() {
             pool.revoked.insert(id.to_owned(), self.now);
         }
         self.state.join_tokens.remove(&machine.token_hash);
@@ -121,7 +121,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn forget_machine(&mut self, pool: &mut PoolScaling, name: &str, machine: &Machine, purge: bool) -> Result<(), Refusal> {
+    fn remove_machine(&mut self, pool: &mut PoolScaling, name: &str, machine: &Machine, purge: bool) -> Result<(), Refusal> {
         let is_down = self.state.node(&machine.node_id).map(|node| node.status.is_unreachable());
         match machine.state {
             MachineState::Deleting => {

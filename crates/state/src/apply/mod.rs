@@ -6,15 +6,15 @@
 mod acl;
 mod allocs;
 mod auth;
-mod authorities;
+mod ca_rotation;
 mod children;
 mod clock;
-mod collect;
 mod csi;
 mod deployments;
 mod disconnect;
 mod drain;
 mod evals;
+mod gc;
 mod host_volumes;
 mod jobs;
 mod keyring;
@@ -99,19 +99,19 @@ impl Writer<'_> {
             Command::UpdateEvals { evals } => self.update_evals(evals),
             Command::Collect { evals, allocs, jobs, deployments } => self.collect(evals, allocs, jobs, deployments),
             Command::CreateJoinToken { hash, role, expires } => self.create_join_token(hash, *role, *expires),
-            Command::RefuseAgent { id } => self.refuse_agent(id),
-            Command::RefuseClient { id } => self.refuse_client(id),
-            Command::AcceptServer { id } => self.accept_server(id),
+            Command::RefuseAgent { id } => self.revoke_agent(id),
+            Command::RefuseClient { id } => self.revoke_client(id),
+            Command::AcceptServer { id } => self.unrevoke_server(id),
             Command::UseJoinToken { hash, role, id } => self.use_join_token(hash, *role, id),
-            Command::Once { request, command } => self.once(request, command),
+            Command::Once { request, command } => self.run_once(request, command),
             // Servers compare reported digests outside the state machine.
             Command::ReportDigest(_) => Ok(Outcome::Done),
-            Command::BeginFounding { founders } => self.begin_founding(founders),
-            Command::AdmitFounder { hash, id } => self.admit_founder(hash, id),
-            Command::StageRestore(piece) => self.stage_restore(piece),
-            Command::Restore(wish) => self.restore(wish),
-            Command::BeginRotation { present, next } => self.begin_rotation(present, next),
-            Command::NoteRotation { round, id } => self.note_rotation(*round, id),
+            Command::BeginFounding { founders } => self.begin_bootstrap(founders),
+            Command::AdmitFounder { hash, id } => self.admit_initial_server(hash, id),
+            Command::StageRestore(chunk) => self.stage_restore(chunk),
+            Command::Restore(args) => self.restore(args),
+            Command::BeginRotation { present: current, next } => self.begin_rotation(current, next),
+            Command::NoteRotation { round, id } => self.ack_rotation_step(*round, id),
             Command::AdvanceRotation { round } => self.advance_rotation(*round),
             Command::CancelRotation { round } => self.cancel_rotation(*round),
             Command::Keyring(change) => self.keyring(change),
@@ -126,17 +126,17 @@ impl Writer<'_> {
             Command::Tenancy(change) => self.tenancy(change),
             Command::Rollout(change) => self.rollout(change),
             Command::Machine(change) => self.machine(change),
-            Command::ScaleJob(wish) => self.scale_job(wish),
+            Command::ScaleJob(args) => self.scale_job(args),
             Command::UpdateDeployment { id, status, description } => self.update_deployment(id, *status, description),
         }
     }
 
     /// Runs a command unless its request ID has been seen, and records the outcome, including refusals.
-    fn once(&mut self, request: &RequestId, command: &Command) -> Result<Outcome, Refusal> {
-        self.state.forget_requests(self.now);
-        if let Some(known) = self.state.request(&request.id) {
-            return match known.request == *request {
-                true => Ok(Outcome::Repeated { index: known.index, outcome: Box::new(known.outcome.clone()) }),
+    fn run_once(&mut self, request: &RequestId, command: &Command) -> Result<Outcome, Refusal> {
+        self.state.prune_requests(self.now);
+        if let Some(previous) = self.state.request(&request.id) {
+            return match previous.request == *request {
+                true => Ok(Outcome::Repeated { index: previous.index, outcome: Box::new(previous.outcome.clone()) }),
                 false => Err(Refusal::RequestIdReused(request.id.clone())),
             };
         }
@@ -150,16 +150,16 @@ impl Writer<'_> {
     }
 
     fn set_cluster_version(&mut self, version: u32) -> Result<Outcome, Refusal> {
-        let present = self.state.cluster_version;
-        if version < present {
-            return Err(Refusal::VersionGoesBack { wanted: version, present });
+        let current = self.state.cluster_version;
+        if version < current {
+            return Err(Refusal::VersionGoesBack { wanted: version, present: current });
         }
         self.state.cluster_version = version;
-        if present < crate::volume_claims::DATA_CLAIMS && self.has_data_claims() {
+        if current < crate::volume_claims::DATA_CLAIMS && self.has_data_claims() {
             self.reassign_volumes();
         }
-        self.state.keep_trusting_nodes(present, self.now);
-        self.upgrade_services(present);
+        self.state.preserve_node_trust(current, self.now);
+        self.upgrade_services(current);
         Ok(Outcome::Done)
     }
 }

@@ -8,7 +8,7 @@ use floe_model::{
 
 impl Writer<'_> {
     /// Sets the status description of a node that registers, and records a change as an event. Returns whether a problem has ended.
-    pub(super) fn note_problem(&self, node: &mut Node, old: Option<&Node>) -> bool {
+    pub(super) fn record_problem(&self, node: &mut Node, old: Option<&Node>) -> bool {
         let problem = node.attributes.get(STORAGE_PROBLEM).filter(|_| self.state.cluster_version() >= STORAGE_PROBLEMS_SINCE);
         node.status_description = problem.cloned().unwrap_or_default();
         if node.status_description == old.map_or("", |old| old.status_description.as_str()) {

@@ -4,7 +4,7 @@ use super::writer::Writer;
 use crate::{
     command::{NodeStatusUpdate, Outcome, Refusal},
     disconnect::DISCONNECTS,
-    fit::DEVICES_ARE_HELD,
+    fit::EXCLUSIVE_DEVICES,
 };
 use floe_model::{AllocClientStatus, Allocation, EvalId, EvalTrigger, Job, JobKey, JobType, Node, NodeId, NodeStatus, node::NodeEvent};
 use std::{collections::BTreeMap, sync::Arc};
@@ -15,17 +15,17 @@ const NANOS_PER_SEC: i64 = 1_000_000_000;
 impl Writer<'_> {
     /// Registers a node. Server-managed fields (eligibility, drain, events) are preserved.
     pub(super) fn register_node(&mut self, node: &Node) -> Result<Outcome, Refusal> {
-        if self.state.is_agent_refused(node.id.as_str()) {
+        if self.state.is_agent_revoked(node.id.as_str()) {
             // The request passed through a server that had not applied the revocation yet.
             return Err(Refusal::AgentRefused(node.id.to_string()));
         }
         let mut node = node.clone();
         let old = self.state.node(&node.id).cloned();
-        let returns = old.as_ref().is_none_or(|o| o.status != NodeStatus::Ready);
+        let was_not_ready = old.as_ref().is_none_or(|o| o.status != NodeStatus::Ready);
         // Apart from the fields compared here, a running agent reports the fingerprint that it took at startup.
-        let other_devices = self.state.cluster_version() >= DEVICES_ARE_HELD
+        let devices_changed = self.state.cluster_version() >= EXCLUSIVE_DEVICES
             && old.as_ref().is_some_and(|o| o.node_resources.devices != node.node_resources.devices);
-        let other_networks = self.state.cluster_version() >= super::services::DYNAMIC_SERVICES
+        let networks_changed = self.state.cluster_version() >= super::services::DYNAMIC_SERVICES
             && old.as_ref().is_some_and(|o| floe_model::host_network::changed(o, &node));
         // System jobs have no blocked evaluation that would wake.
         let has_new_plugin =
@@ -42,7 +42,7 @@ impl Writer<'_> {
                 node.drain = old.drain;
                 node.drain_strategy.clone_from(&old.drain_strategy);
                 node.last_drain.clone_from(&old.last_drain);
-                if returns {
+                if was_not_ready {
                     let event = self.node_event("Node re-registered", "Cluster");
                     node.push_event(event);
                 }
@@ -50,11 +50,11 @@ impl Writer<'_> {
         }
         node.status = NodeStatus::Ready;
         node.restarting = false;
-        let recovers = self.note_problem(&mut node, old.as_deref());
+        let recovers = self.record_problem(&mut node, old.as_deref());
         node.status_updated_at = self.now.0 / NANOS_PER_SEC;
         let id = node.id.clone();
         self.put_node(node);
-        let reconnects = returns && self.state.cluster_version() >= DISCONNECTS;
+        let reconnects = was_not_ready && self.state.cluster_version() >= DISCONNECTS;
         if reconnects {
             self.reconnect_allocs(&id);
         }
@@ -63,8 +63,8 @@ impl Writer<'_> {
         if reconnects {
             return Ok(Outcome::Evals(self.eval_node_as(&id, EvalTrigger::Reconnect)));
         }
-        let has_news = returns || recovers || other_devices || other_networks || has_new_plugin;
-        Ok(Outcome::Evals(if has_news { self.eval_node(&id) } else { Vec::new() }))
+        let needs_evals = was_not_ready || recovers || devices_changed || networks_changed || has_new_plugin;
+        Ok(Outcome::Evals(if needs_evals { self.eval_node(&id) } else { Vec::new() }))
     }
 
     pub(super) fn update_node_status(&mut self, updates: &[NodeStatusUpdate]) -> Result<Outcome, Refusal> {
@@ -73,7 +73,7 @@ impl Writer<'_> {
             let Some(node) = self.state.node(&update.id) else { continue };
             if node.status == update.status {
                 // A revoked node never returns to the allocations that were kept for it.
-                if update.status == NodeStatus::Down && self.state.is_agent_refused(update.id.as_str()) {
+                if update.status == NodeStatus::Down && self.state.is_agent_revoked(update.id.as_str()) {
                     evals.extend(self.disconnect_allocs(&update.id, update.status));
                 }
                 continue;
@@ -88,7 +88,7 @@ impl Writer<'_> {
             self.put_node(node);
             if update.status.is_unreachable() {
                 self.remove_services_of_node(&id);
-                self.lose_stopped(&id);
+                self.mark_stopping_lost(&id);
                 evals.extend(self.disconnect_allocs(&id, update.status));
             }
             evals.extend(self.eval_node(&id));
@@ -113,9 +113,9 @@ impl Writer<'_> {
 
     /// Marks allocations that the node was told to stop as lost. The client will not report their final status, and no evaluation revisits
     /// them.
-    fn lose_stopped(&mut self, id: &NodeId) {
-        let left = |a: &&Arc<Allocation>| a.is_server_terminal() && !a.client_status.is_terminal();
-        let stopped: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(left).cloned().collect();
+    fn mark_stopping_lost(&mut self, id: &NodeId) {
+        let is_stopping = |a: &&Arc<Allocation>| a.is_server_terminal() && !a.client_status.is_terminal();
+        let stopped: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(is_stopping).cloned().collect();
         for alloc in stopped {
             self.put_alloc(Allocation { client_status: AllocClientStatus::Lost, ..(*alloc).clone() });
             self.refresh_job_status(&alloc.job_key());

@@ -3,9 +3,9 @@
 use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal},
-    fit::{DEVICES_ARE_HELD, are_there},
-    host_volumes::Seeker,
-    plan::{ENDED_CHANGES_NOTHING, Plan, Stop},
+    fit::{EXCLUSIVE_DEVICES, has_assigned_devices},
+    host_volumes::PendingAlloc,
+    plan::{Plan, STALE_PLAN_REJECTION, Stop},
 };
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId, csi::CsiUse, deployment::DeploymentStatus,
@@ -18,11 +18,11 @@ use std::{
 
 /// The part of a plan that affects one node.
 #[derive(Default)]
-struct OnNode<'a> {
+struct NodePlan<'a> {
     /// New allocations and in-place updates.
     placements: Vec<&'a Allocation>,
     /// Allocations that are stopped, preempted or replaced by an in-place update.
-    gone: BTreeSet<&'a AllocId>,
+    removed: BTreeSet<&'a AllocId>,
 }
 
 impl Writer<'_> {
@@ -31,7 +31,7 @@ impl Writer<'_> {
             // The plan is based on state from before the last restore.
             return Ok(Outcome::Plan { rejected: plan.placements.iter().map(|p| p.node_id.clone()).collect() });
         }
-        if self.state.cluster_version() >= ENDED_CHANGES_NOTHING && self.state.eval(&plan.eval_id).is_some_and(|eval| eval.is_terminal()) {
+        if self.state.cluster_version() >= STALE_PLAN_REJECTION && self.state.eval(&plan.eval_id).is_some_and(|eval| eval.is_terminal()) {
             return Ok(Outcome::Plan { rejected: plan.placements.iter().map(|p| p.node_id.clone()).collect() });
         }
         if let Some(node) = self.reconnected_since(plan) {
@@ -68,77 +68,80 @@ impl Writer<'_> {
 
     /// The nodes on which the plan's placements do not fit alongside the current allocations.
     fn rejected_nodes(&self, plan: &Plan) -> Vec<NodeId> {
-        let mut by_node: BTreeMap<&NodeId, OnNode<'_>> = BTreeMap::new();
+        let mut by_node: BTreeMap<&NodeId, NodePlan<'_>> = BTreeMap::new();
         for placement in &plan.placements {
-            let on_node = by_node.entry(&placement.node_id).or_default();
-            on_node.placements.push(placement);
-            on_node.gone.insert(&placement.id);
-            on_node.gone.extend(&placement.preempted_allocations);
+            let node_plan = by_node.entry(&placement.node_id).or_default();
+            node_plan.placements.push(placement);
+            node_plan.removed.insert(&placement.id);
+            node_plan.removed.extend(&placement.preempted_allocations);
         }
         for stop in &plan.stops {
-            if let Some(on_node) = self.state.alloc(&stop.id).and_then(|a| by_node.get_mut(&a.node_id)) {
-                on_node.gone.insert(&stop.id);
+            if let Some(node_plan) = self.state.alloc(&stop.id).and_then(|a| by_node.get_mut(&a.node_id)) {
+                node_plan.removed.insert(&stop.id);
             }
         }
-        by_node.into_iter().filter(|(id, on_node)| !self.fits(id, on_node, plan.job.as_deref())).map(|(id, _)| id.clone()).collect()
+        by_node.into_iter().filter(|(id, node_plan)| !self.fits(id, node_plan, plan.job.as_deref())).map(|(id, _)| id.clone()).collect()
     }
 
-    fn fits(&self, id: &NodeId, on_node: &OnNode<'_>, job: Option<&Job>) -> bool {
+    fn fits(&self, id: &NodeId, node_plan: &NodePlan<'_>, job: Option<&Job>) -> bool {
         let Some(node) = self.state.node(id) else { return false };
-        let only_updates = on_node.placements.iter().all(|p| self.state.alloc(&p.id).is_some());
+        let only_updates = node_plan.placements.iter().all(|p| self.state.alloc(&p.id).is_some());
         if !node.is_schedulable() && !only_updates {
             return false;
         }
         let is_new = |p: &&&Allocation| self.state.alloc(&p.id).is_none();
-        if self.state.cluster_version() >= DEVICES_ARE_HELD && !on_node.placements.iter().filter(is_new).all(|p| are_there(p, node)) {
+        if self.state.cluster_version() >= EXCLUSIVE_DEVICES
+            && !node_plan.placements.iter().filter(is_new).all(|p| has_assigned_devices(p, node))
+        {
             return false;
         }
-        if !job.is_none_or(|job| self.has_volumes(node, on_node, job) && self.is_within_csi_limits(node, on_node, job)) {
+        if !job.is_none_or(|job| self.has_volumes(node, node_plan, job) && self.is_within_csi_limits(node, node_plan, job)) {
             return false;
         }
         let mut usage = self.state.usage_of_node(id).cloned().unwrap_or_default();
-        let present = on_node.gone.iter().filter_map(|a| self.state.alloc(a));
-        present.filter(|a| a.node_id == *id && !a.is_terminal()).for_each(|a| usage.remove(a));
-        on_node.placements.iter().for_each(|p| usage.add(p));
+        let existing = node_plan.removed.iter().filter_map(|a| self.state.alloc(a));
+        existing.filter(|a| a.node_id == *id && !a.is_terminal()).for_each(|a| usage.remove(a));
+        node_plan.placements.iter().for_each(|p| usage.add(p));
         usage.check(node).is_ok()
     }
 
     /// Whether the host volumes of new allocations exist and can be shared with the allocations that stay on the node. Only dynamic host
     /// volumes are tracked in this detail.
-    fn has_volumes(&self, node: &Node, on_node: &OnNode<'_>, job: &Job) -> bool {
-        if job.task_groups.iter().all(|group| group.volumes.is_empty()) && on_node.placements.iter().all(|p| p.job.is_none()) {
+    fn has_volumes(&self, node: &Node, node_plan: &NodePlan<'_>, job: &Job) -> bool {
+        if job.task_groups.iter().all(|group| group.volumes.is_empty()) && node_plan.placements.iter().all(|p| p.job.is_none()) {
             return true;
         }
         let is_new = |p: &&&Allocation| self.state.alloc(&p.id).is_none();
-        on_node.placements.iter().filter(is_new).all(|new| {
-            let Some(group) = self.own_version(new).unwrap_or(job).group(&new.task_group) else { return true };
+        node_plan.placements.iter().filter(is_new).all(|new| {
+            let Some(group) = self.pinned_version(new).unwrap_or(job).group(&new.task_group) else { return true };
             let others = || {
-                let stays = |a: &&Arc<Allocation>| !a.is_terminal() && !on_node.gone.contains(&a.id);
-                let present = self.state.allocs_of_node(&node.id).filter(stays).filter_map(|a| Some(used_by(a.job.as_deref()?, a)));
-                let beside = on_node.placements.iter().filter(|p| p.id != new.id).map(|p| used_by(self.own_version(p).unwrap_or(job), p));
-                present.chain(beside).flatten().collect()
+                let stays = |a: &&Arc<Allocation>| !a.is_terminal() && !node_plan.removed.contains(&a.id);
+                let existing = self.state.allocs_of_node(&node.id).filter(stays).filter_map(|a| Some(used_by(a.job.as_deref()?, a)));
+                let planned =
+                    node_plan.placements.iter().filter(|p| p.id != new.id).map(|p| used_by(self.pinned_version(p).unwrap_or(job), p));
+                existing.chain(planned).flatten().collect()
             };
-            self.state.volume_obstacle(Seeker { job, group, name: &new.name }, node, others).is_none()
+            self.state.volume_obstacle(PendingAlloc { job, group, name: &new.name }, node, others).is_none()
         })
     }
 
     /// Whether the node can attach the CSI volumes of new allocations. Another plan may have taken its last slot.
-    fn is_within_csi_limits(&self, node: &Node, on_node: &OnNode<'_>, job: &Job) -> bool {
-        let new = on_node.placements.iter().filter(|p| self.state.alloc(&p.id).is_none());
-        let wanted: Vec<CsiUse> = new.flat_map(|p| CsiUse::all(self.own_version(p).unwrap_or(job), p)).collect();
+    fn is_within_csi_limits(&self, node: &Node, node_plan: &NodePlan<'_>, job: &Job) -> bool {
+        let new = node_plan.placements.iter().filter(|p| self.state.alloc(&p.id).is_none());
+        let wanted: Vec<CsiUse> = new.flat_map(|p| CsiUse::all(self.pinned_version(p).unwrap_or(job), p)).collect();
         if wanted.is_empty() {
             return true;
         }
-        let is_updated = |id: &AllocId| on_node.placements.iter().any(|p| p.id == *id);
+        let is_updated = |id: &AllocId| node_plan.placements.iter().any(|p| p.id == *id);
         let staying =
-            self.state.allocs_of_node(&node.id).filter(|a| !a.is_terminal() && (!on_node.gone.contains(&a.id) || is_updated(&a.id)));
-        let present: Vec<CsiUse> = staying.flat_map(|alloc| crate::csi::uses(alloc)).collect();
-        let here = present.iter().chain(&wanted).map(|used| &used.key).collect();
-        !wanted.iter().any(|used| self.state.exceeds_csi_limit(node, &used.key, &here))
+            self.state.allocs_of_node(&node.id).filter(|a| !a.is_terminal() && (!node_plan.removed.contains(&a.id) || is_updated(&a.id)));
+        let existing: Vec<CsiUse> = staying.flat_map(|alloc| crate::csi::uses(alloc)).collect();
+        let node_volumes = existing.iter().chain(&wanted).map(|used| &used.key).collect();
+        !wanted.iter().any(|used| self.state.exceeds_csi_limit(node, &used.key, &node_volumes))
     }
 
     /// The earlier job version that a new allocation runs instead of the plan's.
-    fn own_version<'p>(&self, placement: &'p Allocation) -> Option<&'p Job> {
+    fn pinned_version<'p>(&self, placement: &'p Allocation) -> Option<&'p Job> {
         placement.job.as_deref().filter(|_| self.has_rollouts() && self.state.alloc(&placement.id).is_none())
     }
 
@@ -152,7 +155,7 @@ impl Writer<'_> {
 
     fn apply_stop(&mut self, stop: &Stop) -> Option<JobKey> {
         let mut alloc = (**self.state.alloc(&stop.id)?).clone();
-        alloc.desired_transition.adopt |= stop.client_status == Some(AllocClientStatus::Lost) && self.is_worth_adopting(&alloc);
+        alloc.desired_transition.adopt |= stop.client_status == Some(AllocClientStatus::Lost) && self.is_adoption_candidate(&alloc);
         alloc.desired_status = AllocDesiredStatus::Stop;
         alloc.desired_description.clone_from(&stop.description);
         alloc.alloc_modify_index = self.index;
@@ -176,11 +179,11 @@ impl Writer<'_> {
     /// Writes a new allocation or an in-place update. Client-reported fields are preserved.
     fn apply_placement(&mut self, placement: &Allocation, job: Option<&Arc<Job>>) -> JobKey {
         let mut alloc = self.at_current_address(placement);
-        alloc.job = self.own_version(placement).map(|own| self.shared_job(own)).or_else(|| job.cloned());
+        alloc.job = self.pinned_version(placement).map(|own| self.shared_job(own)).or_else(|| job.cloned());
         alloc.alloc_modify_index = self.index;
-        let mut fresh_in_deployment = true;
+        let mut joins_deployment = true;
         if let Some(old) = self.state.alloc(&alloc.id) {
-            fresh_in_deployment = old.deployment_id != alloc.deployment_id;
+            joins_deployment = old.deployment_id != alloc.deployment_id;
             alloc.create_index = old.create_index;
             alloc.create_time = old.create_time;
             alloc.client_status = old.client_status;
@@ -193,7 +196,7 @@ impl Writer<'_> {
                 alloc.job.clone_from(&old.job);
             }
             // The plan may predate the latest health report.
-            if !fresh_in_deployment {
+            if !joins_deployment {
                 alloc.deployment_status.clone_from(&old.deployment_status);
             }
         } else {
@@ -203,7 +206,7 @@ impl Writer<'_> {
             self.evict_for(&alloc);
             self.claim_volumes(&alloc);
         }
-        if fresh_in_deployment {
+        if joins_deployment {
             self.count_placed(&mut alloc);
         }
         let key = alloc.job_key();

@@ -4,7 +4,7 @@ use super::{Change, writer::Writer};
 use crate::{
     archive::{self, MAX_ARCHIVE_BYTES},
     command::{Outcome, Refusal},
-    restore::{self, PIECE_BYTES, Restore, RestoreRefusal, StageRestore, Staging},
+    restore::{self, MAX_CHUNK_BYTES, Restore, RestoreRefusal, StageRestore, Staging},
 };
 use std::sync::Arc;
 
@@ -16,36 +16,36 @@ impl Writer<'_> {
         }
     }
 
-    pub(super) fn stage_restore(&mut self, piece: &StageRestore) -> Result<Outcome, Refusal> {
+    pub(super) fn stage_restore(&mut self, chunk: &StageRestore) -> Result<Outcome, Refusal> {
         let too_large = |bytes, limit: usize| Err(RestoreRefusal::TooLarge { bytes, limit: limit as u64 }.into());
-        if piece.total > MAX_ARCHIVE_BYTES as u64 {
-            return too_large(piece.total, MAX_ARCHIVE_BYTES);
+        if chunk.total > MAX_ARCHIVE_BYTES as u64 {
+            return too_large(chunk.total, MAX_ARCHIVE_BYTES);
         }
-        let bytes = piece.bytes.as_slice().len();
-        if bytes > PIECE_BYTES {
-            return too_large(bytes as u64, PIECE_BYTES);
+        let bytes = chunk.bytes.as_slice().len();
+        if bytes > MAX_CHUNK_BYTES {
+            return too_large(bytes as u64, MAX_CHUNK_BYTES);
         }
-        let is_other = self.state.staging.as_ref().is_none_or(|s| s.id != piece.id);
-        if piece.at == 0 && is_other {
-            self.state.staging = Some(Arc::new(Staging::new(&piece.id, piece.total, self.now)));
+        let is_new_restore = self.state.staging.as_ref().is_none_or(|s| s.id != chunk.id);
+        if chunk.at == 0 && is_new_restore {
+            self.state.staging = Some(Arc::new(Staging::new(&chunk.id, chunk.total, self.now)));
         }
         let now = self.now;
-        let staging = self.state.staging.as_mut().filter(|s| s.id == piece.id).ok_or(RestoreRefusal::Superseded)?;
-        Arc::make_mut(staging).put(piece.at, &piece.bytes, now)?;
+        let staging = self.state.staging.as_mut().filter(|s| s.id == chunk.id).ok_or(RestoreRefusal::Superseded)?;
+        Arc::make_mut(staging).put(chunk.at, &chunk.bytes, now)?;
         Ok(Outcome::Done)
     }
 
-    pub(super) fn restore(&mut self, wish: &Restore) -> Result<Outcome, Refusal> {
-        if self.state.restored.id == wish.id && self.state.restored.index > 0 {
+    pub(super) fn restore(&mut self, request: &Restore) -> Result<Outcome, Refusal> {
+        if self.state.restored.id == request.id && self.state.restored.index > 0 {
             // A retry after a lost response.
             return Ok(Outcome::Restored(self.state.restored.clone()));
         }
-        let staging = self.state.staging.take_if(|s| s.id == wish.id).ok_or(RestoreRefusal::Superseded)?;
-        restore::check_version(wish.cluster_version, self.state)?;
-        let backup = archive::decode(&staging.whole()?).map_err(|e| RestoreRefusal::Unreadable(floe_errors::chain(&e)))?;
-        restore::check(&backup.metadata, self.state, &wish.cluster_id, wish.force)?;
-        *self.state = self.state.with_content_of(backup.state, wish)?;
-        self.state.keep_trusting_nodes(backup.metadata.cluster_version, self.now);
+        let staging = self.state.staging.take_if(|s| s.id == request.id).ok_or(RestoreRefusal::Superseded)?;
+        restore::check_version(request.cluster_version, self.state)?;
+        let backup = archive::decode(&staging.assemble()?).map_err(|e| RestoreRefusal::Unreadable(floe_errors::chain(&e)))?;
+        restore::check(&backup.metadata, self.state, &request.cluster_id, request.force)?;
+        *self.state = self.state.with_content_of(backup.state, request)?;
+        self.state.preserve_node_trust(backup.metadata.cluster_version, self.now);
         self.index = self.state.index();
         self.effects.changes.push(Change::Everything);
         Ok(Outcome::Restored(self.state.restored.clone()))

@@ -71,7 +71,7 @@ impl Writer<'_> {
                 self.put_progress(deployment);
             }
             DeploymentAction::Fail => reverted_to = self.set_deployment_status(deployment, DeploymentStatus::Failed, FAILED_BY_OPERATOR),
-            DeploymentAction::SetHealth(verdicts) => reverted_to = self.set_health(id, verdicts)?,
+            DeploymentAction::SetHealth(updates) => reverted_to = self.set_health(id, updates)?,
         }
         let job = self.state.job(&key).cloned();
         let eval_id = job.map(|job| self.new_eval(&job, EvalTrigger::DeploymentWatcher, |eval| eval.deployment_id = id.clone()));
@@ -138,10 +138,10 @@ impl Writer<'_> {
         if self.state.cluster_version() < DEPLOYMENT_RETRIES || eval.failed_tg_allocs.is_empty() {
             return;
         }
-        let Some(present) = self.state.deployment(&eval.deployment_id).filter(|deployment| deployment.is_active()) else { return };
-        let key = present.job_key();
-        let Some(job) = self.state.job(&key).filter(|job| job.version == present.job_version) else { return };
-        let mut deployment = (**present).clone();
+        let Some(current) = self.state.deployment(&eval.deployment_id).filter(|deployment| deployment.is_active()) else { return };
+        let key = current.job_key();
+        let Some(job) = self.state.job(&key).filter(|job| job.version == current.job_version) else { return };
+        let mut deployment = (**current).clone();
         for group in job.task_groups.iter().filter(|group| eval.failed_tg_allocs.contains_key(&group.name)) {
             let Some(state) = deployment.task_groups.get_mut(&group.name) else { continue };
             if state.require_progress_by.is_never()
@@ -152,7 +152,7 @@ impl Writer<'_> {
                 state.require_progress_by = self.now.plus(state.progress_deadline);
             }
         }
-        if deployment != **present {
+        if deployment != **current {
             self.put_deployment(deployment);
         }
     }
@@ -165,9 +165,9 @@ impl Writer<'_> {
             && self.state.allocs_of_job(key).any(|alloc| !alloc.is_terminal() && counts(alloc) && !names.insert(&alloc.name))
     }
 
-    fn set_health(&mut self, id: &DeploymentId, verdicts: &[(AllocId, bool)]) -> Result<Option<u64>, Refusal> {
+    fn set_health(&mut self, id: &DeploymentId, updates: &[(AllocId, bool)]) -> Result<Option<u64>, Refusal> {
         let mut changed = Vec::new();
-        for (alloc_id, healthy) in verdicts {
+        for (alloc_id, healthy) in updates {
             let found = self.state.alloc(alloc_id).filter(|alloc| alloc.deployment_id == *id && !(*healthy && alloc.is_terminal()));
             found.ok_or_else(|| RolloutRefusal::ForeignAlloc(alloc_id.clone()))?;
             changed.push((*healthy, alloc_id));
@@ -206,7 +206,7 @@ impl Writer<'_> {
         deployment.status_description = match &rollback {
             None => description.to_owned(),
             Some(Ok(version)) => format!("{description} - rolling back to job version {version}"),
-            Some(Err(why)) => format!("{description} - not rolling back: {why}"),
+            Some(Err(reason)) => format!("{description} - not rolling back: {reason}"),
         };
         self.put_deployment(deployment);
         rollback?.ok()
@@ -217,7 +217,7 @@ impl Writer<'_> {
         let stable = self.state.job_versions(&key).into_iter().find(|job| job.stable && !job.stop && job.version < current.version);
         let stable = stable.ok_or("the job has no stable version")?;
         let mut job = Job { version_tag: None, ..(*stable).clone() };
-        self.keep_counts(&mut job, current);
+        self.preserve_counts(&mut job, current);
         if !change::spec_changed(&job, current) {
             return Err(format!("stable version {} is identical", stable.version));
         }
@@ -228,7 +228,7 @@ impl Writer<'_> {
 
     /// Checked here because two concurrent submissions could each add half of a cycle.
     pub(super) fn refuse_dependency_cycle(&self, job: &Job) -> Result<(), RolloutRefusal> {
-        let cycle = dependency::cycle(job, |id| self.state.sibling_job(job, id).filter(|other| !other.stop));
+        let cycle = dependency::find_cycle(job, |id| self.state.sibling_job(job, id).filter(|other| !other.stop));
         cycle.map_or(Ok(()), |cycle| Err(RolloutRefusal::Cycle(cycle)))
     }
 

@@ -11,37 +11,37 @@ use floe_model::{
 };
 
 impl Writer<'_> {
-    pub(super) fn scale_job(&mut self, wish: &ScaleJob) -> Result<Outcome, Refusal> {
-        let present = self.state.job(&wish.key).cloned().ok_or_else(|| Refusal::JobNotFound(wish.key.clone()))?;
-        if let Some(wanted) = wish.enforce_index.filter(|wanted| *wanted != present.job_modify_index) {
-            return Err(Refusal::IndexConflict { wanted, found: present.job_modify_index });
+    pub(super) fn scale_job(&mut self, request: &ScaleJob) -> Result<Outcome, Refusal> {
+        let current = self.state.job(&request.key).cloned().ok_or_else(|| Refusal::JobNotFound(request.key.clone()))?;
+        if let Some(expected) = request.enforce_index.filter(|expected| *expected != current.job_modify_index) {
+            return Err(Refusal::IndexConflict { wanted: expected, found: current.job_modify_index });
         }
-        let id = || present.id.to_string();
-        let group = present.group(&wish.group).ok_or_else(|| ScalingRefusal::NoGroup { job: id(), group: wish.group.clone() })?;
+        let id = || current.id.to_string();
+        let group = current.group(&request.group).ok_or_else(|| ScalingRefusal::NoGroup { job: id(), group: request.group.clone() })?;
         let previous_count = i64::from(group.count());
-        let (mut eval_id, mut job_modify_index) = (EvalId::default(), present.job_modify_index);
-        if let Some(count) = wish.count {
-            self.check_count(&present, group, count)?;
-            let mut job = (*present).clone();
-            job.task_groups.iter_mut().filter(|g| g.name == wish.group).for_each(|g| g.count = Some(count));
+        let (mut eval_id, mut job_modify_index) = (EvalId::default(), current.job_modify_index);
+        if let Some(count) = request.count {
+            self.check_count(&current, group, count)?;
+            let mut job = (*current).clone();
+            job.task_groups.iter_mut().filter(|g| g.name == request.group).for_each(|g| g.count = Some(count));
             (job.job_modify_index, job_modify_index) = (self.index, self.index);
             let job = self.put_job(job);
             // The new evaluation covers everything that a blocked one was waiting for.
-            self.cancel_blocked(&wish.key, "superseded by another count", |_| true);
+            self.cancel_blocked(&request.key, "superseded by another count", |_| true);
             eval_id = self.new_eval(&job, EvalTrigger::Scaling, |_| {});
-            self.refresh_job_status(&wish.key);
+            self.refresh_job_status(&request.key);
         }
         let event = ScalingEvent {
             time: self.now.0,
-            count: wish.count,
+            count: request.count,
             previous_count,
-            error: wish.error,
-            message: wish.message.clone(),
-            meta: wish.meta.clone(),
+            error: request.error,
+            message: request.message.clone(),
+            meta: request.meta.clone(),
             eval_id: Some(eval_id.clone()).filter(|id| !id.is_empty()),
             create_index: self.index,
         };
-        self.note_scaling(wish, event);
+        self.record_scaling_event(request, event);
         Ok(Outcome::Job { eval_id, job_modify_index })
     }
 
@@ -65,35 +65,35 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn note_scaling(&mut self, wish: &ScaleJob, event: ScalingEvent) {
-        let known = self.state.scaling_events(&wish.key).map(|events| (**events).clone());
-        let mut events = known.unwrap_or_else(|| JobScalingEvents {
-            namespace: wish.key.namespace.clone(),
-            job_id: wish.key.id.clone(),
+    fn record_scaling_event(&mut self, request: &ScaleJob, event: ScalingEvent) {
+        let stored = self.state.scaling_events(&request.key).map(|events| (**events).clone());
+        let mut events = stored.unwrap_or_else(|| JobScalingEvents {
+            namespace: request.key.namespace.clone(),
+            job_id: request.key.id.clone(),
             ..JobScalingEvents::default()
         });
         if event.count.is_some() {
-            events.last_scaled.insert(wish.group.clone(), self.now);
+            events.last_scaled.insert(request.group.clone(), self.now);
         }
-        let of_group = events.groups.entry(wish.group.clone()).or_default();
-        of_group.insert(0, event);
-        of_group.truncate(MAX_EVENTS);
+        let group_events = events.groups.entry(request.group.clone()).or_default();
+        group_events.insert(0, event);
+        group_events.truncate(MAX_EVENTS);
         self.put(events);
     }
 
     /// Preserves the scaled counts of a resubmitted job, clamped to each group's scaling policy. A group that no longer has an enabled
     /// policy, or whose job was stopped in between, uses the count from the job specification.
-    pub(super) fn keep_counts(&mut self, job: &mut Job, present: &Job) {
-        let Some(known) = self.state.scaling_events(&job.key()).filter(|known| !known.last_scaled.is_empty()).cloned() else { return };
-        let mut events = (*known).clone();
-        events.last_scaled.retain(|name, _| !present.stop && job.group(name).is_some_and(TaskGroup::is_scaled));
+    pub(super) fn preserve_counts(&mut self, job: &mut Job, current: &Job) {
+        let Some(stored) = self.state.scaling_events(&job.key()).filter(|stored| !stored.last_scaled.is_empty()).cloned() else { return };
+        let mut events = (*stored).clone();
+        events.last_scaled.retain(|name, _| !current.stop && job.group(name).is_some_and(TaskGroup::is_scaled));
         for group in job.task_groups.iter_mut().filter(|group| events.last_scaled.contains_key(&group.name)) {
             let (min, max) = group.scaling_bounds();
-            if let Some(old) = present.group(&group.name).filter(|_| min <= max) {
+            if let Some(old) = current.group(&group.name).filter(|_| min <= max) {
                 group.count = Some(i64::from(old.count()).clamp(min, max));
             }
         }
-        if events.last_scaled != known.last_scaled {
+        if events.last_scaled != stored.last_scaled {
             self.put(events);
         }
     }

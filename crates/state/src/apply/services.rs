@@ -6,14 +6,14 @@
 mod hostnames;
 
 use super::writer::{Writer, service_key};
-use crate::{command::TASKS_IN_ORDER, succession::MAX_SUCCESSORS};
+use crate::{command::TASK_ORDERING, succession::MAX_SUCCESSORS};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
     endpoint::{endpoint, node_address, readdressed},
     node::RPC_ADDRESS_ATTRIBUTE,
     service::{
-        CheckStatus, PROVIDER_NATIVE, Routing, Service, connect::target_port, feed::ConnectNode, needs::SERVICE_HEALTH, routes::Role,
+        CheckStatus, PROVIDER_NATIVE, Routing, Service, connect::target_port, feed::ConnectNode, requirements::SERVICE_HEALTH, routes::Role,
     },
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -57,21 +57,22 @@ impl Writer<'_> {
     /// Reconciles an allocation's service registrations with its current state.
     pub(super) fn sync_services(&mut self, alloc: &Allocation) {
         let version = self.state.cluster_version();
-        let is_wanted = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
-        let node = self.state.node(&alloc.node_id).filter(|_| is_wanted);
-        let present: Vec<_> = self.state.services_of_alloc(&alloc.id).cloned().collect();
-        let Wanted { by_id: wanted, lacks_values } = node.map(|node| wanted(alloc, node, version, &present)).unwrap_or_default();
+        let should_run = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
+        let node = self.state.node(&alloc.node_id).filter(|_| should_run);
+        let current: Vec<_> = self.state.services_of_alloc(&alloc.id).cloned().collect();
+        let DesiredServices { by_id: registrations, lacks_values } =
+            node.map(|node| desired(alloc, node, version, &current)).unwrap_or_default();
         // After an in-place update the old registrations stay until the client reports the new values. An older client never reports any.
         if lacks_values && version >= DYNAMIC_SERVICES && (alloc.alloc_modify_index == self.index || !alloc.service_values.is_empty()) {
             return;
         }
-        for old in &present {
-            if !wanted.contains_key(&old.id) {
+        for old in &current {
+            if !registrations.contains_key(&old.id) {
                 self.remove_service(&service_key(old));
             }
         }
-        for (id, mut service) in wanted {
-            if let Some(old) = present.iter().find(|o| o.id == id) {
+        for (id, mut service) in registrations {
+            if let Some(old) = current.iter().find(|o| o.id == id) {
                 service.create_index = old.create_index;
                 service.modify_index = old.modify_index;
                 if service == **old {
@@ -87,7 +88,7 @@ impl Writer<'_> {
     }
 
     /// Reconciles the services of the stopped predecessors that may have kept running while waiting for this allocation.
-    pub(super) fn relieve(&mut self, alloc: &Allocation) {
+    pub(super) fn sync_predecessor_services(&mut self, alloc: &Allocation) {
         let mut previous = alloc.previous_allocation.clone();
         for _ in 0..MAX_SUCCESSORS {
             let Some(old) = self.state.alloc(&previous).filter(|old| old.desired_status == AllocDesiredStatus::Stop).cloned() else {
@@ -116,25 +117,25 @@ impl Writer<'_> {
 }
 
 #[derive(Default)]
-struct Wanted {
+struct DesiredServices {
     by_id: BTreeMap<String, ServiceRegistration>,
     /// A field refers to a variable, and the client has not reported its value.
     lacks_values: bool,
 }
 
 /// The desired registrations of an allocation that should be running.
-fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceRegistration>]) -> Wanted {
-    let mut wanted = Wanted::default();
+fn desired(alloc: &Allocation, node: &Node, version: u32, current: &[Arc<ServiceRegistration>]) -> DesiredServices {
+    let mut desired = DesiredServices::default();
     let runs = alloc.client_status == AllocClientStatus::Running;
     let Some(job) = alloc.job.as_deref().filter(|_| runs && !matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected)) else {
-        return wanted;
+        return desired;
     };
-    let Some(group) = job.group(&alloc.task_group) else { return wanted };
+    let Some(group) = job.group(&alloc.task_group) else { return desired };
     let mut add = |task: &str, owner: &str, service: &Service| {
         let mut service = service.for_alloc(alloc);
         service.interpolate(|field| {
             let value = alloc.service_values.get(task).and_then(|values| values.get(field));
-            wanted.lacks_values |= value.is_none();
+            desired.lacks_values |= value.is_none();
             value.map_or(field, String::as_str).to_owned()
         });
         if !floe_model::service_name::may_register(&service.name, version) {
@@ -142,7 +143,7 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
         }
         let Some(mut registration) = registration(alloc, node, job, group, owner, &service) else { return };
         if version >= DYNAMIC_SERVICES {
-            let previous = present.iter().find(|old| old.id == registration.id).map(|old| old.health());
+            let previous = current.iter().find(|old| old.id == registration.id).map(|old| old.health());
             // An older client reports no checks.
             let is_reported = node.attributes.contains_key(SERVICE_HEALTH);
             let status = if is_reported { service.status(owner, &alloc.checks, previous) } else { CheckStatus::Passing };
@@ -158,14 +159,14 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
         } else if service.provider != PROVIDER_NATIVE {
             return;
         }
-        wanted.by_id.insert(registration.id.clone(), registration);
+        desired.by_id.insert(registration.id.clone(), registration);
     };
     let is_restarting = |state: &TaskState| {
         version >= DYNAMIC_SERVICES && state.pending_restart().is_some_and(|event| event.details.contains_key(DEREGISTERS_DETAIL))
     };
     let mut restarts = alloc.task_states.values().filter_map(TaskState::pending_restart);
     let is_group_restarting = version >= DYNAMIC_SERVICES && restarts.any(|event| event.details.contains_key(GROUP_RESTART_DETAIL));
-    for service in group.services.iter().filter(|_| !is_group_restarting && (version < TASKS_IN_ORDER || serves(alloc, group))) {
+    for service in group.services.iter().filter(|_| !is_group_restarting && (version < TASK_ORDERING || is_serving(alloc, group))) {
         add("", &format!("group-{}", group.name), service);
     }
     for task in &group.tasks {
@@ -175,16 +176,16 @@ fn wanted(alloc: &Allocation, node: &Node, version: u32, present: &[Arc<ServiceR
             }
         }
     }
-    wanted
+    desired
 }
 
 /// Whether the group's services should be registered: a main task is running or restarting, and no task has failed or ended the group as
 /// its leader. False while prestart tasks run, and while the siblings of a failed task, sidecars and poststop tasks finish.
-fn serves(alloc: &Allocation, group: &TaskGroup) -> bool {
+fn is_serving(alloc: &Allocation, group: &TaskGroup) -> bool {
     let states = || group.tasks.iter().filter_map(|t| Some((t, alloc.task_states.get(&t.name)?)));
-    let ends = states().any(|(t, s)| s.state == TaskPhase::Dead && (s.failed || t.leader));
-    let works = |s: &TaskState| s.state == TaskPhase::Running || (s.state == TaskPhase::Pending && !s.started_at.is_never());
-    !ends && states().any(|(t, s)| t.lifecycle.is_none() && works(s))
+    let is_ending = states().any(|(t, s)| s.state == TaskPhase::Dead && (s.failed || t.leader));
+    let is_active = |s: &TaskState| s.state == TaskPhase::Running || (s.state == TaskPhase::Pending && !s.started_at.is_never());
+    !is_ending && states().any(|(t, s)| t.lifecycle.is_none() && is_active(s))
 }
 
 fn registration(

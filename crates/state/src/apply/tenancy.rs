@@ -72,7 +72,7 @@ impl Writer<'_> {
             self.remove_job(key);
         }
         if self.has_data_claims() {
-            self.forget_claims(|claim| claim.namespace == *name);
+            self.remove_claims(|claim| claim.namespace == *name);
         }
         self.remove::<NamespaceSpec>(name);
         Ok(())

@@ -4,7 +4,7 @@ use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal},
     keyring::KeyState,
-    variables::{MAX_ALL_SEALED_BYTES, MAX_SEALED_BYTES, MAX_VARIABLES, Resealed, VariableChange, VariableRefusal},
+    variables::{MAX_ENCRYPTED_BYTES, MAX_TOTAL_ENCRYPTED_BYTES, MAX_VARIABLES, Reencrypted, VariableChange, VariableRefusal},
 };
 use floe_model::{KeyId, Sealed, Variable, VariableKey};
 use std::sync::Arc;
@@ -21,14 +21,14 @@ impl Writer<'_> {
                 self.check_unlocked(key)?;
                 self.state.variable_locks.remove(key);
                 self.remove_variable(key);
-                self.end_rekeying();
+                self.finish_rekeying();
                 Outcome::Done
             }
-            VariableChange::Reseal(all) => {
-                for sealed in all {
-                    self.reseal(sealed);
+            VariableChange::Reseal(batch) => {
+                for item in batch {
+                    self.reencrypt(item);
                 }
-                self.end_rekeying();
+                self.finish_rekeying();
                 Outcome::Done
             }
         })
@@ -36,47 +36,47 @@ impl Writer<'_> {
 
     pub(super) fn put_items(&mut self, key: &VariableKey, items: &Sealed, check_index: Option<u64>) -> Result<Outcome, VariableRefusal> {
         self.check_index(key, check_index)?;
-        self.check_room(key, items)?;
+        self.check_capacity(key, items)?;
         let old = self.state.variable(key).cloned();
-        let sealed_by = self.state.root_key(&items.key).cloned().ok_or_else(|| VariableRefusal::NoSuchKey(items.key.clone()))?;
+        let root_key = self.state.root_key(&items.key).cloned().ok_or_else(|| VariableRefusal::NoSuchKey(items.key.clone()))?;
         let now = self.now.0;
         let (create_index, create_time) = old.map_or((self.index, now), |old| (old.create_index, old.create_time));
         let (key, items) = (key.clone(), items.clone());
         self.put_variable(Variable { key, items, create_index, modify_index: self.index, create_time, modify_time: now });
         // A server that had not applied the rotation yet used the old key. The leader will re-encrypt the variable.
-        if sealed_by.state == KeyState::Inactive {
-            self.turn(&sealed_by.id, KeyState::Rekeying);
+        if root_key.state == KeyState::Inactive {
+            self.set_key_state(&root_key.id, KeyState::Rekeying);
         }
-        self.end_rekeying();
+        self.finish_rekeying();
         Ok(Outcome::Variable { create_index, create_time, modify_time: now })
     }
 
-    fn check_index(&self, key: &VariableKey, wanted: Option<u64>) -> Result<(), VariableRefusal> {
+    fn check_index(&self, key: &VariableKey, expected: Option<u64>) -> Result<(), VariableRefusal> {
         let found = self.state.variable(key).map_or(0, |variable| variable.modify_index);
-        match wanted {
-            Some(wanted) if wanted != found => Err(VariableRefusal::Conflict { wanted, found }),
+        match expected {
+            Some(expected) if expected != found => Err(VariableRefusal::Conflict { wanted: expected, found }),
             _ => Ok(()),
         }
     }
 
-    fn check_room(&self, key: &VariableKey, items: &Sealed) -> Result<(), VariableRefusal> {
+    fn check_capacity(&self, key: &VariableKey, items: &Sealed) -> Result<(), VariableRefusal> {
         let bytes = items.bytes.len() + items.nonce.len();
-        if bytes > MAX_SEALED_BYTES {
+        if bytes > MAX_ENCRYPTED_BYTES {
             return Err(VariableRefusal::Large(bytes));
         }
         let old = self.state.variable(key).map(|old| old.items.bytes.len() as u64);
-        let total = self.state.derived.sealed_bytes().saturating_sub(old.unwrap_or(0)).saturating_add(items.bytes.len() as u64);
+        let total = self.state.derived.encrypted_bytes().saturating_sub(old.unwrap_or(0)).saturating_add(items.bytes.len() as u64);
         let is_full = old.is_none() && self.state.variables.len() >= MAX_VARIABLES;
-        if is_full || total > MAX_ALL_SEALED_BYTES { Err(VariableRefusal::NoRoom) } else { Ok(()) }
+        if is_full || total > MAX_TOTAL_ENCRYPTED_BYTES { Err(VariableRefusal::NoRoom) } else { Ok(()) }
     }
 
-    fn reseal(&mut self, new: &Resealed) {
+    fn reencrypt(&mut self, new: &Reencrypted) {
         let is_known = |id: &KeyId| self.state.root_key(id).is_some();
         let Some(old) = self.state.variable(&new.key).filter(|old| old.modify_index == new.modify_index && is_known(&new.items.key)) else {
             return;
         };
-        let sealed = Variable { items: new.items.clone(), ..(**old).clone() };
+        let updated = Variable { items: new.items.clone(), ..(**old).clone() };
         // Nothing visible has changed, so watchers are not notified.
-        self.state.set_variable(Arc::new(sealed));
+        self.state.set_variable(Arc::new(updated));
     }
 }

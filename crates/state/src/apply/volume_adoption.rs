@@ -7,18 +7,18 @@ use super::writer::Writer;
 use floe_model::{HostVolume, NodeId};
 
 /// The first cluster version in which volumes move.
-const VOLUMES_ARE_ADOPTED: u32 = 13;
+const VOLUME_ADOPTION: u32 = 13;
 
 impl Writer<'_> {
     /// Gives a node the volumes of revoked nodes that it offers.
     pub(super) fn adopt_volumes(&mut self, id: &NodeId) {
-        if self.state.cluster_version() < VOLUMES_ARE_ADOPTED || self.state.is_agent_refused(id.as_str()) {
+        if self.state.cluster_version() < VOLUME_ADOPTION || self.state.is_agent_revoked(id.as_str()) {
             return;
         }
         let Some(node) = self.state.node(id).cloned() else { return };
         for (name, offered) in &node.host_volumes {
             let Some(volume) = self.state.host_volume(&offered.id.as_str().into()).cloned() else { continue };
-            let is_abandoned = volume.name == *name && self.state.is_agent_refused(volume.node_id.as_str());
+            let is_abandoned = volume.name == *name && self.state.is_agent_revoked(volume.node_id.as_str());
             if is_abandoned && !self.state.host_volumes().any(|other| other.node_id == *id && other.name == *name) {
                 let (node_id, node_pool, host_path) = (id.clone(), node.node_pool.clone(), offered.path.clone());
                 self.put_host_volume(HostVolume { node_id, node_pool, host_path, ..(*volume).clone() });

@@ -77,7 +77,7 @@ impl Writer<'_> {
     pub(super) fn refresh_claims(&mut self, id: &NodeId) {
         let Some(node) = self.state.node(id).cloned().filter(|_| self.has_data_claims()) else { return };
         let is_successor = |claim: &&Arc<VolumeClaim>| {
-            claim.node_name == node.name && claim.node_id != node.id && self.state.is_agent_refused(claim.node_id.as_str())
+            claim.node_name == node.name && claim.node_id != node.id && self.state.is_agent_revoked(claim.node_id.as_str())
         };
         let inherited: Vec<_> = self.state.volume_claims().filter(is_successor).cloned().collect();
         inherited.iter().for_each(|claim| self.put_claim(VolumeClaim { node_id: node.id.clone(), ..(**claim).clone() }));
@@ -107,15 +107,15 @@ impl Writer<'_> {
     /// Whether `alloc` is the running allocation with its name, or else the last one that ran.
     fn has_latest_data(&self, alloc: &Allocation) -> bool {
         let job = alloc.job_key();
-        let namesakes = self.state.allocs_of_job(&job).filter(|other| other.name == alloc.name && !never_ran(other));
-        let latest = namesakes.max_by_key(|other| (!other.is_canary(), !other.is_terminal(), other.create_index));
+        let same_name = self.state.allocs_of_job(&job).filter(|other| other.name == alloc.name && !never_ran(other));
+        let latest = same_name.max_by_key(|other| (!other.is_canary(), !other.is_terminal(), other.create_index));
         self.state.job(&job).is_some() && latest.is_some_and(|latest| latest.id == alloc.id)
     }
 
     /// Lets replacements start elsewhere if they cannot stay.
     pub(super) fn release_claims(&mut self, matches: impl Fn(&VolumeClaim) -> bool) {
         if !self.has_data_claims() {
-            return self.forget_claims(matches);
+            return self.remove_claims(matches);
         }
         let claims: Vec<_> = self.state.volume_claims().filter(|claim| !claim.released && matches(claim)).cloned().collect();
         claims.iter().for_each(|claim| self.put_claim(VolumeClaim { released: true, ..(**claim).clone() }));
@@ -127,7 +127,7 @@ impl Writer<'_> {
             return;
         }
         if is_child || !self.has_data_claims() {
-            return self.forget_claims(|claim| claim.job_key() == *job);
+            return self.remove_claims(|claim| claim.job_key() == *job);
         }
         if self.state.volume_claims.len() > MAX_RETAINED_CLAIMS {
             let mut retained: Vec<_> = self.state.volume_claims().filter(|c| self.state.job(&c.job_key()).is_none()).cloned().collect();

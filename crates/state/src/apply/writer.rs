@@ -110,9 +110,9 @@ impl Writer<'_> {
         let old = self.state.set_alloc(alloc.clone());
         self.touch(Change::Alloc(id));
         self.sync_services(&alloc);
-        self.relieve(&alloc);
+        self.sync_predecessor_services(&alloc);
         self.settle_claims(old.as_deref(), &alloc);
-        self.count_health(old.as_deref(), &alloc);
+        self.update_deployment_health(old.as_deref(), &alloc);
     }
 
     pub(super) fn remove_alloc(&mut self, id: &AllocId) {

@@ -8,7 +8,7 @@ use crate::encode::DecodeError;
 pub enum ArchiveError {
     /// The file does not start with the archive magic.
     #[error("read snapshot: this is not a floe snapshot{}", hint(.0))]
-    Foreign(Vec<u8>),
+    BadMagic(Vec<u8>),
     /// Written by a newer build.
     #[error("read snapshot: it was written in format {0}, but this build reads up to {FORMAT}; use a newer floe")]
     FutureFormat(u32),
@@ -35,12 +35,12 @@ pub enum ArchiveError {
     #[error("read snapshot")]
     State(#[from] DecodeError),
     /// The file is intact, but its metadata does not match its content.
-    #[error("read snapshot: it says that its {what} is {said}, but that is {found}; use another copy")]
-    Untrue {
+    #[error("read snapshot: it says that its {field} is {claimed}, but that is {found}; use another copy")]
+    MetadataMismatch {
         /// The mismatched property.
-        what: &'static str,
+        field: &'static str,
         /// The value in the metadata.
-        said: String,
+        claimed: String,
         /// The actual value.
         found: String,
     },

@@ -1,7 +1,7 @@
 //! Archive metadata.
 
 use super::{ArchiveError, MAX_INDEX};
-use crate::{Digest, State, digest::FORM};
+use crate::{Digest, State, digest::DIGEST_VERSION};
 use floe_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -65,7 +65,7 @@ impl Metadata {
             cluster_version: state.cluster_version(),
             counts: state.counts(),
             digest: state.content_digest(),
-            digest_form: FORM.to_owned(),
+            digest_form: DIGEST_VERSION.to_owned(),
             body_bytes,
             redacted: origin.redacted,
         }
@@ -89,21 +89,25 @@ impl Metadata {
 
     /// Checks that the metadata matches the state.
     pub(super) fn check(&self, state: &State) -> Result<(), ArchiveError> {
-        if state.index() > MAX_INDEX || state.newest_row() > state.index() {
+        if state.index() > MAX_INDEX || state.max_modify_index() > state.index() {
             return Err(ArchiveError::Damaged("its indexes make no sense"));
         }
-        same("index", self.index, state.index())?;
-        same("cluster version", self.cluster_version, state.cluster_version())?;
+        check_field("index", self.index, state.index())?;
+        check_field("cluster version", self.cluster_version, state.cluster_version())?;
         let found = state.counts();
         for table in self.counts.keys().chain(found.keys()) {
             // A table that the writer did not know counts as empty.
             let rows = |counts: &BTreeMap<String, u64>| format!("{} {table}", counts.get(table).copied().unwrap_or(0));
-            same("number of rows", rows(&self.counts), rows(&found))?;
+            check_field("number of rows", rows(&self.counts), rows(&found))?;
         }
         Ok(())
     }
 }
 
-pub(super) fn same<T: PartialEq + ToString>(what: &'static str, said: T, found: T) -> Result<(), ArchiveError> {
-    if said == found { Ok(()) } else { Err(ArchiveError::Untrue { what, said: said.to_string(), found: found.to_string() }) }
+pub(super) fn check_field<T: PartialEq + ToString>(field: &'static str, claimed: T, found: T) -> Result<(), ArchiveError> {
+    if claimed == found {
+        Ok(())
+    } else {
+        Err(ArchiveError::MetadataMismatch { field, claimed: claimed.to_string(), found: found.to_string() })
+    }
 }

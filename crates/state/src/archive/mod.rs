@@ -30,7 +30,7 @@ const MAGIC: &[u8; 8] = b"floebkup";
 /// The archive format version.
 pub const FORMAT: u32 = 1;
 /// The size of the magic, the format version and the metadata length.
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 /// The size of the trailing digest.
 const DIGEST_BYTES: usize = 32;
 /// The maximum metadata size. Metadata has a fixed number of short fields.
@@ -65,8 +65,8 @@ impl Archive {
     /// # Errors
     /// If the digests have the same version and differ.
     pub fn check_digest(&self) -> Result<(), ArchiveError> {
-        let is_comparable = self.metadata.digest_form == crate::digest::FORM;
-        if is_comparable { metadata::same("content's digest", self.metadata.digest, self.state.content_digest()) } else { Ok(()) }
+        let is_comparable = self.metadata.digest_form == crate::digest::DIGEST_VERSION;
+        if is_comparable { metadata::check_field("content's digest", self.metadata.digest, self.state.content_digest()) } else { Ok(()) }
     }
 }
 
@@ -76,10 +76,10 @@ impl Archive {
 /// # Errors
 /// If the state exceeds the archive size limits.
 pub fn encode(state: &State, origin: Origin) -> Result<Vec<u8>, ArchiveError> {
-    encode_within(state, origin, MAX_BODY_BYTES, MAX_ARCHIVE_BYTES)
+    encode_with_limits(state, origin, MAX_BODY_BYTES, MAX_ARCHIVE_BYTES)
 }
 
-fn encode_within(state: &State, origin: Origin, max_body: u64, max_archive: usize) -> Result<Vec<u8>, ArchiveError> {
+fn encode_with_limits(state: &State, origin: Origin, max_body: u64, max_archive: usize) -> Result<Vec<u8>, ArchiveError> {
     let body = state.for_backup().encode();
     if body.len() as u64 > max_body {
         return Err(ArchiveError::state_too_large(body.len(), max_body));
@@ -111,8 +111,8 @@ pub fn decode(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     if bytes.len() > MAX_ARCHIVE_BYTES {
         return Err(ArchiveError::too_large(bytes.len()));
     }
-    let (head, digest) = check_whole(bytes)?;
-    let (metadata, body) = parts(head)?;
+    let (payload, digest) = verify_integrity(bytes)?;
+    let (metadata, body) = split_payload(payload)?;
     let body = inflate(body, metadata.body_bytes)?;
     let state = State::decode(&body)?;
     metadata.check(&state)?;
@@ -125,11 +125,11 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 }
 
 /// Verifies the header and the trailing digest. Returns the bytes before the digest, and the digest.
-fn check_whole(bytes: &[u8]) -> Result<(&[u8], &[u8]), ArchiveError> {
+fn verify_integrity(bytes: &[u8]) -> Result<(&[u8], &[u8]), ArchiveError> {
     let Some(rest) = bytes.strip_prefix(MAGIC.as_slice()) else {
-        let is_begun = !bytes.is_empty() && MAGIC.starts_with(bytes);
-        let foreign = || ArchiveError::Foreign(bytes.iter().take(MAGIC.len()).copied().collect());
-        return Err(if is_begun { ArchiveError::Damaged("it ends within its head") } else { foreign() });
+        let is_truncated = !bytes.is_empty() && MAGIC.starts_with(bytes);
+        let foreign = || ArchiveError::BadMagic(bytes.iter().take(MAGIC.len()).copied().collect());
+        return Err(if is_truncated { ArchiveError::Damaged("it ends within its head") } else { foreign() });
     };
     let format = rest.first_chunk::<4>().ok_or(ArchiveError::Damaged("it ends within its head"))?;
     match u32::from_be_bytes(*format) {
@@ -137,23 +137,23 @@ fn check_whole(bytes: &[u8]) -> Result<(&[u8], &[u8]), ArchiveError> {
         FORMAT => {}
         future => return Err(ArchiveError::FutureFormat(future)),
     }
-    let (head, digest) = bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(ArchiveError::Damaged("it ends within its head"))?;
-    if Sha256::digest(head).as_slice() != digest {
+    let (payload, digest) = bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(ArchiveError::Damaged("it ends within its head"))?;
+    if Sha256::digest(payload).as_slice() != digest {
         return Err(ArchiveError::Damaged("its digest does not fit"));
     }
-    Ok((head, digest))
+    Ok((payload, digest))
 }
 
 /// Splits the payload into the metadata and the compressed body.
-fn parts(head: &[u8]) -> Result<(Metadata, &[u8]), ArchiveError> {
-    const CUT: ArchiveError = ArchiveError::Damaged("its metadata does not end");
-    let rest = head.get(HEAD_BYTES - 4..).ok_or(CUT)?;
-    let (length, rest) = rest.split_first_chunk::<4>().ok_or(CUT)?;
+fn split_payload(payload: &[u8]) -> Result<(Metadata, &[u8]), ArchiveError> {
+    const TRUNCATED: ArchiveError = ArchiveError::Damaged("its metadata does not end");
+    let rest = payload.get(HEADER_BYTES - 4..).ok_or(TRUNCATED)?;
+    let (length, rest) = rest.split_first_chunk::<4>().ok_or(TRUNCATED)?;
     let length = u32::from_be_bytes(*length) as usize;
     if length > MAX_METADATA_BYTES {
         return Err(ArchiveError::Damaged("its metadata is too long"));
     }
-    let (metadata, body) = rest.split_at_checked(length).ok_or(CUT)?;
+    let (metadata, body) = rest.split_at_checked(length).ok_or(TRUNCATED)?;
     let metadata = floe_model::msgpack::from_slice(metadata).map_err(|_| ArchiveError::Damaged("its metadata cannot be read"))?;
     Ok((metadata, body))
 }

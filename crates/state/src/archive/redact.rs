@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const REDACTED: &str = "<redacted>";
 
 /// Keys in a job's JSON form under which every string is replaced.
-const SECRET: &[&str] = &[
+const SECRET_KEYS: &[&str] = &[
     "Args",
     "Body",
     "CanaryMeta",
@@ -33,7 +33,7 @@ const SECRET: &[&str] = &[
     "Tags",
 ];
 /// Driver configuration keys that identify the workload, and are kept.
-const SHOWN: &[&str] = &["class", "command", "image", "image_path", "jar_path"];
+const PUBLIC_KEYS: &[&str] = &["class", "command", "image", "image_path", "jar_path"];
 
 /// A job that cannot be redacted.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +51,7 @@ impl State {
     pub fn redacted(&self) -> Result<State, RedactError> {
         let mut state = self.for_backup();
         DECLARATIONS.iter().for_each(|table| (table.redact)(&mut state));
-        let mut jobs = Jobs::default();
+        let mut jobs = JobCache::default();
         for (key, row) in self.jobs.iter() {
             state.jobs.insert(key.clone(), jobs.redact(row)?);
         }
@@ -114,12 +114,12 @@ pub(crate) fn scaling_events(events: &mut JobScalingEvents) {
 
 /// Caches redacted jobs by address, because allocations share them.
 #[derive(Default)]
-struct Jobs(BTreeMap<*const Job, Arc<Job>>);
+struct JobCache(BTreeMap<*const Job, Arc<Job>>);
 
-impl Jobs {
+impl JobCache {
     fn redact(&mut self, job: &Arc<Job>) -> Result<Arc<Job>, RedactError> {
-        if let Some(done) = self.0.get(&Arc::as_ptr(job)) {
-            return Ok(done.clone());
+        if let Some(cached) = self.0.get(&Arc::as_ptr(job)) {
+            return Ok(cached.clone());
         }
         let fail = |reason: String| RedactError { job: job.key(), reason };
         let mut value = serde_json::to_value(&**job).map_err(|e| fail(e.to_string()))?;
@@ -136,7 +136,7 @@ fn redact_value(value: &mut Value) {
     match value {
         Value::Object(map) => {
             for (key, value) in map {
-                if SECRET.contains(&key.as_str()) { hide_texts(value) } else { redact_value(value) }
+                if SECRET_KEYS.contains(&key.as_str()) { hide_strings(value) } else { redact_value(value) }
             }
         }
         Value::Array(items) => items.iter_mut().for_each(redact_value),
@@ -145,11 +145,13 @@ fn redact_value(value: &mut Value) {
 }
 
 /// Replaces every string at any depth, except under [`PUBLIC_KEYS`].
-fn hide_texts(value: &mut Value) {
+fn hide_strings(value: &mut Value) {
     match value {
         Value::String(text) => hide(text),
-        Value::Array(items) => items.iter_mut().for_each(hide_texts),
-        Value::Object(map) => map.iter_mut().filter(|(key, _)| !SHOWN.contains(&key.as_str())).for_each(|(_, value)| hide_texts(value)),
+        Value::Array(items) => items.iter_mut().for_each(hide_strings),
+        Value::Object(map) => {
+            map.iter_mut().filter(|(key, _)| !PUBLIC_KEYS.contains(&key.as_str())).for_each(|(_, value)| hide_strings(value))
+        }
         _ => {}
     }
 }

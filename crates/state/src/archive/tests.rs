@@ -20,11 +20,11 @@ fn origin() -> Origin {
 
 #[test]
 fn an_archive_is_refused_when_it_is_one_byte_too_large() {
-    let (body, whole) = (state().encode().len() as u64, encode(&state(), origin()).unwrap().len());
-    assert_eq!(encode_within(&state(), origin(), body, whole).unwrap().len(), whole);
-    let error = encode_within(&state(), origin(), body - 1, whole).unwrap_err();
+    let (body, total) = (state().encode().len() as u64, encode(&state(), origin()).unwrap().len());
+    assert_eq!(encode_with_limits(&state(), origin(), body, total).unwrap().len(), total);
+    let error = encode_with_limits(&state(), origin(), body - 1, total).unwrap_err();
     assert_eq!(error.to_string(), format!("write snapshot: the state takes {body} bytes, more than the limit of {}", body - 1));
-    assert!(matches!(encode_within(&state(), origin(), body, whole - 1), Err(ArchiveError::StateTooLarge { .. })));
+    assert!(matches!(encode_with_limits(&state(), origin(), body, total - 1), Err(ArchiveError::StateTooLarge { .. })));
 }
 
 /// Builds an archive from arbitrary metadata and body, with a valid digest.
@@ -36,7 +36,7 @@ fn forged(metadata: &[u8], compressed: &[u8]) -> Vec<u8> {
     [bytes, digest.to_vec()].concat()
 }
 
-fn refusal(metadata: &Metadata, state: &State) -> String {
+fn decode_error(metadata: &Metadata, state: &State) -> String {
     let body = state.encode();
     let metadata =
         Metadata { body_bytes: if metadata.body_bytes == 0 { body.len() as u64 } else { metadata.body_bytes }, ..metadata.clone() };
@@ -45,22 +45,22 @@ fn refusal(metadata: &Metadata, state: &State) -> String {
 }
 
 #[test]
-fn a_bomb_is_not_unpacked_and_lies_are_refused() {
+fn rejects_decompression_bombs_and_false_metadata() {
     let good = Metadata { body_bytes: 0, ..decode(&encode(&state(), origin()).unwrap()).unwrap().metadata };
     let body = state().encode().len() as u64;
-    let says = |change: fn(&mut Metadata)| {
+    let error_for = |change: fn(&mut Metadata)| {
         let mut metadata = good.clone();
         change(&mut metadata);
-        refusal(&metadata, &state())
+        decode_error(&metadata, &state())
     };
-    assert!(says(|m| m.body_bytes = 10).contains("another length"), "no more is unpacked than is announced");
-    assert!(says(|m| m.body_bytes = MAX_BODY_BYTES).contains("another length"));
-    assert!(says(|m| m.body_bytes = MAX_BODY_BYTES + 1).contains("too long"));
-    assert!(says(|m| m.index = 8).contains("says that its index is 8, but that is 7"));
-    assert!(says(|m| m.cluster_version = 0).contains("cluster version"));
-    assert!(says(|m| _ = m.counts.insert("jobs".to_owned(), 2)).contains("2 jobs, but that is 1 jobs"));
-    assert!(says(|m| _ = m.counts.insert("ghosts".to_owned(), 1)).contains("1 ghosts, but that is 0 ghosts"));
-    assert!(says(|m| _ = m.counts.remove("nodes")).contains("nodes"));
+    assert!(error_for(|m| m.body_bytes = 10).contains("another length"), "decompression stops at the declared length");
+    assert!(error_for(|m| m.body_bytes = MAX_BODY_BYTES).contains("another length"));
+    assert!(error_for(|m| m.body_bytes = MAX_BODY_BYTES + 1).contains("too long"));
+    assert!(error_for(|m| m.index = 8).contains("says that its index is 8, but that is 7"));
+    assert!(error_for(|m| m.cluster_version = 0).contains("cluster version"));
+    assert!(error_for(|m| _ = m.counts.insert("jobs".to_owned(), 2)).contains("2 jobs, but that is 1 jobs"));
+    assert!(error_for(|m| _ = m.counts.insert("ghosts".to_owned(), 1)).contains("1 ghosts, but that is 0 ghosts"));
+    assert!(error_for(|m| _ = m.counts.remove("nodes")).contains("nodes"));
     let older = Metadata { body_bytes: body, counts: good.counts.clone().into_iter().filter(|(_, n)| *n > 0).collect(), ..good };
     assert!(
         decode(&forged(&older.to_bytes(), &compress(Vec::new(), &state().encode()))).is_ok(),
@@ -69,21 +69,21 @@ fn a_bomb_is_not_unpacked_and_lies_are_refused() {
 }
 
 #[test]
-fn what_fits_its_digest_but_is_no_archive_is_refused() {
+fn rejects_malformed_archive_with_valid_digest() {
     assert!(decode(&forged(b"rubbish", b"")).unwrap_err().to_string().contains("metadata cannot be read"));
     let metadata = Metadata { body_bytes: 1, ..Metadata::default() }.to_bytes();
     assert!(decode(&forged(&metadata, b"\xff\xff")).unwrap_err().to_string().contains("cannot be unpacked"));
     assert!(decode(&forged(&metadata, &compress(Vec::new(), b"x"))).unwrap_err().to_string().contains("read snapshot"));
     let mut long = forged(&metadata, b"");
     long[12..16].copy_from_slice(&u32::try_from(MAX_METADATA_BYTES + 1).unwrap().to_be_bytes());
-    let cut = long.len() - DIGEST_BYTES;
-    let digest = Sha256::digest(&long[..cut]).to_vec();
-    long[cut..].copy_from_slice(&digest);
+    let digest_start = long.len() - DIGEST_BYTES;
+    let digest = Sha256::digest(&long[..digest_start]).to_vec();
+    long[digest_start..].copy_from_slice(&digest);
     assert!(decode(&long).unwrap_err().to_string().contains("metadata is too long"));
 }
 
 #[test]
-fn indexes_that_no_log_has_are_refused() {
+fn rejects_impossible_indexes() {
     let mut state = state();
     state.skip(MAX_INDEX);
     assert!(decode(&encode(&state, origin()).unwrap()).is_ok());
@@ -94,7 +94,7 @@ fn indexes_that_no_log_has_are_refused() {
 }
 
 #[test]
-fn a_digest_that_differs_counts_among_builds_of_one_form() {
+fn digest_mismatch_is_an_error_only_within_one_digest_version() {
     let mut archive = decode(&encode(&state(), origin()).unwrap()).unwrap();
     assert!(archive.check_digest().is_ok() && archive.has_same_digest());
     archive.metadata.digest = crate::Digest::default();

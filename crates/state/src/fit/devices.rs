@@ -1,6 +1,6 @@
 //! Tracks which allocations hold a node's devices and CPU cores.
 
-use super::Misfit;
+use super::FitError;
 use floe_model::{
     AllocId, Allocation, Node,
     node::{NodeDevice, NodeDeviceResource},
@@ -37,17 +37,17 @@ impl Holders {
         for instance in instances(alloc) {
             let holders = self.by_instance.get(&instance).cloned().unwrap_or_default();
             self.shared += usize::from(holders.len() == 1);
-            let at = holders.partition_point(|h| *h < alloc.id);
-            let more = holders.iter().take(at).chain([&alloc.id]).chain(holders.iter().skip(at)).cloned().collect();
-            self.by_instance.insert(instance, more);
+            let pos = holders.partition_point(|h| *h < alloc.id);
+            let updated = holders.iter().take(pos).chain([&alloc.id]).chain(holders.iter().skip(pos)).cloned().collect();
+            self.by_instance.insert(instance, updated);
         }
     }
 
     pub(super) fn remove(&mut self, alloc: &Allocation) {
         for instance in instances(alloc) {
             let Some(holders) = self.by_instance.get(&instance) else { continue };
-            let Ok(at) = holders.binary_search(&alloc.id) else { continue };
-            let rest: Arc<[AllocId]> = holders.iter().enumerate().filter(|(i, _)| *i != at).map(|(_, h)| h.clone()).collect();
+            let Ok(pos) = holders.binary_search(&alloc.id) else { continue };
+            let rest: Arc<[AllocId]> = holders.iter().enumerate().filter(|(i, _)| *i != pos).map(|(_, h)| h.clone()).collect();
             self.shared -= usize::from(rest.len() == 1);
             if rest.is_empty() {
                 self.by_instance.remove(&instance);
@@ -58,7 +58,7 @@ impl Holders {
     }
 
     pub(super) fn is_held(&self, group: &NodeDeviceResource, id: &str) -> bool {
-        self.by_instance.contains_key(&Instance::of(&held_of(group), id))
+        self.by_instance.contains_key(&Instance::of(&empty_assignment(group), id))
     }
 
     pub(super) fn is_reserved(&self, core: u16) -> bool {
@@ -66,16 +66,16 @@ impl Holders {
     }
 
     /// Finds an instance with more than one holder.
-    pub(super) fn conflict(&self) -> Option<Misfit> {
+    pub(super) fn conflict(&self) -> Option<FitError> {
         if self.shared == 0 {
             return None;
         }
         let (instance, holders) = self.by_instance.iter().find(|(_, holders)| holders.len() > 1)?;
         let holder = holders.first().map(ToString::to_string).unwrap_or_default();
         Some(match instance {
-            Instance::Core(core) => Misfit::Core { core: *core, holder },
+            Instance::Core(core) => FitError::Core { core: *core, holder },
             Instance::Device { vendor, device_type, id } => {
-                Misfit::Device { device: format!("{vendor}/{device_type}"), id: id.to_string(), holder }
+                FitError::Device { device: format!("{vendor}/{device_type}"), id: id.to_string(), holder }
             }
         })
     }
@@ -89,7 +89,7 @@ fn instances(alloc: &Allocation) -> impl Iterator<Item = Instance> {
 }
 
 /// An empty assignment from a device group, without any device IDs.
-pub fn held_of(group: &NodeDeviceResource) -> AllocatedDeviceResource {
+pub fn empty_assignment(group: &NodeDeviceResource) -> AllocatedDeviceResource {
     AllocatedDeviceResource {
         vendor: group.vendor.clone(),
         device_type: group.device_type.clone(),
@@ -100,15 +100,15 @@ pub fn held_of(group: &NodeDeviceResource) -> AllocatedDeviceResource {
 
 /// Whether all devices and cores assigned to the allocation exist on the node and are healthy. Checked only for new allocations: a running
 /// one keeps its assignment until it ends, whatever happens to the hardware.
-pub(crate) fn are_there(alloc: &Allocation, node: &Node) -> bool {
-    let well = |held: &AllocatedDeviceResource, id: &String| {
+pub(crate) fn has_assigned_devices(alloc: &Allocation, node: &Node) -> bool {
+    let is_available = |held: &AllocatedDeviceResource, id: &String| {
         let same = |g: &&NodeDeviceResource| (&g.vendor, &g.device_type, &g.name) == (&held.vendor, &held.device_type, &held.name);
-        let is_well = |i: &NodeDevice| i.id == *id && i.healthy;
-        node.node_resources.devices.iter().filter(same).any(|g| g.instances.iter().any(is_well))
+        let is_healthy = |i: &NodeDevice| i.id == *id && i.healthy;
+        node.node_resources.devices.iter().filter(same).any(|g| g.instances.iter().any(is_healthy))
     };
     let reservable = &node.node_resources.cpu.reservable_cpu_cores;
     alloc.allocated_resources.tasks.values().all(|task| {
-        task.devices.iter().flat_map(|d| d.device_ids.iter().map(move |id| (d, id))).all(|(d, id)| well(d, id))
+        task.devices.iter().flat_map(|d| d.device_ids.iter().map(move |id| (d, id))).all(|(d, id)| is_available(d, id))
             && task.cpu.reserved_cores.iter().all(|core| reservable.contains(core))
     })
 }
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_holder_is_named() {
+    fn conflict_names_the_holder() {
         let mut holders = Holders::default();
         holders.add(&alloc(2, &[7]));
         assert_eq!(holders.conflict(), None);
@@ -142,15 +142,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_removed_was_never_there(
+        fn remove_undoes_add(
             allocs in prop::collection::vec((0..4u8, prop::collection::vec(0..4u8, 0..4), any::<bool>()), 0..10),
         ) {
             let mut holders = Holders::default();
             allocs.iter().for_each(|(id, devices, _)| holders.add(&alloc(*id, devices)));
             allocs.iter().filter(|(.., stays)| !stays).for_each(|(id, devices, _)| holders.remove(&alloc(*id, devices)));
-            let mut wanted = Holders::default();
-            allocs.iter().rev().filter(|(.., stays)| *stays).for_each(|(id, devices, _)| wanted.add(&alloc(*id, devices)));
-            prop_assert_eq!(&holders, &wanted);
+            let mut expected = Holders::default();
+            allocs.iter().rev().filter(|(.., stays)| *stays).for_each(|(id, devices, _)| expected.add(&alloc(*id, devices)));
+            prop_assert_eq!(&holders, &expected);
             let mut held: Vec<u8> = allocs.iter().filter(|(.., stays)| *stays).flat_map(|(_, d, _)| d.clone()).collect();
             let all = held.len();
             held.sort_unstable();

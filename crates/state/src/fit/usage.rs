@@ -1,6 +1,6 @@
 //! Node resource usage. Additions are exactly reversible, so each node's usage is maintained incrementally instead of being recomputed.
 
-use super::{Misfit, devices::Holders};
+use super::{FitError, devices::Holders};
 use floe_model::{
     AllocId, Allocation, Node,
     network::PortMapping,
@@ -18,28 +18,28 @@ const RESERVED: &str = "the node's reserved ports";
 /// The value depends only on the set of allocations, not on the order in which they were added and removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    sum: Sum,
+    sum: Totals,
     count: usize,
     /// Host ports held by allocations. The users of each port are sorted.
     ports: OrdMap<u16, Arc<[PortUse]>>,
     /// The node's reserved ports, as sorted inclusive ranges.
     reserved: Arc<[(u16, u16)]>,
     /// The number of pairs of users that hold the same port on the same address. The node's reservation counts as a user.
-    clashes: usize,
+    collisions: usize,
     devices: Holders,
 }
 
 /// Resource totals that neither overflow nor saturate: that would take at least 2^64 allocations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Sum {
+struct Totals {
     cpu_mhz: i128,
     memory_mb: i128,
     disk_mb: i128,
 }
 
-impl Sum {
-    fn plus(self, other: Amounts, sign: i128) -> Sum {
-        Sum {
+impl Totals {
+    fn plus(self, other: Amounts, sign: i128) -> Totals {
+        Totals {
             cpu_mhz: self.cpu_mhz + sign * i128::from(other.cpu_mhz),
             memory_mb: self.memory_mb + sign * i128::from(other.memory_mb),
             disk_mb: self.disk_mb + sign * i128::from(other.disk_mb),
@@ -59,7 +59,7 @@ impl PortUse {
     fn of(mapping: &PortMapping, holder: &AllocId) -> Self {
         Self { host_ip: mapping.host_ip.as_str().into(), holder: holder.clone() }
     }
-    fn clashes_with(&self, host_ip: &str) -> bool {
+    fn collides_with(&self, host_ip: &str) -> bool {
         self.host_ip.is_empty() || host_ip.is_empty() || &*self.host_ip == host_ip
     }
 }
@@ -91,18 +91,18 @@ impl Usage {
 
     /// Updates the reserved ports from the node.
     pub(crate) fn reserve(&mut self, node: &Node) {
-        self.clashes -= self.reserved_clashes();
-        self.reserved = runs(parse_port_list(&node.reserved_resources.networks.reserved_host_ports).unwrap_or_default());
-        self.clashes += self.reserved_clashes();
+        self.collisions -= self.reserved_collisions();
+        self.reserved = ranges(parse_port_list(&node.reserved_resources.networks.reserved_host_ports).unwrap_or_default());
+        self.collisions += self.reserved_collisions();
     }
 
     /// Clears the reserved ports of a removed node.
     pub(crate) fn unreserve(&mut self) {
-        self.clashes -= self.reserved_clashes();
+        self.collisions -= self.reserved_collisions();
         self.reserved = Arc::default();
     }
 
-    fn reserved_clashes(&self) -> usize {
+    fn reserved_collisions(&self) -> usize {
         if self.reserved.is_empty() {
             return 0;
         }
@@ -110,8 +110,8 @@ impl Usage {
     }
 
     fn is_reserved(&self, port: u16) -> bool {
-        let at = self.reserved.partition_point(|(_, last)| *last < port);
-        self.reserved.get(at).is_some_and(|(first, _)| *first <= port)
+        let pos = self.reserved.partition_point(|(_, last)| *last < port);
+        self.reserved.get(pos).is_some_and(|(first, _)| *first <= port)
     }
 
     /// Adds an allocation.
@@ -139,13 +139,13 @@ impl Usage {
     fn add_port(&mut self, mapping: &PortMapping, holder: &AllocId) {
         let Ok(port) = u16::try_from(mapping.value) else { return };
         let new = PortUse::of(mapping, holder);
-        self.clashes += usize::from(self.is_reserved(port));
+        self.collisions += usize::from(self.is_reserved(port));
         let users = match self.ports.get(&port) {
             None => Arc::from([new]),
             Some(users) => {
-                self.clashes += users.iter().filter(|u| u.clashes_with(&new.host_ip)).count();
-                let at = users.partition_point(|u| *u < new);
-                users.iter().take(at).cloned().chain([new]).chain(users.iter().skip(at).cloned()).collect()
+                self.collisions += users.iter().filter(|u| u.collides_with(&new.host_ip)).count();
+                let pos = users.partition_point(|u| *u < new);
+                users.iter().take(pos).cloned().chain([new]).chain(users.iter().skip(pos).cloned()).collect()
             }
         };
         self.ports.insert(port, users);
@@ -155,9 +155,9 @@ impl Usage {
         let Ok(port) = u16::try_from(mapping.value) else { return };
         let old = PortUse::of(mapping, holder);
         let Some(users) = self.ports.get(&port) else { return };
-        let Ok(at) = users.binary_search(&old) else { return };
-        let rest: Arc<[PortUse]> = users.iter().enumerate().filter(|(i, _)| *i != at).map(|(_, u)| u.clone()).collect();
-        self.clashes -= usize::from(self.is_reserved(port)) + rest.iter().filter(|u| u.clashes_with(&old.host_ip)).count();
+        let Ok(pos) = users.binary_search(&old) else { return };
+        let rest: Arc<[PortUse]> = users.iter().enumerate().filter(|(i, _)| *i != pos).map(|(_, u)| u.clone()).collect();
+        self.collisions -= usize::from(self.is_reserved(port)) + rest.iter().filter(|u| u.collides_with(&old.host_ip)).count();
         if rest.is_empty() {
             self.ports.remove(&port);
         } else {
@@ -170,7 +170,7 @@ impl Usage {
         if self.is_reserved(port) {
             return Some(RESERVED);
         }
-        self.ports.get(&port)?.iter().find(|u| u.clashes_with(host_ip)).map(|u| u.holder.as_str())
+        self.ports.get(&port)?.iter().find(|u| u.collides_with(host_ip)).map(|u| u.holder.as_str())
     }
 
     /// Whether an allocation holds this instance of the device group.
@@ -185,17 +185,17 @@ impl Usage {
 
     /// Finds a port, device or core with two holders, as happens when the node's addresses or reserved ports change. Nothing more fits
     /// until one holder is gone.
-    pub fn conflict(&self) -> Option<Misfit> {
-        if self.clashes == 0 {
+    pub fn conflict(&self) -> Option<FitError> {
+        if self.collisions == 0 {
             return self.devices.conflict();
         }
         self.ports.iter().find_map(|(port, users)| {
-            let misfit = |u: &PortUse, holder: String| Misfit::Port { port: *port, host_ip: (*u.host_ip).to_owned(), holder };
+            let error = |u: &PortUse, holder: String| FitError::Port { port: *port, host_ip: (*u.host_ip).to_owned(), holder };
             if self.is_reserved(*port) {
-                return users.first().map(|u| misfit(u, RESERVED.to_owned()));
+                return users.first().map(|u| error(u, RESERVED.to_owned()));
             }
-            let first_of = |i: usize, u: &PortUse| users.iter().take(i).find(|first| first.clashes_with(&u.host_ip));
-            let second = |(i, u): (usize, &PortUse)| first_of(i, u).map(|first| misfit(u, format!("allocation {}", first.holder)));
+            let first_of = |i: usize, u: &PortUse| users.iter().take(i).find(|first| first.collides_with(&u.host_ip));
+            let second = |(i, u): (usize, &PortUse)| first_of(i, u).map(|first| error(u, format!("allocation {}", first.holder)));
             users.iter().enumerate().find_map(second)
         })
     }
@@ -204,31 +204,31 @@ impl Usage {
     ///
     /// # Errors
     /// A port, device or core that is held twice, or the first dimension that is exceeded.
-    pub fn check(&self, node: &Node) -> Result<(), Misfit> {
+    pub fn check(&self, node: &Node) -> Result<(), FitError> {
         if let Some(conflict) = self.conflict() {
             return Err(conflict);
         }
         if let Some(dimension) = self.amounts().exceeds(node.capacity()) {
-            return Err(Misfit::Resource(dimension));
+            return Err(FitError::Resource(dimension));
         }
         match usize::try_from(node.node_max_allocs) {
-            Ok(max) if max > 0 && self.count > max => Err(Misfit::MaxAllocs(max)),
+            Ok(max) if max > 0 && self.count > max => Err(FitError::MaxAllocs(max)),
             _ => Ok(()),
         }
     }
 }
 
 /// Merges ports into sorted inclusive ranges.
-fn runs(mut ports: Vec<u16>) -> Arc<[(u16, u16)]> {
+fn ranges(mut ports: Vec<u16>) -> Arc<[(u16, u16)]> {
     ports.sort_unstable();
-    let mut runs: Vec<(u16, u16)> = Vec::new();
+    let mut ranges: Vec<(u16, u16)> = Vec::new();
     for port in ports {
-        match runs.last_mut() {
+        match ranges.last_mut() {
             Some((_, last)) if u32::from(port) <= u32::from(*last) + 1 => *last = port,
-            _ => runs.push((port, port)),
+            _ => ranges.push((port, port)),
         }
     }
-    runs.into()
+    ranges.into()
 }
 
 #[cfg(test)]
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_join_neighbours() {
+    fn adjacent_reserved_ports_merge() {
         let reserved = |list: &str| Usage::of_node(&node(list)).reserved.to_vec();
         assert_eq!(reserved("8002,8000-8001,22,22,65534-65535"), [(22, 22), (8000, 8002), (65534, 65535)]);
         assert_eq!(reserved("nonsense"), []);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_go_beyond_the_largest_number_and_back() {
+    fn totals_recover_after_exceeding_i64() {
         let (a, b) = (alloc(1, i64::MAX, &[]), alloc(2, 5, &[]));
         let mut usage = Usage::default();
         for each in [&a, &b, &a] {
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_keeps_for_itself_later_clashes_with_who_is_there() {
+    fn new_reservation_collides_with_existing_allocation() {
         let mut usage = Usage::default();
         usage.add(&alloc(1, 1, &[(80, 1), (81, 1)]));
         assert_eq!(usage.conflict(), None);
@@ -292,7 +292,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_removed_was_never_there(
+        fn remove_undoes_add(
             allocs in prop::collection::vec((any::<u8>(), any::<i64>(), prop::collection::vec((1..5u16, 0..3u8), 0..3), any::<bool>()), 0..12),
             reserved in prop::sample::select(vec!["", "2", "1-3", "4,9"]),
         ) {
@@ -301,17 +301,17 @@ mod tests {
             all.iter().for_each(|(a, _)| usage.add(a));
             usage.reserve(&node(reserved));
             all.iter().filter(|(_, stays)| !stays).for_each(|(a, _)| usage.remove(a));
-            let mut wanted = Usage::of_node(&node(reserved));
+            let mut expected = Usage::of_node(&node(reserved));
             // Add in reverse, since the order must not matter.
-            all.iter().rev().filter(|(_, stays)| *stays).for_each(|(a, _)| wanted.add(a));
-            prop_assert_eq!(&usage, &wanted);
+            all.iter().rev().filter(|(_, stays)| *stays).for_each(|(a, _)| expected.add(a));
+            prop_assert_eq!(&usage, &expected);
             // There is a conflict exactly when a port is held twice or is reserved.
             let held: Vec<(i64, &str)> = all.iter().filter(|(_, stays)| *stays)
                 .flat_map(|(a, _)| a.allocated_resources.shared.ports.iter().map(|p| (p.value, p.host_ip.as_str()))).collect();
             let same = |(p, ip): &(i64, &str), (q, jp): &(i64, &str)| p == q && (ip.is_empty() || jp.is_empty() || ip == jp);
-            let twice = held.iter().enumerate().any(|(i, a)| held.iter().skip(i + 1).any(|b| same(a, b)));
-            let kept = held.iter().any(|(p, _)| wanted.is_reserved(u16::try_from(*p).unwrap()));
-            prop_assert_eq!(usage.conflict().is_some(), twice || kept);
+            let is_held_twice = held.iter().enumerate().any(|(i, a)| held.iter().skip(i + 1).any(|b| same(a, b)));
+            let is_reserved = held.iter().any(|(p, _)| expected.is_reserved(u16::try_from(*p).unwrap()));
+            prop_assert_eq!(usage.conflict().is_some(), is_held_twice || is_reserved);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The derived index of a job's children.
 
-use super::{Derived, Index, edit};
+use super::{Index, IndexEntry, edit};
 use floe_model::{Job, JobKey, JobStatus, job::JobChildrenSummary};
 use imbl::OrdMap;
 
@@ -11,7 +11,7 @@ pub(crate) struct Children {
     pub(crate) by_token: OrdMap<String, JobKey>,
 }
 
-impl Derived for Children {
+impl IndexEntry for Children {
     fn is_empty(&self) -> bool {
         self.counts == JobChildrenSummary::default()
     }

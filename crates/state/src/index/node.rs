@@ -1,26 +1,26 @@
 //! The per-node index: a node's allocations and their resource usage.
 
-use super::{Derived, track};
+use super::{IndexEntry, track};
 use crate::fit::Usage;
 use floe_model::{AllocId, Allocation, Node};
 use imbl::OrdSet;
 
 /// The index entry of one node.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct OfNode {
+pub(crate) struct NodeIndex {
     /// All allocations, including terminal ones.
     pub(crate) allocs: OrdSet<AllocId>,
     /// The usage of non-terminal allocations, and the node's reserved ports.
     pub(crate) usage: Usage,
 }
 
-impl Derived for OfNode {
+impl IndexEntry for NodeIndex {
     fn is_empty(&self) -> bool {
         self.allocs.is_empty() && self.usage.is_empty()
     }
 }
 
-impl OfNode {
+impl NodeIndex {
     /// Updates the reserved ports. `node` is `None` if the node was removed.
     pub(super) fn reserve(&mut self, node: Option<&Node>) {
         match node {
@@ -41,7 +41,7 @@ impl OfNode {
 }
 
 /// Whether a change leaves the node's usage unchanged. Most changes only report that an allocation is still running.
-pub(super) fn holds_the_same(old: &Allocation, new: &Allocation) -> bool {
-    let over = old.is_terminal();
-    old.node_id == new.node_id && over == new.is_terminal() && (over || old.allocated_resources == new.allocated_resources)
+pub(super) fn has_same_usage(old: &Allocation, new: &Allocation) -> bool {
+    let was_terminal = old.is_terminal();
+    old.node_id == new.node_id && was_terminal == new.is_terminal() && (was_terminal || old.allocated_resources == new.allocated_resources)
 }

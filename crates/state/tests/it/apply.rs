@@ -1,6 +1,6 @@
 //! Black-box tests of the core commands.
 
-use crate::support::{Machine, NODE, alloc, job, key, node};
+use crate::support::{NODE, StateMachine, alloc, job, key, node};
 use floe_model::{
     AllocClientStatus::{self, Running},
     AllocDesiredStatus, Allocation, Deployment, EvalStatus, EvalTrigger, Evaluation, Job, JobStatus, JobType, NodeStatus, Timestamp,
@@ -11,14 +11,14 @@ use floe_model::{
 use floe_state::{
     Change, Command, Outcome, Plan, State, Table,
     command::{AllocUpdate, NodeStatusUpdate, RegisterJob},
-    plan::{ENDED_CHANGES_NOTHING, Stop},
+    plan::{STALE_PLAN_REJECTION, Stop},
     state::TRACKED_JOB_VERSIONS,
 };
 use std::collections::BTreeMap;
 
 #[test]
-fn registering_a_job_makes_an_evaluation() {
-    let mut m = Machine::default();
+fn registering_a_job_creates_an_evaluation() {
+    let mut m = StateMachine::default();
     let Outcome::Job { eval_id, job_modify_index } = m.register(job("a", JobType::Service)) else { panic!() };
     let eval = m.state.eval(&eval_id).unwrap();
     assert_eq!((eval.status, eval.triggered_by, eval.priority), (EvalStatus::Pending, EvalTrigger::JobRegister, 50));
@@ -30,7 +30,7 @@ fn registering_a_job_makes_an_evaluation() {
 
 #[test]
 fn an_unchanged_job_keeps_its_version_and_a_changed_one_gets_the_next() {
-    let mut m = Machine::default();
+    let mut m = StateMachine::default();
     m.register(job("a", JobType::Service));
     m.register(job("a", JobType::Service));
     assert_eq!(m.state.job(&key("a")).unwrap().version, 0);
@@ -47,8 +47,8 @@ fn an_unchanged_job_keeps_its_version_and_a_changed_one_gets_the_next() {
 }
 
 #[test]
-fn a_registration_against_another_index_is_refused_and_changes_nothing() {
-    let mut m = Machine::default();
+fn registration_with_stale_index_is_refused_and_changes_nothing() {
+    let mut m = StateMachine::default();
     m.register(job("a", JobType::Service));
     let before = m.state.encode();
     let request = |index| {
@@ -60,8 +60,8 @@ fn a_registration_against_another_index_is_refused_and_changes_nothing() {
         })
     };
     let applied = m.run(request(0));
-    let Outcome::Refused(why) = applied.outcome else { panic!() };
-    assert_eq!(why.to_string(), "Enforcing job modify index 0: job exists with conflicting job modify index: 1");
+    let Outcome::Refused(refusal) = applied.outcome else { panic!() };
+    assert_eq!(refusal.to_string(), "Enforcing job modify index 0: job exists with conflicting job modify index: 1");
     assert!(applied.effects.changes.is_empty());
     let mut after = m.state.clone();
     after.skip(1);
@@ -70,24 +70,24 @@ fn a_registration_against_another_index_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn stops_without_shutdown_delays_reach_the_nodes_also_of_what_stops_already() {
-    let mut m = Machine::with_node();
+fn no_shutdown_delay_reaches_allocations_that_are_already_stopping() {
+    let mut m = StateMachine::with_node();
     let job = job("a", JobType::Service);
     m.register(job.clone());
     m.place(vec![alloc("one", &job, 0), alloc("two", &job, 1)], &job);
-    let skips = |m: &Machine, id: &str| m.state.alloc(&id.into()).unwrap().desired_transition.no_shutdown_delay == Some(true);
+    let skips = |m: &StateMachine, id: &str| m.state.alloc(&id.into()).unwrap().desired_transition.no_shutdown_delay == Some(true);
     m.run(Command::StopAlloc { id: "one".into(), no_shutdown_delay: true });
     assert_eq!((skips(&m, "one"), skips(&m, "two")), (true, false));
     let stop = Stop { id: "two".into(), ..Stop::default() };
     m.run(Command::Plan(Box::new(Plan { stops: vec![stop], ..Plan::default() })));
-    let heard = m.state.alloc(&"two".into()).unwrap().alloc_modify_index;
+    let index_before = m.state.alloc(&"two".into()).unwrap().alloc_modify_index;
     m.run(Command::DeregisterJob { key: key("a"), purge: false, no_shutdown_delay: true });
-    assert!(skips(&m, "two") && m.state.alloc(&"two".into()).unwrap().alloc_modify_index > heard);
+    assert!(skips(&m, "two") && m.state.alloc(&"two".into()).unwrap().alloc_modify_index > index_before);
 }
 
 #[test]
-fn stopping_keeps_the_job_and_purging_forgets_it() {
-    let mut m = Machine::default();
+fn stop_keeps_the_job_and_purge_removes_it() {
+    let mut m = StateMachine::default();
     m.register(job("a", JobType::Service));
     assert!(matches!(m.run(Command::DeregisterJob { key: key("a"), purge: false, no_shutdown_delay: false }).outcome, Outcome::Job { .. }));
     let row = m.state.job(&key("a")).unwrap();
@@ -98,8 +98,8 @@ fn stopping_keeps_the_job_and_purging_forgets_it() {
 }
 
 #[test]
-fn a_job_runs_while_an_allocation_does_and_a_batch_dies_when_it_is_over() {
-    let mut m = Machine::with_node();
+fn batch_job_runs_until_its_allocations_complete() {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Batch);
     let Outcome::Job { eval_id, .. } = m.register(j.clone()) else { panic!() };
     m.place(vec![alloc("x", &j, 0)], &j);
@@ -112,9 +112,9 @@ fn a_job_runs_while_an_allocation_does_and_a_batch_dies_when_it_is_over() {
 
 /// The evaluation is canceled while its plan is in flight. The job's next evaluation would place the same allocations.
 #[test]
-fn a_plan_for_an_evaluation_that_has_ended_changes_nothing() {
-    for (version, is_placed) in [(ENDED_CHANGES_NOTHING - 1, true), (ENDED_CHANGES_NOTHING, false)] {
-        let mut m = Machine::with_node();
+fn plan_for_terminal_evaluation_changes_nothing() {
+    for (version, is_placed) in [(STALE_PLAN_REJECTION - 1, true), (STALE_PLAN_REJECTION, false)] {
+        let mut m = StateMachine::with_node();
         m.run(Command::SetClusterVersion { version });
         let j = job("a", JobType::Service);
         let Outcome::Job { eval_id, .. } = m.register(j.clone()) else { panic!() };
@@ -126,7 +126,7 @@ fn a_plan_for_an_evaluation_that_has_ended_changes_nothing() {
             ..Plan::default()
         };
         m.run(Command::Plan(Box::new(plan("x", vec![]))));
-        assert!(m.state.alloc(&"x".into()).is_some(), "it is not over yet");
+        assert!(m.state.alloc(&"x".into()).is_some(), "the evaluation is not terminal yet");
         let canceled = Evaluation { status: EvalStatus::Canceled, ..(**m.state.eval(&eval_id).unwrap()).clone() };
         m.run(Command::UpdateEvals { evals: vec![canceled] });
         let stop = Stop { id: "x".into(), ..Stop::default() };
@@ -140,7 +140,7 @@ fn a_plan_for_an_evaluation_that_has_ended_changes_nothing() {
 
 #[test]
 fn a_plan_is_checked_again_on_each_node() {
-    let mut m = Machine::with_node();
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
     assert_eq!(m.place(vec![alloc("x", &j, 0), alloc("y", &j, 1)], &j), Outcome::Plan { rejected: vec![] });
@@ -155,8 +155,8 @@ fn a_plan_is_checked_again_on_each_node() {
 }
 
 #[test]
-fn a_plan_for_all_at_once_is_done_whole_or_not_at_all() {
-    let mut m = Machine::with_node();
+fn all_at_once_plan_is_atomic() {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
     let placements = vec![alloc("x", &j, 0), {
@@ -174,8 +174,8 @@ fn a_plan_for_all_at_once_is_done_whole_or_not_at_all() {
 }
 
 #[test]
-fn two_plans_for_one_port_leave_it_with_the_first() {
-    let mut m = Machine::with_node();
+fn second_plan_for_the_same_port_is_rejected() {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
     m.place(vec![alloc("x", &j, 0)], &j);
@@ -183,17 +183,17 @@ fn two_plans_for_one_port_leave_it_with_the_first() {
 }
 
 #[test]
-fn an_evaluation_is_answered_with_its_plan_or_not_at_all() {
-    let mut m = Machine::with_node();
+fn evaluation_completes_only_if_its_plan_is_accepted() {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     let Outcome::Job { eval_id, .. } = m.register(j.clone()) else { panic!() };
     let done = Evaluation { status: EvalStatus::Complete, ..(**m.state.eval(&eval_id).unwrap()).clone() };
-    let follow = Evaluation { id: "later".into(), job_id: "a".into(), namespace: "default".into(), ..Evaluation::default() };
+    let followup = Evaluation { id: "later".into(), job_id: "a".into(), namespace: "default".into(), ..Evaluation::default() };
     let plan = |node: &str| {
         let placement = Allocation { node_id: node.into(), ..alloc("x", &j, 0) };
         let plan = Plan {
             placements: vec![placement],
-            evals: vec![follow.clone()],
+            evals: vec![followup.clone()],
             on_commit: vec![done.clone()],
             job: Some(Box::new(j.clone())),
             ..Plan::default()
@@ -209,7 +209,7 @@ fn an_evaluation_is_answered_with_its_plan_or_not_at_all() {
 
 #[test]
 fn services_follow_their_allocation() {
-    let mut m = Machine::with_node();
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
     m.place(vec![alloc("x", &j, 0)], &j);
@@ -227,12 +227,12 @@ fn services_follow_their_allocation() {
     );
     let stop = Stop { id: "x".into(), ..Stop::default() };
     m.run(Command::Plan(Box::new(Plan { stops: vec![stop], ..Plan::default() })));
-    assert_eq!(m.state.services().count(), 0, "a stopped allocation announces nothing, though it may still run");
+    assert_eq!(m.state.services().count(), 0, "a stopped allocation has no services, even while it still runs");
 }
 
 #[test]
-fn a_node_that_goes_down_takes_its_services_and_wakes_the_scheduler() {
-    let mut m = Machine::with_node();
+fn down_node_loses_its_services_and_triggers_evaluations() {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
     m.place(vec![alloc("x", &j, 0)], &j);
@@ -248,19 +248,19 @@ fn a_node_that_goes_down_takes_its_services_and_wakes_the_scheduler() {
 }
 
 #[test]
-fn what_a_node_was_told_to_stop_is_lost_when_the_node_is() {
+fn stopping_allocations_are_lost_when_their_node_goes_down() {
     let stop = |id: &str| {
         let stop = Stop { id: id.into(), description: "not needed".to_owned(), ..Stop::default() };
         Command::Plan(Box::new(Plan { stops: vec![stop], ..Plan::default() }))
     };
-    let status = |m: &Machine, id: &str| m.state.alloc(&id.into()).unwrap().client_status;
-    let mut m = Machine::with_node();
+    let status = |m: &StateMachine, id: &str| m.state.alloc(&id.into()).unwrap().client_status;
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
     m.place(vec![alloc("early", &j, 0), alloc("late", &j, 1)], &j);
     m.run(Command::DeregisterJob { key: key("a"), purge: true, no_shutdown_delay: false });
     m.run(stop("early"));
-    assert_eq!(status(&m, "early"), AllocClientStatus::Pending, "its node will say how it ended");
+    assert_eq!(status(&m, "early"), AllocClientStatus::Pending, "its node will report the final status");
     let down = NodeStatusUpdate { id: NODE.into(), status: NodeStatus::Down, message: String::new() };
     m.run(Command::UpdateNodeStatus { updates: vec![down] });
     assert_eq!(status(&m, "early"), AllocClientStatus::Lost);
@@ -270,19 +270,19 @@ fn what_a_node_was_told_to_stop_is_lost_when_the_node_is() {
 }
 
 #[test]
-fn a_node_that_registers_again_keeps_what_the_servers_decided() {
-    let mut m = Machine::with_node();
-    let mut again = node(NODE);
-    again.attributes.insert("kernel.version".to_owned(), "7".to_owned());
-    assert_eq!(m.run(Command::RegisterNode { node: Box::new(again) }).outcome, Outcome::Evals(vec![]));
+fn reregistration_keeps_server_managed_fields() {
+    let mut m = StateMachine::with_node();
+    let mut updated = node(NODE);
+    updated.attributes.insert("kernel.version".to_owned(), "7".to_owned());
+    assert_eq!(m.run(Command::RegisterNode { node: Box::new(updated) }).outcome, Outcome::Evals(vec![]));
     let row = m.state.node(&NODE.into()).unwrap();
     assert_eq!((row.create_index, row.attributes["kernel.version"].as_str()), (1, "7"));
     assert!(matches!(m.run(Command::DeleteNodes { ids: vec![NODE.into()] }).outcome, Outcome::Refused(_)));
 }
 
 #[test]
-fn a_system_job_is_evaluated_when_a_node_comes() {
-    let mut m = Machine::default();
+fn system_job_is_evaluated_when_a_node_registers() {
+    let mut m = StateMachine::default();
     m.register(job("sys", JobType::System));
     m.register(job("svc", JobType::Service));
     let Outcome::Evals(evals) = m.run(Command::RegisterNode { node: Box::new(node(NODE)) }).outcome else { panic!() };
@@ -291,8 +291,8 @@ fn a_system_job_is_evaluated_when_a_node_comes() {
 }
 
 #[test]
-fn a_failed_allocation_asks_for_another_and_reports_of_strangers_are_ignored() {
-    let mut m = Machine::with_node();
+fn failure_triggers_an_evaluation_unless_reported_by_another_node() {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
     m.place(vec![alloc("x", &j, 0)], &j);
@@ -302,12 +302,12 @@ fn a_failed_allocation_asks_for_another_and_reports_of_strangers_are_ignored() {
     assert!(applied.effects.changes.is_empty());
     let Outcome::Evals(evals) = m.report("x", AllocClientStatus::Failed) else { panic!() };
     assert_eq!(m.state.eval(&evals[0]).unwrap().triggered_by, EvalTrigger::RetryFailedAlloc);
-    assert_eq!(m.report("x", Running), Outcome::Evals(vec![]), "what ended stays ended");
+    assert_eq!(m.report("x", Running), Outcome::Evals(vec![]), "a terminal allocation stays terminal");
 }
 
 #[test]
 fn one_blocked_evaluation_per_job_is_enough() {
-    let mut m = Machine::default();
+    let mut m = StateMachine::default();
     m.register(job("a", JobType::Service));
     let blocked = |id: &str| Evaluation {
         id: id.into(),
@@ -321,7 +321,7 @@ fn one_blocked_evaluation_per_job_is_enough() {
     assert_eq!(m.state.eval(&"one".into()).unwrap().status, EvalStatus::Canceled);
     assert_eq!(m.state.eval(&"two".into()).unwrap().status, EvalStatus::Blocked);
     m.run(Command::DeregisterJob { key: key("a"), purge: false, no_shutdown_delay: false });
-    assert_eq!(m.state.eval(&"two".into()).unwrap().status, EvalStatus::Canceled, "a stopped job waits for nothing");
+    assert_eq!(m.state.eval(&"two".into()).unwrap().status, EvalStatus::Canceled, "stopping a job cancels its blocked evaluation");
 }
 
 /// An evaluation of job `a` that failed to place `n` allocations of its group.
@@ -339,17 +339,17 @@ fn unplaced(id: &str, status: EvalStatus, n: u64) -> Evaluation {
 }
 
 #[test]
-fn what_is_queued_stays_queued_until_an_evaluation_says_otherwise() {
-    let queued = |m: &Machine| m.state.job_summary(&key("a")).unwrap().summary["web"].queued;
-    let mut m = Machine::with_node();
+fn queued_count_follows_the_latest_processed_evaluation() {
+    let queued = |m: &StateMachine| m.state.job_summary(&key("a")).unwrap().summary["web"].queued;
+    let mut m = StateMachine::with_node();
     m.register(job("a", JobType::Service));
     assert_eq!(queued(&m), 0);
     m.run(Command::UpdateEvals { evals: vec![unplaced("one", EvalStatus::Complete, 3), unplaced("two", EvalStatus::Blocked, 3)] });
     assert_eq!(queued(&m), 3);
     m.run(Command::EvaluateJob { key: key("a") });
-    assert_eq!(queued(&m), 3, "an evaluation that waits for its turn says nothing yet");
+    assert_eq!(queued(&m), 3, "a pending evaluation does not change the count");
     m.run(Command::UpdateEvals { evals: vec![unplaced("three", EvalStatus::Failed, 0)] });
-    assert_eq!(queued(&m), 3, "nor does one that nobody could answer");
+    assert_eq!(queued(&m), 3, "a failed evaluation does not change the count");
     m.run(Command::UpdateEvals { evals: vec![unplaced("two", EvalStatus::Blocked, 1)] });
     assert_eq!(queued(&m), 1);
     m.run(Command::UpdateEvals { evals: vec![unplaced("four", EvalStatus::Complete, 0)] });
@@ -357,12 +357,12 @@ fn what_is_queued_stays_queued_until_an_evaluation_says_otherwise() {
 }
 
 #[test]
-fn nothing_waits_once_there_was_room_for_everything() {
-    let mut m = Machine::with_node();
+fn full_placement_cancels_blocked_evaluations() {
+    let mut m = StateMachine::with_node();
     m.register(job("a", JobType::Service));
-    let status = |m: &Machine| m.state.eval(&"two".into()).unwrap().status;
+    let status = |m: &StateMachine| m.state.eval(&"two".into()).unwrap().status;
     m.run(Command::UpdateEvals { evals: vec![unplaced("one", EvalStatus::Complete, 3), unplaced("two", EvalStatus::Blocked, 3)] });
-    assert_eq!(status(&m), EvalStatus::Blocked, "the answered one says that it waits");
+    assert_eq!(status(&m), EvalStatus::Blocked, "the completed evaluation has placement failures");
     m.run(Command::UpdateEvals { evals: vec![unplaced("three", EvalStatus::Failed, 0)] });
     assert_eq!(status(&m), EvalStatus::Blocked);
     m.run(Command::UpdateEvals { evals: vec![unplaced("four", EvalStatus::Complete, 0)] });
@@ -375,11 +375,11 @@ fn nothing_waits_once_there_was_room_for_everything() {
 }
 
 /// A job whose deployment `d` has `desired` allocations as its total. Nothing is placed yet.
-fn deploying(wanted: i64) -> (Machine, Job) {
-    let mut m = Machine::with_node();
+fn deploying(desired: i64) -> (StateMachine, Job) {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
-    let group = DeploymentState { desired_total: wanted, progress_deadline: Nanos::from_mins(10), ..DeploymentState::default() };
+    let group = DeploymentState { desired_total: desired, progress_deadline: Nanos::from_mins(10), ..DeploymentState::default() };
     let deployment = Deployment {
         id: "d".into(),
         namespace: "default".into(),
@@ -391,12 +391,12 @@ fn deploying(wanted: i64) -> (Machine, Job) {
     (m, j)
 }
 
-fn deploy(m: &mut Machine, j: &Job, id: &str, index: u32) {
+fn deploy(m: &mut StateMachine, j: &Job, id: &str, index: u32) {
     let placement = Allocation { deployment_id: "d".into(), ..alloc(id, j, index) };
     assert_eq!(m.place(vec![placement], j), Outcome::Plan { rejected: vec![] });
 }
 
-fn judge(m: &mut Machine, id: &str, status: AllocClientStatus, healthy: bool) {
+fn report_health(m: &mut StateMachine, id: &str, status: AllocClientStatus, healthy: bool) {
     let health = AllocDeploymentStatus { healthy: Some(healthy), timestamp: Timestamp(9), ..AllocDeploymentStatus::default() };
     let update = AllocUpdate {
         id: id.into(),
@@ -409,13 +409,13 @@ fn judge(m: &mut Machine, id: &str, status: AllocClientStatus, healthy: bool) {
 }
 
 /// Placed, healthy and unhealthy allocations of the deployment, and its status.
-fn progress(m: &Machine) -> (i64, i64, i64, DeploymentStatus) {
+fn progress(m: &StateMachine) -> (i64, i64, i64, DeploymentStatus) {
     let deployment = m.state.deployment(&"d".into()).unwrap();
     let group = &deployment.task_groups["web"];
     (group.placed_allocs, group.healthy_allocs, group.unhealthy_allocs, deployment.status)
 }
 
-fn watchers(m: &Machine) -> usize {
+fn watcher_evals(m: &StateMachine) -> usize {
     m.state.evals().filter(|e| e.triggered_by == EvalTrigger::DeploymentWatcher).count()
 }
 
@@ -426,74 +426,74 @@ fn a_deployment_counts_health_and_ends_when_all_are_healthy() {
     deploy(&mut m, &j, "y", 1);
     assert_eq!(progress(&m), (2, 0, 0, DeploymentStatus::Running));
     assert!(!m.state.deployment(&"d".into()).unwrap().task_groups["web"].require_progress_by.is_never());
-    judge(&mut m, "x", Running, true);
+    report_health(&mut m, "x", Running, true);
     assert_eq!(progress(&m), (2, 1, 0, DeploymentStatus::Running));
-    assert_eq!(watchers(&m), 1, "the next batch is asked for");
-    judge(&mut m, "x", Running, true);
-    assert_eq!((progress(&m), watchers(&m)), ((2, 1, 0, DeploymentStatus::Running), 1), "said twice, counted once");
-    judge(&mut m, "y", Running, true);
+    assert_eq!(watcher_evals(&m), 1, "an evaluation is created for the next batch");
+    report_health(&mut m, "x", Running, true);
+    assert_eq!((progress(&m), watcher_evals(&m)), ((2, 1, 0, DeploymentStatus::Running), 1), "a repeated report is counted once");
+    report_health(&mut m, "y", Running, true);
     assert_eq!(progress(&m), (2, 2, 0, DeploymentStatus::Successful));
     assert!(m.state.job(&key("a")).unwrap().stable);
 }
 
 #[test]
-fn a_successor_is_healthy_in_the_place_of_its_predecessor_and_not_beside_it() {
+fn replaced_allocation_no_longer_counts_as_healthy() {
     let (mut m, j) = deploying(2);
     deploy(&mut m, &j, "x", 0);
     deploy(&mut m, &j, "y", 1);
-    judge(&mut m, "x", Running, true);
+    report_health(&mut m, "x", Running, true);
     m.report("x", AllocClientStatus::Failed);
     assert_eq!(progress(&m), (2, 0, 0, DeploymentStatus::Running));
-    assert_eq!(watchers(&m), 1, "an end is no verdict");
+    assert_eq!(watcher_evals(&m), 1, "termination is not a health report");
     deploy(&mut m, &j, "x2", 0);
-    judge(&mut m, "x2", Running, true);
+    report_health(&mut m, "x2", Running, true);
     assert_eq!(progress(&m), (3, 1, 0, DeploymentStatus::Running), "y is not healthy yet");
     // The same holds for an allocation that the servers stop.
     let stop = Stop { id: "x2".into(), ..Stop::default() };
     m.run(Command::Plan(Box::new(Plan { stops: vec![stop], ..Plan::default() })));
-    judge(&mut m, "y", Running, true);
+    report_health(&mut m, "y", Running, true);
     assert_eq!(progress(&m), (3, 1, 0, DeploymentStatus::Running));
     deploy(&mut m, &j, "x3", 0);
-    judge(&mut m, "x3", Running, true);
+    report_health(&mut m, "x3", Running, true);
     assert_eq!(progress(&m), (4, 2, 0, DeploymentStatus::Successful));
 }
 
 #[test]
-fn one_that_ends_with_its_verdict_is_not_counted_as_healthy() {
+fn terminal_allocation_reported_healthy_is_not_counted() {
     let (mut m, j) = deploying(1);
     deploy(&mut m, &j, "x", 0);
-    judge(&mut m, "x", AllocClientStatus::Complete, true);
+    report_health(&mut m, "x", AllocClientStatus::Complete, true);
     assert_eq!(progress(&m), (1, 0, 0, DeploymentStatus::Running));
 }
 
 #[test]
-fn what_was_unhealthy_stays_counted_when_it_is_replaced() {
+fn unhealthy_count_survives_replacement() {
     let (mut m, j) = deploying(1);
     deploy(&mut m, &j, "x", 0);
-    judge(&mut m, "x", Running, false);
+    report_health(&mut m, "x", Running, false);
     m.report("x", AllocClientStatus::Failed);
     deploy(&mut m, &j, "x2", 0);
     assert_eq!(progress(&m), (2, 0, 1, DeploymentStatus::Running));
-    judge(&mut m, "x2", Running, true);
+    report_health(&mut m, "x2", Running, true);
     assert_eq!(progress(&m), (2, 1, 1, DeploymentStatus::Successful));
 }
 
 #[test]
-fn a_plan_that_is_older_than_a_verdict_does_not_take_it_back() {
+fn stale_plan_does_not_reset_health() {
     let (mut m, j) = deploying(2);
     deploy(&mut m, &j, "x", 0);
     let before = (**m.state.alloc(&"x".into()).unwrap()).clone();
-    judge(&mut m, "x", Running, true);
+    report_health(&mut m, "x", Running, true);
     // An in-place update based on the earlier state.
     m.place(vec![before], &j);
     assert_eq!(progress(&m), (1, 1, 0, DeploymentStatus::Running));
-    judge(&mut m, "x", Running, true);
+    report_health(&mut m, "x", Running, true);
     assert_eq!(progress(&m), (1, 1, 0, DeploymentStatus::Running), "counted once");
 }
 
 #[test]
-fn what_is_not_over_is_not_collected() {
-    let mut m = Machine::with_node();
+fn gc_skips_non_terminal_objects() {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     let Outcome::Job { eval_id, .. } = m.register(j.clone()) else { panic!() };
     m.place(vec![alloc("x", &j, 0)], &j);
@@ -508,8 +508,8 @@ fn what_is_not_over_is_not_collected() {
 }
 
 #[test]
-fn every_change_is_noted() {
-    let mut m = Machine::with_node();
+fn effects_list_every_change() {
+    let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);
     m.register(j.clone());
     let plan = Plan { job: Some(Box::new(j.clone())), placements: vec![alloc("x", &j, 0)], ..Plan::default() };
@@ -519,7 +519,7 @@ fn every_change_is_noted() {
 
 #[test]
 fn a_clone_is_a_snapshot() {
-    let mut m = Machine::default();
+    let mut m = StateMachine::default();
     let empty: State = m.state.clone();
     m.register(job("a", JobType::Service));
     assert_eq!((empty.jobs().count(), m.state.jobs().count()), (0, 1));

@@ -1,6 +1,6 @@
 //! Backup archives: round trips, corruption detection and redaction.
 
-use crate::support::{Machine, alloc, job};
+use crate::support::{StateMachine, alloc, job};
 use floe_model::{AllocClientStatus, JobType, Timestamp};
 use floe_state::{
     Command, State,
@@ -22,31 +22,31 @@ fn origin() -> Origin {
 
 /// A state with a node, running jobs, a join token and a revoked agent.
 fn busy(jobs: usize) -> State {
-    let mut m = Machine::busy(jobs);
+    let mut m = StateMachine::with_jobs(jobs);
     m.run(Command::CreateJoinToken { hash: "secret".to_owned(), role: JoinRole::Client, expires: Timestamp(i64::MAX) });
     m.run(Command::RefuseAgent { id: "thief".to_owned() });
     m.state
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn archive_round_trips() {
     let state = busy(2);
     let bytes = archive::encode(&state, origin()).unwrap();
-    let read = archive::decode(&bytes).unwrap();
-    let m = &read.metadata;
+    let decoded = archive::decode(&bytes).unwrap();
+    let m = &decoded.metadata;
     assert_eq!((m.cluster_id.as_str(), m.term, m.index, m.cluster_version), ("0123456789abcdef", 4, state.index(), 1));
     assert_eq!((m.counts["jobs"], m.counts["allocs"], m.counts["nodes"], m.counts["services"]), (2, 2, 1, 2));
     assert_eq!((m.origin(), m.digest), (origin(), state.content_digest()));
-    assert!(read.has_same_digest());
-    assert_eq!(read.state.content().encode(), state.content().encode());
-    assert_eq!(read.state.join_tokens().count(), 0, "tokens stay behind");
-    assert!(read.state.is_agent_refused("thief"));
+    assert!(decoded.has_same_digest());
+    assert_eq!(decoded.state.content().encode(), state.content().encode());
+    assert_eq!(decoded.state.join_tokens().count(), 0, "join tokens are excluded");
+    assert!(decoded.state.is_agent_revoked("thief"));
     assert_eq!(archive::encode(&state, origin()).unwrap(), bytes, "equal states have equal archives");
     assert!(bytes.len() < state.encode().len() / 2, "it is compressed");
 }
 
 #[test]
-fn the_digest_is_that_of_the_content_and_of_nothing_else() {
+fn content_digest_depends_only_on_content() {
     let state = busy(1);
     let mut later = state.clone();
     later.skip(1_000);
@@ -57,24 +57,24 @@ fn the_digest_is_that_of_the_content_and_of_nothing_else() {
 }
 
 #[test]
-fn foreign_and_future_files_are_refused_by_name() {
+fn foreign_and_future_files_get_specific_errors() {
     let good = archive::encode(&busy(1), origin()).unwrap();
-    let why = |bytes: &[u8]| archive::decode(bytes).unwrap_err().to_string();
-    assert!(why(b"").contains("not a floe snapshot (it is empty)"));
-    assert!(why(b"\x1f\x8bxyz").contains("snapshots of Nomad cannot be restored"));
-    assert!(why(&busy(1).encode()).contains("a server's own"));
-    assert!(why(b"hello, world").ends_with("not a floe snapshot"));
+    let error = |bytes: &[u8]| archive::decode(bytes).unwrap_err().to_string();
+    assert!(error(b"").contains("not a floe snapshot (it is empty)"));
+    assert!(error(b"\x1f\x8bxyz").contains("snapshots of Nomad cannot be restored"));
+    assert!(error(&busy(1).encode()).contains("a server's own"));
+    assert!(error(b"hello, world").ends_with("not a floe snapshot"));
     let mut future = good.clone();
     future[11] = u8::try_from(FORMAT + 1).unwrap();
-    assert!(why(&future).contains("format 2, but this build reads up to 1"));
-    let mut newer = Machine::default();
+    assert!(error(&future).contains("format 2, but this build reads up to 1"));
+    let mut newer = StateMachine::default();
     newer.run(Command::SetClusterVersion { version: floe_state::command::CLUSTER_VERSION + 1 });
     let newer = archive::decode(&archive::encode(&newer.state, origin()).unwrap());
-    assert!(matches!(newer, Err(ArchiveError::State(_))), "commands of a newer build are in it");
+    assert!(matches!(newer, Err(ArchiveError::State(_))), "the cluster version is too new");
 }
 
 #[test]
-fn every_single_byte_counts() {
+fn damage_to_any_byte_is_detected() {
     let good = archive::encode(&busy(1), origin()).unwrap();
     assert!(archive::decode(&good).is_ok());
     for at in 0..good.len() {
@@ -83,7 +83,7 @@ fn every_single_byte_counts() {
         bytes[at] ^= 1;
         assert!(archive::decode(&bytes).is_err(), "changed at {at}");
         bytes.remove(at);
-        assert!(archive::decode(&bytes).is_err(), "taken out at {at}");
+        assert!(archive::decode(&bytes).is_err(), "removed at {at}");
     }
 }
 
@@ -103,15 +103,15 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_are_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(archive::decode(&bytes).is_err());
-        let begun = [b"floebkup\0\0\0\x01".as_slice(), &bytes].concat();
-        prop_assert!(archive::decode(&begun).is_err());
+        let with_header = [b"floebkup\0\0\0\x01".as_slice(), &bytes].concat();
+        prop_assert!(archive::decode(&with_header).is_err());
     }
 }
 
 /// A job with a secret in every free-text field.
-fn secretive() -> floe_model::Job {
+fn job_with_secrets() -> floe_model::Job {
     let mut value = serde_json::to_value(job("secretive", JobType::Service)).unwrap();
     value["Meta"] = serde_json::json!({ "a": "SECRET" });
     value["Payload"] = serde_json::json!("SECRET");
@@ -134,9 +134,9 @@ fn secretive() -> floe_model::Job {
 
 #[test]
 fn a_redacted_copy_holds_no_secret_and_is_otherwise_the_same() {
-    let mut m = Machine::with_node();
+    let mut m = StateMachine::with_node();
     m.run(Command::SetClusterVersion { version: 1 });
-    let j = secretive();
+    let j = job_with_secrets();
     let submission = floe_model::job::JobSubmission {
         source: "SECRET".to_owned(),
         variables: "SECRET".to_owned(),
@@ -158,8 +158,8 @@ fn a_redacted_copy_holds_no_secret_and_is_otherwise_the_same() {
     let redacted = state.redacted().unwrap();
     assert!(!has_secret(&redacted));
     assert_eq!((redacted.counts(), redacted.index()), (state.counts(), state.index()));
-    let shown = redacted.alloc(&"a".into()).unwrap().job.clone().unwrap();
-    let task = &shown.task_groups[0].tasks[0];
+    let redacted_job = redacted.alloc(&"a".into()).unwrap().job.clone().unwrap();
+    let task = &redacted_job.task_groups[0].tasks[0];
     assert_eq!((task.env["PASSWORD"].as_str(), task.env["EMPTY"].as_str()), (archive::REDACTED, ""));
     assert_eq!(
         (&task.config["command"], &task.config["n"], task.config["args"].as_array().unwrap().len()),
@@ -167,7 +167,7 @@ fn a_redacted_copy_holds_no_secret_and_is_otherwise_the_same() {
     );
     assert_eq!(task.templates[0].dest_path, "local/a");
     let bytes = archive::encode(&redacted, Origin { redacted: true, ..origin() }).unwrap();
-    let read = archive::decode(&bytes).unwrap();
-    assert!(read.metadata.redacted && read.has_same_digest() && read.metadata.digest != state.content_digest());
-    assert_eq!(read.state.job_summary(&crate::support::key("secretive")), state.job_summary(&crate::support::key("secretive")));
+    let decoded = archive::decode(&bytes).unwrap();
+    assert!(decoded.metadata.redacted && decoded.has_same_digest() && decoded.metadata.digest != state.content_digest());
+    assert_eq!(decoded.state.job_summary(&crate::support::key("secretive")), state.job_summary(&crate::support::key("secretive")));
 }

@@ -1,6 +1,6 @@
 //! Roles, auth methods, one-time tokens and locks. The test clock advances by one second per command.
 
-use crate::support::Machine;
+use crate::support::StateMachine;
 use floe_model::{
     Nanos, Sealed, Timestamp, VariableKey,
     acl::{AclRole, AuthMethod, BindingRule, TextDuration, Token},
@@ -16,7 +16,7 @@ use floe_state::{
     variables::{VariableChange, VariableRefusal},
 };
 
-fn auth(machine: &mut Machine, change: AuthChange) -> Outcome {
+fn auth(machine: &mut StateMachine, change: AuthChange) -> Outcome {
     machine.run(Command::Auth(Box::new(change))).outcome
 }
 
@@ -24,15 +24,15 @@ fn key() -> VariableKey {
     VariableKey { namespace: "default".into(), path: "a".to_owned() }
 }
 
-fn acquire(machine: &mut Machine, id: &str) -> bool {
+fn acquire(machine: &mut StateMachine, id: &str) -> bool {
     let lock = Lock { key: key(), id: id.to_owned(), ttl: Nanos::from_secs(3), delay: Nanos::from_secs(2), expires: Timestamp::NEVER };
     let items = Sealed { key: "k".into(), nonce: vec![1; 24], bytes: vec![2] };
     let outcome = machine.run(Command::Lock(Box::new(LockChange::Acquire { lock, items, keeps_items: true }))).outcome;
     matches!(outcome, Outcome::Variable { .. })
 }
 
-fn with_root_key() -> Machine {
-    let (mut machine, wraps) = (Machine::default(), vec![Wrapped { kek: "file:a".to_owned(), bytes: vec![7; 40] }]);
+fn with_root_key() -> StateMachine {
+    let (mut machine, wraps) = (StateMachine::default(), vec![Wrapped { kek: "file:a".to_owned(), bytes: vec![7; 40] }]);
     machine.run(Command::Keyring(Box::new(KeyringChange::Put(NewKey { id: "k".into(), wraps, after: None, activation: Activation::Now }))));
     machine
 }
@@ -52,9 +52,9 @@ fn roles_logins_and_locks_need_cluster_version_13() {
 }
 
 #[test]
-fn a_lock_passes_on_after_its_ttl_and_delay() {
+fn lock_can_be_acquired_after_its_ttl_and_delay() {
     let mut machine = with_root_key();
-    let renew = |machine: &mut Machine| machine.run(Command::Lock(Box::new(LockChange::Renew(key(), "a".to_owned())))).outcome;
+    let renew = |machine: &mut StateMachine| machine.run(Command::Lock(Box::new(LockChange::Renew(key(), "a".to_owned())))).outcome;
     assert!(acquire(&mut machine, "a") && !acquire(&mut machine, "b"));
     assert_eq!(renew(&mut machine), Outcome::Done);
     let delete = Command::Variable(Box::new(VariableChange::Delete { key: key(), check_index: None }));
@@ -66,7 +66,7 @@ fn a_lock_passes_on_after_its_ttl_and_delay() {
 
 #[test]
 fn a_one_time_token_expires() {
-    let mut machine = Machine::default();
+    let mut machine = StateMachine::default();
     machine.run(Command::Acl(Box::new(AclChange::CreateToken(Token { accessor: "a".to_owned(), ..Token::default() }))));
     let expires = machine.log[0].1.stamp.now.plus(Nanos::from_secs(2));
     let token = OneTimeToken { hash: "h".to_owned(), accessor: "a".to_owned(), masked_secret: String::new(), expires };

@@ -1,13 +1,13 @@
 //! Snapshot encoding: determinism, round trips and damaged input.
 
-use crate::support::{Machine, NODE, alloc, job, key, node};
+use crate::support::{NODE, StateMachine, alloc, job, key, node};
 use floe_model::{AllocClientStatus, JobType, NodeStatus};
 use floe_state::{Command, Entry, State, command::NodeStatusUpdate, encode::DecodeError};
 use proptest::prelude::*;
 
 /// Applies a short command history derived from `steps`.
-fn history(steps: &[u8]) -> Machine {
-    let mut m = Machine::default();
+fn history(steps: &[u8]) -> StateMachine {
+    let mut m = StateMachine::default();
     m.run(Command::SetClusterVersion { version: 1 });
     for (i, step) in steps.iter().enumerate() {
         let name = format!("j{}", step % 3);
@@ -29,7 +29,7 @@ fn history(steps: &[u8]) -> Machine {
 }
 
 /// Dumps the queryable state, including derived indexes.
-fn view(s: &State) -> String {
+fn dump(s: &State) -> String {
     let jobs: Vec<_> = s
         .jobs()
         .map(|j| {
@@ -57,30 +57,30 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_is_written_is_read(steps in proptest::collection::vec(any::<u8>(), 0..40)) {
+    fn snapshot_round_trips(steps in proptest::collection::vec(any::<u8>(), 0..40)) {
         let m = history(&steps);
         let bytes = m.state.encode();
-        let read = State::decode(&bytes).unwrap();
-        prop_assert_eq!(view(&read), view(&m.state));
-        prop_assert_eq!(read.encode(), bytes);
+        let decoded = State::decode(&bytes).unwrap();
+        prop_assert_eq!(dump(&decoded), dump(&m.state));
+        prop_assert_eq!(decoded.encode(), bytes);
         // Decoding recomputes the sums, so this also checks the incrementally maintained ones.
-        prop_assert_eq!(read.table_digests(), m.state.table_digests());
-        prop_assert_eq!(read.digest(), m.state.digest());
+        prop_assert_eq!(decoded.table_digests(), m.state.table_digests());
+        prop_assert_eq!(decoded.digest(), m.state.digest());
     }
 
     #[test]
-    fn two_servers_that_apply_the_same_entries_agree(steps in proptest::collection::vec(any::<u8>(), 0..40), cut in 0usize..40) {
+    fn two_servers_that_apply_the_same_entries_agree(steps in proptest::collection::vec(any::<u8>(), 0..40), snapshot_at in 0usize..40) {
         let m = history(&steps);
         // One server applies every entry directly. The other gets serialized entries, and goes through a snapshot midway.
         let (mut a, mut b) = (State::default(), State::default());
         for (n, (index, entry)) in m.log.iter().enumerate() {
             let wire: Entry = rmp_serde::from_slice(&rmp_serde::to_vec_named(entry).unwrap()).unwrap();
             prop_assert_eq!(&wire, entry);
-            let left = a.apply(*index, entry);
-            if n == cut {
+            let applied = a.apply(*index, entry);
+            if n == snapshot_at {
                 b = State::decode(&b.encode()).unwrap();
             }
-            prop_assert_eq!(left, b.apply(*index, &wire));
+            prop_assert_eq!(applied, b.apply(*index, &wire));
         }
         prop_assert_eq!(a.encode(), b.encode());
         prop_assert_eq!(a.digest(), b.digest());
@@ -97,14 +97,14 @@ proptest! {
 }
 
 #[test]
-fn foreign_and_future_snapshots_are_refused_by_name() {
+fn foreign_and_future_snapshots_get_specific_errors() {
     let good = history(&[0, 64, 128]).state.encode();
     assert!(matches!(State::decode(b"hello"), Err(DecodeError::NotASnapshot)));
     let mut future = good.clone();
     future[11] = 2;
     assert!(matches!(State::decode(&future), Err(DecodeError::FutureFormat(2))));
     assert!(matches!(State::decode(&good[..good.len() - 1]), Err(DecodeError::Body(_))));
-    let mut m = Machine::default();
+    let mut m = StateMachine::default();
     let newer = floe_state::command::CLUSTER_VERSION + 1;
     m.run(Command::SetClusterVersion { version: newer });
     assert!(matches!(State::decode(&m.state.encode()), Err(DecodeError::FutureVersion(found)) if found == newer));
@@ -112,12 +112,12 @@ fn foreign_and_future_snapshots_are_refused_by_name() {
 
 #[test]
 fn a_change_shows_in_the_digest_of_its_table_and_nowhere_else() {
-    let mut m = Machine::with_node();
+    let mut m = StateMachine::with_node();
     m.register(job("a", JobType::Service));
     let mut changed = |command| {
-        let (whole, before) = (m.state.digest(), m.state.table_digests());
+        let (digest, before) = (m.state.digest(), m.state.table_digests());
         m.run(command);
-        assert_ne!(m.state.digest(), whole);
+        assert_ne!(m.state.digest(), digest);
         let pairs = before.into_iter().zip(m.state.table_digests());
         pairs.filter(|(a, b)| a != b).map(|(a, _)| a.0).collect::<Vec<_>>()
     };
@@ -137,7 +137,7 @@ fn a_change_shows_in_the_digest_of_its_table_and_nowhere_else() {
 
 #[test]
 fn jobs_are_written_once() {
-    let mut m = Machine::with_node();
+    let mut m = StateMachine::with_node();
     let mut j = job("a", JobType::Service);
     j.meta.insert("big".to_owned(), "x".repeat(10_000));
     m.register(j.clone());
@@ -150,13 +150,13 @@ fn jobs_are_written_once() {
 
 /// `fixtures/version-5.snapshot` was written by a build that encoded every field of every row.
 #[test]
-fn a_snapshot_of_an_earlier_build_is_read_and_comes_to_the_same() {
+fn older_snapshot_decodes_to_the_same_content() {
     let old = include_bytes!("../fixtures/version-5.snapshot");
     let state = State::decode(old).unwrap();
     // The digest covers only non-empty tables, so tables added later do not affect it.
-    assert_eq!(state.content_digest().to_string(), "efdbe3f40ab55152c66a53bfccbecb05", "as that build said of it");
+    assert_eq!(state.content_digest().to_string(), "efdbe3f40ab55152c66a53bfccbecb05", "the digest that the older build computed");
     assert!(state.allocs().count() > 0 && state.evals().count() > 0);
-    let anew = state.encode();
-    assert!(anew.len() < old.len(), "{} and {}", anew.len(), old.len());
-    assert_eq!(view(&State::decode(&anew).unwrap()), view(&state));
+    let reencoded = state.encode();
+    assert!(reencoded.len() < old.len(), "{} and {}", reencoded.len(), old.len());
+    assert_eq!(dump(&State::decode(&reencoded).unwrap()), dump(&state));
 }

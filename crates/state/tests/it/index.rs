@@ -1,6 +1,6 @@
 //! After any history, the derived indexes equal a full recount of the rows.
 
-use crate::support::{Machine, alloc, job, key, node};
+use crate::support::{StateMachine, alloc, job, key, node};
 use floe_model::{
     AllocClientStatus, Allocation, Deployment, Job, JobType, NodeId, NodeStatus,
     alloc::AllocDeploymentStatus,
@@ -29,7 +29,7 @@ const STATUSES: [AllocClientStatus; 5] = [
 enum Event {
     Node { n: u8, reserved: &'static str },
     Down(u8),
-    Forget(u8),
+    Purge(u8),
     Register { j: u8, count: i64 },
     Deregister { j: u8, purge: bool },
     Place { j: u8, n: u8, port: u8, two: bool, deploy: bool },
@@ -44,7 +44,7 @@ fn any_event() -> impl Strategy<Value = Event> {
     prop_oneof![
         2 => (0..3u8, prop::sample::select(vec!["", "20001", "20000-20001,22"])).prop_map(|(n, reserved)| Event::Node { n, reserved }),
         1 => (0..3u8).prop_map(Event::Down),
-        1 => (0..3u8).prop_map(Event::Forget),
+        1 => (0..3u8).prop_map(Event::Purge),
         2 => (0..2u8, 0..4i64).prop_map(|(j, count)| Event::Register { j, count }),
         1 => (0..2u8, any::<bool>()).prop_map(|(j, purge)| Event::Deregister { j, purge }),
         6 => (0..2u8, 0..3u8, 0..4u8, any::<bool>(), any::<bool>())
@@ -56,18 +56,18 @@ fn any_event() -> impl Strategy<Value = Event> {
     ]
 }
 
-fn some_job(j: u8, count: i64) -> Job {
+fn test_job(j: u8, count: i64) -> Job {
     let mut j = job(&format!("j{j}"), if j == 0 { JobType::Service } else { JobType::Batch });
     j.task_groups[0].count = Some(count);
     j
 }
 
-fn nth(m: &Machine, nth: usize) -> Option<Allocation> {
+fn nth(m: &StateMachine, nth: usize) -> Option<Allocation> {
     let all: Vec<_> = m.state.allocs().collect();
     all.get(nth % all.len().max(1)).map(|a| (***a).clone())
 }
 
-fn happen(m: &mut Machine, event: &Event) {
+fn apply_event(m: &mut StateMachine, event: &Event) {
     let command = match event {
         Event::Node { n, reserved } => {
             let mut node = node(&format!("n{n}"));
@@ -78,8 +78,8 @@ fn happen(m: &mut Machine, event: &Event) {
             let update = NodeStatusUpdate { id: format!("n{n}").into(), status: NodeStatus::Down, message: String::new() };
             Command::UpdateNodeStatus { updates: vec![update] }
         }
-        Event::Forget(n) => Command::DeleteNodes { ids: vec![format!("n{n}").into()] },
-        Event::Register { j, count } => return drop(m.register(some_job(*j, *count))),
+        Event::Purge(n) => Command::DeleteNodes { ids: vec![format!("n{n}").into()] },
+        Event::Register { j, count } => return drop(m.register(test_job(*j, *count))),
         Event::Deregister { j, purge } => Command::DeregisterJob { key: key(&format!("j{j}")), purge: *purge, no_shutdown_delay: false },
         Event::Place { j, n, port, two, deploy } => return place(m, *j, *n, *port, *two, *deploy),
         Event::Replace { nth: i, n, cpu } => {
@@ -116,8 +116,8 @@ fn happen(m: &mut Machine, event: &Event) {
 
 /// Places one or two allocations, optionally in the job's deployment. The deployment never completes, because its desired total is
 /// unreachable.
-fn place(m: &mut Machine, j: u8, n: u8, port: u8, two: bool, deploy: bool) {
-    let (job, at) = (some_job(j, 1), m.state.index());
+fn place(m: &mut StateMachine, j: u8, n: u8, port: u8, two: bool, deploy: bool) {
+    let (job, at) = (test_job(j, 1), m.state.index());
     let id = format!("d{j}");
     let deployment = (deploy && m.state.deployment(&id.as_str().into()).is_none()).then(|| Deployment {
         id: id.as_str().into(),
@@ -126,25 +126,25 @@ fn place(m: &mut Machine, j: u8, n: u8, port: u8, two: bool, deploy: bool) {
         task_groups: [("web".to_owned(), DeploymentState { desired_total: i64::MAX, ..DeploymentState::default() })].into(),
         ..Deployment::default()
     });
-    let make = |i: u32| Allocation {
+    let build = |i: u32| Allocation {
         node_id: format!("n{n}").into(),
         deployment_id: if deploy { id.as_str().into() } else { "".into() },
         ..alloc(&format!("a{at}-{i}"), &job, u32::from(port) + i)
     };
-    let placements = (0..=u32::from(two)).map(make).collect();
+    let placements = (0..=u32::from(two)).map(build).collect();
     let job = m.state.job(&job.key()).map(|j| Box::new((**j).clone()));
     m.run(Command::Plan(Box::new(Plan { job, placements, deployment, ..Plan::default() })));
 }
 
 /// Recomputes a node's usage from its allocations.
-fn used(state: &State, id: &NodeId) -> Usage {
+fn recount_usage(state: &State, id: &NodeId) -> Usage {
     let mut usage = state.node(id).map_or_else(Usage::default, |n| Usage::of_node(n));
     state.allocs().filter(|a| a.node_id == *id && !a.is_terminal()).for_each(|a| usage.add(a));
     usage
 }
 
 /// Recomputes a job's summary from its allocations, without queued counts.
-fn summed(state: &State, job: &Job) -> JobSummary {
+fn recount_summary(state: &State, job: &Job) -> JobSummary {
     let mut groups: BTreeMap<String, TaskGroupSummary> = job.task_groups.iter().map(|g| (g.name.clone(), Default::default())).collect();
     let mut modify_index = job.modify_index;
     for alloc in state.allocs().filter(|a| a.job_id == job.id) {
@@ -171,17 +171,17 @@ fn summed(state: &State, job: &Job) -> JobSummary {
 
 fn check(state: &State) {
     for id in ["n0", "n1", "n2"].map(NodeId::from) {
-        assert_eq!(state.usage_of_node(&id).cloned().unwrap_or_default(), used(state, &id), "usage of {id}");
-        let mut anew: Vec<_> = state.allocs().filter(|a| a.node_id == id).map(|a| a.id.clone()).collect();
-        anew.sort();
-        assert_eq!(state.allocs_of_node(&id).map(|a| a.id.clone()).collect::<Vec<_>>(), anew, "allocations of {id}");
+        assert_eq!(state.usage_of_node(&id).cloned().unwrap_or_default(), recount_usage(state, &id), "usage of {id}");
+        let mut expected: Vec<_> = state.allocs().filter(|a| a.node_id == id).map(|a| a.id.clone()).collect();
+        expected.sort();
+        assert_eq!(state.allocs_of_node(&id).map(|a| a.id.clone()).collect::<Vec<_>>(), expected, "allocations of {id}");
     }
     for d in state.deployments().filter(|d| d.is_active()) {
         let healthy = state.allocs().filter(|a| a.deployment_id == d.id && a.is_healthy() && !a.is_terminal()).count();
         assert_eq!(usize::try_from(d.task_groups["web"].healthy_allocs), Ok(healthy), "healthy of {}", d.id);
     }
     for job in state.jobs() {
-        assert_eq!(state.job_summary(&job.key()), Some(summed(state, job)));
+        assert_eq!(state.job_summary(&job.key()), Some(recount_summary(state, job)));
         assert_eq!(state.allocs_of_job(&job.key()).count(), state.allocs().filter(|a| a.job_id == job.id).count());
     }
 }
@@ -190,19 +190,19 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn what_is_derived_is_what_counting_anew_finds(events in prop::collection::vec(any_event(), 0..60)) {
-        let mut m = Machine::default();
+    fn derived_indexes_match_a_recount(events in prop::collection::vec(any_event(), 0..60)) {
+        let mut m = StateMachine::default();
         for n in 0..2 {
-            happen(&mut m, &Event::Node { n, reserved: "" });
-            happen(&mut m, &Event::Register { j: n, count: 1 });
+            apply_event(&mut m, &Event::Node { n, reserved: "" });
+            apply_event(&mut m, &Event::Register { j: n, count: 1 });
         }
         for event in &events {
-            happen(&mut m, event);
+            apply_event(&mut m, event);
             check(&m.state);
         }
-        let read = State::decode(&m.state.encode()).unwrap();
-        check(&read);
-        assert_eq!(read.table_digests(), m.state.table_digests());
-        assert_eq!(read.digest(), m.state.digest());
+        let decoded = State::decode(&m.state.encode()).unwrap();
+        check(&decoded);
+        assert_eq!(decoded.table_digests(), m.state.table_digests());
+        assert_eq!(decoded.digest(), m.state.digest());
     }
 }

@@ -7,7 +7,7 @@ mod acl;
 mod apply;
 mod archive;
 mod auth;
-mod authorities;
+mod ca_rotation;
 mod encode;
 mod host_volumes;
 mod index;

@@ -2,7 +2,7 @@
 //!
 //! When this fails, gate the change to `apply` on the cluster version. Never record the fixture again; see `formats/README.md`.
 
-use floe_state::{Digest, Entry, Outcome, State, digest::FORM};
+use floe_state::{Digest, Entry, Outcome, State, digest::DIGEST_VERSION};
 use std::io::Read;
 
 /// A log index, its entry, and the outcome and state digest that the released build computed.
@@ -25,17 +25,21 @@ fn replay(recorded: &[u8]) {
     flate2::read::GzDecoder::new(recorded).read_to_end(&mut bytes).unwrap();
     let logs: Vec<Log<'_>> = rmp_serde::from_slice(&bytes).unwrap();
     assert!(!logs.is_empty());
-    for (name, form, steps, snapshot) in logs {
+    for (name, version, steps, snapshot) in logs {
         let mut state = State::default();
         for (index, entry, outcome, digest) in steps {
             assert_eq!(state.apply(index, &entry).outcome, outcome, "{name}, entry {index} ({entry})");
             // Servers only compare digests of the same version.
-            if form == FORM {
-                assert_eq!(state.digest(), digest, "{name}, entry {index} ({entry}): apply changed, or a row's encoding did without FORM");
+            if version == DIGEST_VERSION {
+                assert_eq!(
+                    state.digest(),
+                    digest,
+                    "{name}, entry {index} ({entry}): apply changed, or a row's encoding did without a new DIGEST_VERSION"
+                );
             }
         }
         let released = State::decode(snapshot).unwrap();
-        assert!(form != FORM || state.encode() == snapshot, "{name}: the snapshot encoding changed");
+        assert!(version != DIGEST_VERSION || state.encode() == snapshot, "{name}: the snapshot encoding changed");
         assert_eq!(state.table_digests(), released.table_digests(), "{name}");
         assert_eq!(state.digest(), released.digest(), "{name}");
     }

@@ -1,6 +1,6 @@
 //! Scaling: count changes, event history, and counts that survive a resubmission.
 
-use crate::support::{Machine, alloc, job, key};
+use crate::support::{StateMachine, alloc, job, key};
 use floe_model::{
     AllocClientStatus, Deployment, EvalTrigger, Job, JobType, deployment::DeploymentStatus, job::ScalingPolicy, scaling::MAX_EVENTS,
 };
@@ -17,7 +17,7 @@ fn scaled(count: i64, (min, max): (i64, i64)) -> Job {
     job
 }
 
-fn wish(count: impl Into<Option<i64>>) -> ScaleJob {
+fn request(count: impl Into<Option<i64>>) -> ScaleJob {
     ScaleJob {
         key: key("a"),
         group: "web".to_owned(),
@@ -29,17 +29,17 @@ fn wish(count: impl Into<Option<i64>>) -> ScaleJob {
     }
 }
 
-fn scale(m: &mut Machine, wish: ScaleJob) -> Result<(), Refusal> {
-    match m.run(Command::ScaleJob(Box::new(wish))).outcome {
+fn scale(m: &mut StateMachine, request: ScaleJob) -> Result<(), Refusal> {
+    match m.run(Command::ScaleJob(Box::new(request))).outcome {
         Outcome::Job { .. } => Ok(()),
-        Outcome::Refused(why) => Err(why),
+        Outcome::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
 }
 
-fn refused(m: &mut Machine, wish: ScaleJob) -> ScalingRefusal {
-    match scale(m, wish) {
-        Err(Refusal::Scaling(why)) => why,
+fn refused(m: &mut StateMachine, request: ScaleJob) -> ScalingRefusal {
+    match scale(m, request) {
+        Err(Refusal::Scaling(refusal)) => refusal,
         other => panic!("{other:?}"),
     }
 }
@@ -50,25 +50,25 @@ fn count(state: &State) -> u32 {
 
 #[test]
 fn a_count_changes_within_its_bounds_without_a_new_version() {
-    let mut m = Machine::with_node();
-    assert_eq!(Command::ScaleJob(Box::new(wish(1))).since(), SCALING);
-    assert!(matches!(scale(&mut m, wish(2)), Err(Refusal::JobNotFound(_))));
+    let mut m = StateMachine::with_node();
+    assert_eq!(Command::ScaleJob(Box::new(request(1))).since(), SCALING);
+    assert!(matches!(scale(&mut m, request(2)), Err(Refusal::JobNotFound(_))));
     m.register(scaled(2, (1, 3)));
     assert_eq!(count(&m.state), 2);
     m.register(scaled(1, (1, 3)));
-    assert_eq!(count(&m.state), 1, "nobody scaled it, so its file counts");
+    assert_eq!(count(&m.state), 1, "an unscaled group uses the submitted count");
     let before = m.state.job(&key("a")).unwrap().clone();
-    scale(&mut m, wish(3)).unwrap();
+    scale(&mut m, request(3)).unwrap();
     let after = m.state.job(&key("a")).unwrap().clone();
     assert_eq!((count(&m.state), after.version, after.job_modify_index), (3, before.version, m.state.index()));
     assert_eq!(m.state.job_versions(&key("a")).len(), 2);
     assert!(m.state.evals().any(|e| e.triggered_by == EvalTrigger::Scaling));
-    assert_eq!(refused(&mut m, wish(4)), ScalingRefusal::AboveMaximum { count: 4, max: 3 });
-    assert_eq!(refused(&mut m, wish(0)), ScalingRefusal::BelowMinimum { count: 0, min: 1 });
-    assert!(matches!(refused(&mut m, ScaleJob { group: "x".to_owned(), ..wish(1) }), ScalingRefusal::NoGroup { .. }));
-    let old = ScaleJob { enforce_index: Some(before.job_modify_index), ..wish(1) };
+    assert_eq!(refused(&mut m, request(4)), ScalingRefusal::AboveMaximum { count: 4, max: 3 });
+    assert_eq!(refused(&mut m, request(0)), ScalingRefusal::BelowMinimum { count: 0, min: 1 });
+    assert!(matches!(refused(&mut m, ScaleJob { group: "x".to_owned(), ..request(1) }), ScalingRefusal::NoGroup { .. }));
+    let old = ScaleJob { enforce_index: Some(before.job_modify_index), ..request(1) };
     assert!(matches!(scale(&mut m, old), Err(Refusal::IndexConflict { .. })));
-    assert_eq!(m.state.scaling_events(&key("a")).unwrap().groups["web"].len(), 1, "what is refused is no event");
+    assert_eq!(m.state.scaling_events(&key("a")).unwrap().groups["web"].len(), 1, "a refused request records no event");
 
     // A resubmitted job keeps its scaled count, clamped to its policy.
     m.register(scaled(1, (1, 3)));
@@ -80,44 +80,44 @@ fn a_count_changes_within_its_bounds_without_a_new_version() {
     m.register(fixed);
     assert_eq!(count(&m.state), 1);
     m.run(Command::DeregisterJob { key: key("a"), purge: false, no_shutdown_delay: false });
-    assert_eq!(refused(&mut m, wish(1)), ScalingRefusal::Stopped("a".to_owned()));
+    assert_eq!(refused(&mut m, request(1)), ScalingRefusal::Stopped("a".to_owned()));
     m.register(scaled(2, (1, 3)));
-    assert_eq!(count(&m.state), 2, "what was stopped begins as its job says");
+    assert_eq!(count(&m.state), 2, "a stopped job restarts with the submitted count");
     m.register(scaled(3, (1, 3)));
-    assert_eq!(count(&m.state), 3, "and stays its file's until it is scaled again");
+    assert_eq!(count(&m.state), 3, "the submitted count applies until the next scaling");
     assert_eq!(State::decode(&m.state.encode()).unwrap().encode(), m.state.encode());
     m.run(Command::DeregisterJob { key: key("a"), purge: true, no_shutdown_delay: false });
     assert_eq!(m.state.scaling_events(&key("a")), None);
 }
 
 #[test]
-fn what_happened_is_remembered_the_newest_first() {
-    let mut m = Machine::with_node();
+fn scaling_events_are_kept_newest_first() {
+    let mut m = StateMachine::with_node();
     m.register(scaled(1, (0, 100)));
     assert_eq!(m.state.last_scaled(&key("a"), "web"), None);
     for count in 1..=30 {
-        scale(&mut m, wish(count)).unwrap();
+        scale(&mut m, request(count)).unwrap();
     }
-    let at = m.state.last_scaled(&key("a"), "web").unwrap();
-    let before_notes = m.clone();
+    let scaled_at = m.state.last_scaled(&key("a"), "web").unwrap();
+    let before_errors = m.clone();
     for _ in 0..=MAX_EVENTS {
-        scale(&mut m, ScaleJob { error: true, ..wish(None) }).unwrap();
+        scale(&mut m, ScaleJob { error: true, ..request(None) }).unwrap();
     }
-    assert_eq!(m.state.last_scaled(&key("a"), "web"), Some(at), "word of trouble is no change, and does not hide one");
-    m = before_notes;
-    scale(&mut m, ScaleJob { error: true, ..wish(None) }).unwrap();
+    assert_eq!(m.state.last_scaled(&key("a"), "web"), Some(scaled_at), "error events leave the last scaling time unchanged");
+    m = before_errors;
+    scale(&mut m, ScaleJob { error: true, ..request(None) }).unwrap();
     let events = m.state.scaling_events(&key("a")).unwrap().groups["web"].clone();
     assert_eq!((events.len(), events[0].error, events[0].count, events[0].previous_count), (MAX_EVENTS, true, None, 30));
     assert_eq!((events[0].eval_id.clone(), events[1].eval_id.is_some(), events[1].previous_count), (None, true, 29));
     assert_eq!(m.state.table_index(Table::ScalingEvents), m.state.index());
-    let shown = m.state.redacted().unwrap();
-    let shown = &shown.scaling_events(&key("a")).unwrap().groups["web"][0];
-    assert!(shown.message != "why" && shown.meta.is_empty(), "{shown:?}");
+    let redacted = m.state.redacted().unwrap();
+    let redacted = &redacted.scaling_events(&key("a")).unwrap().groups["web"][0];
+    assert!(redacted.message != "why" && redacted.meta.is_empty(), "{redacted:?}");
 }
 
 #[test]
-fn a_deployment_comes_to_its_end_first() {
-    let mut m = Machine::with_node();
+fn active_deployment_blocks_scaling() {
+    let mut m = StateMachine::with_node();
     let job = scaled(1, (0, 3));
     m.register(job.clone());
     let deployment = Deployment {
@@ -127,14 +127,14 @@ fn a_deployment_comes_to_its_end_first() {
         status: DeploymentStatus::Running,
         ..Deployment::default()
     };
-    let present = m.state.job(&key("a")).map(|j| Box::new((**j).clone()));
+    let current = m.state.job(&key("a")).map(|j| Box::new((**j).clone()));
     m.run(Command::Plan(Box::new(Plan {
-        job: present,
+        job: current,
         deployment: Some(deployment),
         placements: vec![alloc("x", &job, 0)],
         ..Plan::default()
     })));
     m.report("x", AllocClientStatus::Running);
-    assert_eq!(refused(&mut m, wish(2)), ScalingRefusal::Deployment("a".to_owned()));
-    scale(&mut m, ScaleJob { error: true, ..wish(None) }).unwrap();
+    assert_eq!(refused(&mut m, request(2)), ScalingRefusal::Deployment("a".to_owned()));
+    scale(&mut m, ScaleJob { error: true, ..request(None) }).unwrap();
 }

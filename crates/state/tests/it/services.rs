@@ -1,6 +1,6 @@
 //! Service registration with ordered tasks and host names, across cluster versions.
 
-use crate::support::{Machine, NODE, alloc, job, key};
+use crate::support::{NODE, StateMachine, alloc, job, key};
 use floe_model::{
     AllocClientStatus::Running,
     JobType, TaskState, Timestamp,
@@ -16,30 +16,30 @@ use floe_model::{
 };
 use floe_state::{
     Command,
-    command::{AllocUpdate, RegisterJob, TASKS_IN_ORDER},
+    command::{AllocUpdate, RegisterJob, TASK_ORDERING},
 };
 
 #[test]
-fn services_of_a_group_are_those_of_its_main_tasks() {
+fn group_services_follow_the_main_tasks() {
     let phase = |state, failed| TaskState { state, failed, started_at: Timestamp(7), ..TaskState::default() };
-    let never = TaskState::default();
-    let (up, again, well, failed) =
+    let unstarted = TaskState::default();
+    let (running, restarting, done, failed) =
         (phase(TaskPhase::Running, false), phase(TaskPhase::Pending, false), phase(TaskPhase::Dead, false), phase(TaskPhase::Dead, true));
     // The states of the prestart, main, sidecar and poststop tasks, and whether the group's service is registered.
-    let moments = [
-        ([&up, &never, &never, &never], false),
-        ([&well, &never, &up, &never], false),
-        ([&well, &up, &up, &never], true),
-        ([&well, &again, &up, &never], true),
-        ([&well, &up, &again, &never], true),
-        ([&well, &up, &failed, &never], false),
-        ([&failed, &never, &up, &never], false),
-        ([&well, &well, &up, &never], false),
-        ([&well, &well, &well, &up], false),
+    let cases = [
+        ([&running, &unstarted, &unstarted, &unstarted], false),
+        ([&done, &unstarted, &running, &unstarted], false),
+        ([&done, &running, &running, &unstarted], true),
+        ([&done, &restarting, &running, &unstarted], true),
+        ([&done, &running, &restarting, &unstarted], true),
+        ([&done, &running, &failed, &unstarted], false),
+        ([&failed, &unstarted, &running, &unstarted], false),
+        ([&done, &done, &running, &unstarted], false),
+        ([&done, &done, &done, &running], false),
     ];
-    for (version, all) in [(TASKS_IN_ORDER, false), (TASKS_IN_ORDER - 1, true)] {
-        for (states, listed) in moments {
-            let mut m = Machine::with_node();
+    for (version, always_listed) in [(TASK_ORDERING, false), (TASK_ORDERING - 1, true)] {
+        for (states, listed) in cases {
+            let mut m = StateMachine::with_node();
             m.run(Command::SetClusterVersion { version });
             let mut j = job("a", JobType::Batch);
             let hooks = [Some((Prestart, false)), None, Some((Poststart, true)), Some((Poststop, false))];
@@ -60,19 +60,19 @@ fn services_of_a_group_are_those_of_its_main_tasks() {
                 ..AllocUpdate::default()
             };
             m.run(Command::UpdateAllocs { updates: vec![update] });
-            assert_eq!(m.state.services().count(), usize::from(listed || all), "version {version}: {states:?}");
+            assert_eq!(m.state.services().count(), usize::from(listed || always_listed), "version {version}: {states:?}");
         }
     }
 }
 
 #[test]
-fn a_job_whose_tasks_wait_is_written_when_all_servers_know_the_wait() {
+fn task_ordering_needs_its_cluster_version() {
     let register =
         |job| Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None });
     let plain = job("a", JobType::Service);
     let mut waits = plain.clone();
     waits.task_groups[0].tasks[0].after.push(floe_model::task::TaskAfter::default());
-    assert_eq!((register(plain).since(), register(waits).since()), (1, TASKS_IN_ORDER));
+    assert_eq!((register(plain).since(), register(waits).since()), (1, TASK_ORDERING));
 }
 
 #[test]
@@ -82,8 +82,8 @@ fn a_running_older_version_keeps_its_host_name_from_cluster_version_14() {
         j.task_groups[0].services[0].hostnames = vec![host.to_owned()];
         j
     };
-    for (version, is_taken) in [(INGRESS_ROUTES - 1, true), (INGRESS_ROUTES, false)] {
-        let mut m = Machine::with_node();
+    for (version, is_accepted) in [(INGRESS_ROUTES - 1, true), (INGRESS_ROUTES, false)] {
+        let mut m = StateMachine::with_node();
         m.run(Command::SetClusterVersion { version });
         let old = hosted("a", "a.test");
         m.register(old.clone());
@@ -91,14 +91,14 @@ fn a_running_older_version_keeps_its_host_name_from_cluster_version_14() {
         m.report("x", Running);
         m.register(hosted("a", "b.test"));
         m.register(hosted("rival", "a.test"));
-        assert_eq!(m.state.job(&key("rival")).is_some(), is_taken, "version {version}");
+        assert_eq!(m.state.job(&key("rival")).is_some(), is_accepted, "version {version}");
     }
 }
 
 #[test]
-fn an_older_ingress_node_is_not_told_a_host_name_that_has_settings() {
-    for (allow, told) in [(vec![], 1), (vec!["192.0.2.1".to_owned()], 0)] {
-        let mut m = Machine::with_node();
+fn host_name_with_settings_is_hidden_from_older_ingress_nodes() {
+    for (allow, expected) in [(vec![], 1), (vec!["192.0.2.1".to_owned()], 0)] {
+        let mut m = StateMachine::with_node();
         m.run(Command::SetClusterVersion { version: INGRESS_ROUTES });
         let mut j = job("a", JobType::Service);
         j.task_groups[0].services[0].hostnames = vec!["a.test".to_owned()];
@@ -107,6 +107,6 @@ fn an_older_ingress_node_is_not_told_a_host_name_that_has_settings() {
         m.place(vec![alloc("x", &j, 0)], &j);
         m.report("x", Running);
         let instance = Instance::for_node(m.state.services().next().unwrap(), &NODE.into());
-        assert_eq!((instance.hostnames.len(), instance.exposure.iter().count()), (told, 1 - told));
+        assert_eq!((instance.hostnames.len(), instance.exposure.iter().count()), (expected, 1 - expected));
     }
 }

@@ -1,7 +1,7 @@
 //! Tables of serde values in one redb file. A row's key is a pair; every row carries a checksum.
 
 use super::LocalError;
-use crate::{PAGE_CACHE_BYTES, folder::sync_directory, frame, panics::caught};
+use crate::{PAGE_CACHE_BYTES, data_dir::sync_directory, frame, panics::catch_silently};
 use redb::{
     Builder, Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, TableDefinition, TableError, TableHandle,
     WriteTransaction,
@@ -14,7 +14,7 @@ use std::{
 };
 
 /// The file format version. Raise it when an older build could not read what this one writes.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const KEY_FORMAT: &str = "format";
 
@@ -37,25 +37,25 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn open(path: &Path, tables: &[&'static str], later: &[&'static str]) -> Result<Self, LocalError> {
+    pub(super) fn open(path: &Path, tables: &[&'static str], added_tables: &[&'static str]) -> Result<Self, LocalError> {
         let io = |e: io::Error| LocalError::Open { path: path.to_owned(), cause: Arc::new(e) };
         if !path.try_exists().map_err(io)? {
             // Initialize under a temporary name, so that a file without a header always means corruption.
-            let fresh = path.with_extension("redb.new");
-            match std::fs::remove_file(&fresh) {
+            let temp_path = path.with_extension("redb.new");
+            match std::fs::remove_file(&temp_path) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io(e)),
                 _ => {}
             }
-            drop(Self::guarded(path, tables, later, || builder().create(&fresh))?);
-            std::fs::rename(&fresh, path).map_err(io)?;
+            drop(Self::open_verified(path, tables, added_tables, || builder().create(&temp_path))?);
+            std::fs::rename(&temp_path, path).map_err(io)?;
             path.parent().map_or(Ok(()), sync_directory).map_err(io)?;
         }
-        Self::reopen(path, tables, later)
+        Self::reopen(path, tables, added_tables)
     }
 
     /// Opens a file that must exist.
-    pub(super) fn reopen(path: &Path, tables: &[&'static str], later: &[&'static str]) -> Result<Self, LocalError> {
-        Self::guarded(path, tables, later, || builder().open(path))
+    pub(super) fn reopen(path: &Path, tables: &[&'static str], added_tables: &[&'static str]) -> Result<Self, LocalError> {
+        Self::open_verified(path, tables, added_tables, || builder().open(path))
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -66,87 +66,87 @@ impl Store {
         disk: impl StorageBackend,
         path: &Path,
         tables: &[&'static str],
-        later: &[&'static str],
+        added_tables: &[&'static str],
     ) -> Result<Self, LocalError> {
-        Self::guarded(path, tables, later, || builder().create_with_backend(disk))
+        Self::open_verified(path, tables, added_tables, || builder().create_with_backend(disk))
     }
 
     /// Opens the database and verifies every record. A redb panic on corrupt pages becomes an error instead of ending the process.
-    fn guarded(
+    fn open_verified(
         path: &Path,
         tables: &[&'static str],
-        later: &[&'static str],
+        added_tables: &[&'static str],
         open: impl FnOnce() -> Result<Database, DatabaseError>,
     ) -> Result<Self, LocalError> {
         let run = || {
             let store = Self { database: open().map_err(|e| open_error(path, e))?, path: path.to_owned() };
             store.check_format(tables)?;
-            store.add_tables(later)?;
+            store.create_missing_tables(added_tables)?;
             for name in tables {
                 store.scan(name, None, |_, _| Ok(()))?;
             }
             Ok(store)
         };
-        caught(run).unwrap_or_else(|| Err(damaged(path, "its pages are corrupt")))
+        catch_silently(run).unwrap_or_else(|| Err(corrupt(path, "its pages are corrupt")))
     }
 
     fn check_format(&self, tables: &[&'static str]) -> Result<(), LocalError> {
-        let txn = self.database.begin_read().map_err(|e| self.failed(e))?;
+        let txn = self.database.begin_read().map_err(|e| self.disk_error(e))?;
         let meta = match txn.open_table(META) {
             Err(TableError::TableDoesNotExist(_)) => return self.write_format(tables),
-            other => other.map_err(|e| self.failed(e))?,
+            other => other.map_err(|e| self.disk_error(e))?,
         };
-        let found = meta.get(KEY_FORMAT).map_err(|e| self.failed(e))?;
-        let body = found.as_ref().and_then(|record| frame::open(KEY_FORMAT.as_bytes(), record.value()));
-        let format = body.and_then(|b| b.try_into().ok()).map(u32::from_be_bytes).ok_or_else(|| damaged(&self.path, "its format"))?;
-        if format > FORMAT {
-            return Err(LocalError::FutureFormat { path: self.path.clone(), found: format, known: FORMAT });
+        let found = meta.get(KEY_FORMAT).map_err(|e| self.disk_error(e))?;
+        let body = found.as_ref().and_then(|record| frame::decode(KEY_FORMAT.as_bytes(), record.value()));
+        let format = body.and_then(|b| b.try_into().ok()).map(u32::from_be_bytes).ok_or_else(|| corrupt(&self.path, "its format"))?;
+        if format > FORMAT_VERSION {
+            return Err(LocalError::FutureFormat { path: self.path.clone(), found: format, supported: FORMAT_VERSION });
         }
         Ok(())
     }
 
     /// Creates the tables that an older build lacked. That build ignores them after a downgrade.
-    fn add_tables(&self, later: &[&'static str]) -> Result<(), LocalError> {
-        let txn = self.database.begin_read().map_err(|e| self.failed(e))?;
-        let there: Vec<String> = txn.list_tables().map_err(|e| self.failed(e))?.map(|t| t.name().to_owned()).collect();
+    fn create_missing_tables(&self, added_tables: &[&'static str]) -> Result<(), LocalError> {
+        let txn = self.database.begin_read().map_err(|e| self.disk_error(e))?;
+        let existing: Vec<String> = txn.list_tables().map_err(|e| self.disk_error(e))?.map(|t| t.name().to_owned()).collect();
         drop(txn);
-        if later.iter().all(|name| there.iter().any(|t| t == name)) {
+        if added_tables.iter().all(|name| existing.iter().any(|t| t == name)) {
             return Ok(());
         }
-        let mut txn = self.database.begin_write().map_err(|e| self.failed(e))?;
-        txn.set_durability(Durability::Immediate).map_err(|e| self.failed(e))?;
-        for name in later {
-            txn.open_table(table(name)).map_err(|e| self.failed(e))?;
+        let mut txn = self.database.begin_write().map_err(|e| self.disk_error(e))?;
+        txn.set_durability(Durability::Immediate).map_err(|e| self.disk_error(e))?;
+        for name in added_tables {
+            txn.open_table(table(name)).map_err(|e| self.disk_error(e))?;
         }
-        txn.commit().map_err(|e| self.failed(e))
+        txn.commit().map_err(|e| self.disk_error(e))
     }
 
     fn write_format(&self, tables: &[&'static str]) -> Result<(), LocalError> {
-        let mut txn = self.database.begin_write().map_err(|e| self.failed(e))?;
-        txn.set_durability(Durability::Immediate).map_err(|e| self.failed(e))?;
+        let mut txn = self.database.begin_write().map_err(|e| self.disk_error(e))?;
+        txn.set_durability(Durability::Immediate).map_err(|e| self.disk_error(e))?;
         for name in tables {
-            txn.open_table(table(name)).map_err(|e| self.failed(e))?;
+            txn.open_table(table(name)).map_err(|e| self.disk_error(e))?;
         }
-        let record = frame::seal(KEY_FORMAT.as_bytes(), &FORMAT.to_be_bytes());
-        txn.open_table(META).map_err(|e| self.failed(e))?.insert(KEY_FORMAT, record.as_slice()).map_err(|e| self.failed(e))?;
-        txn.commit().map_err(|e| self.failed(e))
+        let record = frame::encode(KEY_FORMAT.as_bytes(), &FORMAT_VERSION.to_be_bytes());
+        txn.open_table(META).map_err(|e| self.disk_error(e))?.insert(KEY_FORMAT, record.as_slice()).map_err(|e| self.disk_error(e))?;
+        txn.commit().map_err(|e| self.disk_error(e))
     }
 
     /// Runs `change` in one durable transaction. On failure the transaction is rolled back.
     pub(super) fn write<T, E: From<LocalError>>(&self, change: impl FnOnce(&mut Rows) -> Result<T, E>) -> Result<T, E> {
-        let mut txn = self.database.begin_write().map_err(|e| self.failed(e))?;
-        txn.set_durability(Durability::Immediate).map_err(|e| self.failed(e))?;
+        let mut txn = self.database.begin_write().map_err(|e| self.disk_error(e))?;
+        txn.set_durability(Durability::Immediate).map_err(|e| self.disk_error(e))?;
         let mut rows = Rows { txn, path: self.path.clone() };
-        let made = change(&mut rows)?;
-        rows.txn.commit().map_err(|e| self.failed(e))?;
-        Ok(made)
+        let result = change(&mut rows)?;
+        rows.txn.commit().map_err(|e| self.disk_error(e))?;
+        Ok(result)
     }
 
     pub(super) fn get<V: DeserializeOwned>(&self, name: &'static str, key: Key<'_>) -> Result<Option<V>, LocalError> {
-        let txn = self.database.begin_read().map_err(|e| self.failed(e))?;
-        let rows = txn.open_table(table(name)).map_err(|e| self.failed(e))?;
-        let found = rows.get(key).map_err(|e| self.failed(e))?;
-        found.map(|record| self.decode(name, key, self.checked(name, key, record.value())?)).transpose()
+        let txn = self.database.begin_read().map_err(|e| self.disk_error(e))?;
+        let rows = txn.open_table(table(name)).map_err(|e| self.disk_error(e))?;
+        let found = rows.get(key).map_err(|e| self.disk_error(e))?;
+        found.map(|record| self.decode(name, key, self.verify_record(name, key, record.value())?)).transpose()
     }
 
     /// Every row, with the first part of its key.
@@ -160,7 +160,7 @@ impl Store {
     }
 
     /// Every row whose first key part is `first`, with the second part of its key.
-    pub(super) fn of<V: DeserializeOwned>(&self, name: &'static str, first: &str) -> Result<Vec<(String, V)>, LocalError> {
+    pub(super) fn rows_of<V: DeserializeOwned>(&self, name: &'static str, first: &str) -> Result<Vec<(String, V)>, LocalError> {
         let mut rows = Vec::new();
         self.scan(name, Some(first), |key, body| {
             rows.push((key.1.to_owned(), self.decode(name, key, body)?));
@@ -175,28 +175,28 @@ impl Store {
         first: Option<&str>,
         mut visit: impl FnMut(Key<'_>, &[u8]) -> Result<(), LocalError>,
     ) -> Result<(), LocalError> {
-        let txn = self.database.begin_read().map_err(|e| self.failed(e))?;
-        let rows = txn.open_table(table(name)).map_err(|e| self.failed(e))?;
-        for row in rows.range((first.unwrap_or(""), "")..).map_err(|e| self.failed(e))? {
-            let (key, record) = row.map_err(|e| self.failed(e))?;
+        let txn = self.database.begin_read().map_err(|e| self.disk_error(e))?;
+        let rows = txn.open_table(table(name)).map_err(|e| self.disk_error(e))?;
+        for row in rows.range((first.unwrap_or(""), "")..).map_err(|e| self.disk_error(e))? {
+            let (key, record) = row.map_err(|e| self.disk_error(e))?;
             if first.is_some_and(|f| f != key.value().0) {
                 break;
             }
-            visit(key.value(), self.checked(name, key.value(), record.value())?)?;
+            visit(key.value(), self.verify_record(name, key.value(), record.value())?)?;
         }
         Ok(())
     }
 
-    fn checked<'r>(&self, name: &str, key: Key<'_>, record: &'r [u8]) -> Result<&'r [u8], LocalError> {
-        let what = || format!("record {}/{} in table {name}: wrong checksum", key.0, key.1);
-        frame::open(&frame_key(name, key), record).ok_or_else(|| damaged(&self.path, what()))
+    fn verify_record<'r>(&self, name: &str, key: Key<'_>, record: &'r [u8]) -> Result<&'r [u8], LocalError> {
+        let detail = || format!("record {}/{} in table {name}: wrong checksum", key.0, key.1);
+        frame::decode(&frame_key(name, key), record).ok_or_else(|| corrupt(&self.path, detail()))
     }
 
     fn decode<V: DeserializeOwned>(&self, table: &'static str, key: Key<'_>, body: &[u8]) -> Result<V, LocalError> {
         floe_model::msgpack::from_slice(body).map_err(|cause| LocalError::Decode { table, key: format!("{}/{}", key.0, key.1), cause })
     }
 
-    fn failed(&self, e: impl Into<redb::Error>) -> LocalError {
+    fn disk_error(&self, e: impl Into<redb::Error>) -> LocalError {
         disk_error(&self.path, e.into())
     }
 }
@@ -210,7 +210,7 @@ pub(super) struct Rows {
 impl Rows {
     pub(super) fn put<V: Serialize>(&mut self, name: &'static str, key: Key<'_>, value: &V) -> Result<(), LocalError> {
         let body = rmp_serde::to_vec_named(value).map_err(|cause| LocalError::Encode { table: name, cause })?;
-        let record = frame::seal(&frame_key(name, key), &body);
+        let record = frame::encode(&frame_key(name, key), &body);
         let mut rows = self.txn.open_table(table(name)).map_err(|e| disk_error(&self.path, e.into()))?;
         rows.insert(key, record.as_slice()).map_err(|e| disk_error(&self.path, e.into()))?;
         Ok(())
@@ -238,20 +238,20 @@ fn builder() -> Builder {
     builder
 }
 
-fn damaged(path: &Path, what: impl Into<String>) -> LocalError {
-    LocalError::Damaged { path: path.to_owned(), what: what.into() }
+fn corrupt(path: &Path, detail: impl Into<String>) -> LocalError {
+    LocalError::Corrupt { path: path.to_owned(), detail: detail.into() }
 }
 
 fn open_error(path: &Path, e: DatabaseError) -> LocalError {
     match e {
         DatabaseError::DatabaseAlreadyOpen => LocalError::InUse { path: path.to_owned() },
-        DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => damaged(path, e.to_string()),
-        DatabaseError::Storage(redb::StorageError::Corrupted(what)) => damaged(path, what),
+        DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => corrupt(path, e.to_string()),
+        DatabaseError::Storage(redb::StorageError::Corrupted(detail)) => corrupt(path, detail),
         // redb reports a wrong file header or a truncated file as these I/O errors.
         DatabaseError::Storage(redb::StorageError::Io(e))
             if matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) =>
         {
-            damaged(path, e.to_string())
+            corrupt(path, e.to_string())
         }
         other => LocalError::Open { path: path.to_owned(), cause: Arc::new(other) },
     }
@@ -259,9 +259,9 @@ fn open_error(path: &Path, e: DatabaseError) -> LocalError {
 
 fn disk_error(path: &Path, e: redb::Error) -> LocalError {
     match e {
-        redb::Error::Corrupted(what) => damaged(path, what),
-        redb::Error::TableDoesNotExist(name) => damaged(path, format!("table {name} is missing")),
-        redb::Error::Io(e) if e.kind() == io::ErrorKind::UnexpectedEof => damaged(path, e.to_string()),
+        redb::Error::Corrupted(detail) => corrupt(path, detail),
+        redb::Error::TableDoesNotExist(name) => corrupt(path, format!("table {name} is missing")),
+        redb::Error::Io(e) if e.kind() == io::ErrorKind::UnexpectedEof => corrupt(path, e.to_string()),
         other => LocalError::Disk { path: path.to_owned(), cause: Arc::new(other) },
     }
 }

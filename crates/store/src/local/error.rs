@@ -1,6 +1,6 @@
 //! Errors of the client's local database.
 
-use crate::{Cause, FolderError};
+use crate::{Cause, DataDirError};
 use std::path::PathBuf;
 
 /// The local database cannot be used.
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub enum LocalError {
     /// The directory cannot be created.
     #[error("open client state: the data directory cannot be used")]
-    Folder(#[from] FolderError),
+    DataDir(#[from] DataDirError),
     /// The file cannot be opened.
     #[error("open client state {path}")]
     Open {
@@ -26,24 +26,24 @@ pub enum LocalError {
     },
     /// The file is corrupt.
     #[error(
-        "client state {path} is damaged ({what}); move it away and restart the agent: the node keeps its ID and host volumes, and its tasks \
+        "client state {path} is damaged ({detail}); move it away and restart the agent: the node keeps its ID and host volumes, and its tasks \
          restart"
     )]
-    Damaged {
+    Corrupt {
         /// The database file.
         path: PathBuf,
         /// What is corrupt, and how it was detected.
-        what: String,
+        detail: String,
     },
     /// Written by a newer build.
-    #[error("client state {path} has format {found}, but this build reads up to {known}; upgrade floe on this node")]
+    #[error("client state {path} has format {found}, but this build reads up to {supported}; upgrade floe on this node")]
     FutureFormat {
         /// The database file.
         path: PathBuf,
         /// The file's format version.
         found: u32,
         /// The newest version that this build reads.
-        known: u32,
+        supported: u32,
     },
     /// A read or write failed.
     #[error("use client state {path}: the disk failed; free or repair it")]

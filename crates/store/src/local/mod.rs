@@ -9,7 +9,7 @@ mod error;
 
 pub use error::LocalError;
 
-use crate::DataFolder;
+use crate::DataDir;
 use database::{Rows, Store};
 use floe_model::alloc::AllocUpdate;
 use floe_model::{AllocId, Allocation, NodeId, VolumeId};
@@ -28,7 +28,7 @@ const METADATA: &str = "metadata";
 /// All tables. [`Transaction::remove_allocation`] removes rows from the per-allocation ones.
 const TABLES: [&str; 8] = [IDENTITY, ALLOCATIONS, TASK_HANDLES, NETWORKS, STATUSES, RENDERED, VOLUMES, METADATA];
 /// Tables that a database from an older build lacks.
-const LATER_TABLES: [&str; 3] = [RENDERED, VOLUMES, METADATA];
+const ADDED_TABLES: [&str; 3] = [RENDERED, VOLUMES, METADATA];
 
 /// The node's identity. The secret is never printed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,9 +56,9 @@ impl LocalState {
     ///
     /// # Errors
     /// If it cannot be opened, is in use, is corrupt, or was written by a newer build.
-    pub fn open(folder: &DataFolder) -> Result<Self, LocalError> {
-        let path = folder.client()?.join("state.redb");
-        Ok(Self { store: Store::open(&path, &TABLES, &LATER_TABLES)? })
+    pub fn open(data_dir: &DataDir) -> Result<Self, LocalError> {
+        let path = data_dir.client()?.join("state.redb");
+        Ok(Self { store: Store::open(&path, &TABLES, &ADDED_TABLES)? })
     }
 
     /// Opens the file at [`LocalState::path`] again. After a disk error, a database refuses all writes until it is dropped and reopened.
@@ -66,7 +66,7 @@ impl LocalState {
     /// # Errors
     /// As [`LocalState::open`], and when the file is missing.
     pub fn reopen(path: &Path) -> Result<Self, LocalError> {
-        Ok(Self { store: Store::reopen(path, &TABLES, &LATER_TABLES)? })
+        Ok(Self { store: Store::reopen(path, &TABLES, &ADDED_TABLES)? })
     }
 
     /// The database file.
@@ -79,7 +79,7 @@ impl LocalState {
     /// # Errors
     /// As [`LocalState::open`].
     pub fn open_on(disk: impl StorageBackend) -> Result<Self, LocalError> {
-        Ok(Self { store: Store::open_on(disk, Path::new("state.redb"), &TABLES, &LATER_TABLES)? })
+        Ok(Self { store: Store::open_on(disk, Path::new("state.redb"), &TABLES, &ADDED_TABLES)? })
     }
 
     /// Runs `change` in one durable transaction. If `change` or the disk fails, nothing is written.
@@ -119,7 +119,7 @@ impl LocalState {
     /// # Errors
     /// When a record cannot be read, or is not an `H`.
     pub fn task_handles<H: DeserializeOwned>(&self, id: &AllocId) -> Result<BTreeMap<String, H>, LocalError> {
-        Ok(self.store.of(TASK_HANDLES, id.as_str())?.into_iter().collect())
+        Ok(self.store.rows_of(TASK_HANDLES, id.as_str())?.into_iter().collect())
     }
 
     /// The network of an allocation.
@@ -143,7 +143,7 @@ impl LocalState {
     /// # Errors
     /// When a record cannot be read, or is not an `R`.
     pub fn rendered<R: DeserializeOwned>(&self, id: &AllocId) -> Result<BTreeMap<String, R>, LocalError> {
-        Ok(self.store.of(RENDERED, id.as_str())?.into_iter().collect())
+        Ok(self.store.rows_of(RENDERED, id.as_str())?.into_iter().collect())
     }
 
     /// The host volumes that were created or registered on this node, by ID.

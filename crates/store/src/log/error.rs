@@ -1,6 +1,6 @@
 //! Errors of the Raft log.
 
-use crate::{Cause, FolderError, SERVER_ADVICE};
+use crate::{Cause, DataDirError, SERVER_RECOVERY_HINT};
 use std::path::PathBuf;
 
 /// The log cannot be opened, read or written. Clones share the cause: a whole batch gets the same error.
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub enum LogError {
     /// The directory cannot be created.
     #[error("open raft log: the data directory cannot be used")]
-    Folder(#[source] std::sync::Arc<FolderError>),
+    DataDir(#[source] std::sync::Arc<DataDirError>),
     /// The file cannot be opened.
     #[error("open raft log {path}")]
     Open {
@@ -25,22 +25,22 @@ pub enum LogError {
         path: PathBuf,
     },
     /// The file is corrupt.
-    #[error("raft log {path} is damaged ({what}); {SERVER_ADVICE}")]
-    Damaged {
+    #[error("raft log {path} is damaged ({detail}); {SERVER_RECOVERY_HINT}")]
+    Corrupt {
         /// The log file.
         path: PathBuf,
         /// What is corrupt, and how it was detected.
-        what: String,
+        detail: String,
     },
     /// Written by a newer build.
-    #[error("raft log {path} has format {found}, but this build reads up to {known}; upgrade floe on this server")]
+    #[error("raft log {path} has format {found}, but this build reads up to {supported}; upgrade floe on this server")]
     FutureFormat {
         /// The log file.
         path: PathBuf,
         /// The file's format version.
         found: u32,
         /// The newest version that this build reads.
-        known: u32,
+        supported: u32,
     },
     /// A read failed.
     #[error("read raft log {path}")]

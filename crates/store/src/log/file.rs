@@ -1,12 +1,12 @@
 //! The log's redb file: one transaction for a batch of writes, and reads. Everything here blocks on the disk.
 
-use super::{LogError, LogRecord, Position, Succession};
+use super::{ClusterSwitch, LogError, LogRecord, Position};
 use crate::{
     Cause, PAGE_CACHE_BYTES,
-    folder::sync_directory,
+    data_dir::sync_directory,
     frame,
-    panics::caught,
-    planted::{self, Bug},
+    injected::{self, Bug},
+    panics::catch_silently,
 };
 use redb::{Builder, Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, Table, TableDefinition, TableError};
 use std::{
@@ -17,7 +17,7 @@ use std::{
 };
 
 /// The record format version. Raise it when an older build could not read what this one writes.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
@@ -28,7 +28,7 @@ const KEY_COMMITTED: &str = "committed";
 const KEY_PURGED: &str = "purged";
 const KEY_SERVER_ID: &str = "server-id";
 const KEY_CLUSTER_ID: &str = "cluster-id";
-const KEY_SEALED: &str = "sealed";
+const KEY_SWITCH_POINT: &str = "sealed";
 
 /// One write.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub(crate) enum Write {
     ServerId(String),
     ClusterId(String),
     /// Moves the log to another cluster and appends its entries, atomically.
-    GoOn(Succession),
+    SwitchCluster(ClusterSwitch),
     /// Removes the entries from this index on.
     Truncate {
         from: u64,
@@ -51,14 +51,14 @@ pub(crate) enum Write {
 
 /// The log's metadata: everything in the file except the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Contents {
+pub(crate) struct LogMeta {
     pub(crate) last: Option<Position>,
     pub(crate) purged: Option<Position>,
     pub(crate) committed: Option<Position>,
     pub(crate) vote: Option<Vec<u8>>,
     pub(crate) server_id: Option<String>,
     pub(crate) cluster_id: Option<String>,
-    pub(crate) sealed: Option<Position>,
+    pub(crate) switch_point: Option<Position>,
 }
 
 #[derive(Debug)]
@@ -72,50 +72,50 @@ type Failure = Box<redb::Error>;
 
 impl LogFile {
     /// Opens or creates the file. A new one is initialized under a temporary name, so that a file without a header always means corruption.
-    pub(crate) fn open(path: &Path) -> Result<(Self, Contents), LogError> {
+    pub(crate) fn open(path: &Path) -> Result<(Self, LogMeta), LogError> {
         let io = |e: std::io::Error| LogError::Open { path: path.to_owned(), cause: Arc::new(e) };
         if !path.try_exists().map_err(io)? {
             Self::create(path, io)?;
         }
-        Self::guarded(path, || builder().open(path))
+        Self::open_verified(path, || builder().open(path))
     }
 
     fn create(path: &Path, io: impl Fn(std::io::Error) -> LogError) -> Result<(), LogError> {
-        let fresh = path.with_extension("redb.new");
-        match std::fs::remove_file(&fresh) {
+        let temp_path = path.with_extension("redb.new");
+        match std::fs::remove_file(&temp_path) {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
             _ => {}
         }
-        drop(Self::guarded(path, || builder().create(&fresh))?);
-        std::fs::rename(&fresh, path).map_err(&io)?;
+        drop(Self::open_verified(path, || builder().create(&temp_path))?);
+        std::fs::rename(&temp_path, path).map_err(&io)?;
         path.parent().map_or(Ok(()), sync_directory).map_err(io)
     }
 
     /// Opens or creates the log on any storage backend. `path` is only for messages.
-    pub(crate) fn open_on(disk: impl StorageBackend, path: &Path) -> Result<(Self, Contents), LogError> {
-        Self::guarded(path, || builder().create_with_backend(disk))
+    pub(crate) fn open_on(disk: impl StorageBackend, path: &Path) -> Result<(Self, LogMeta), LogError> {
+        Self::open_verified(path, || builder().create_with_backend(disk))
     }
 
     /// Opens the file and verifies every record. redb promises errors for corrupt pages; if it panics anyway, that also becomes an error
     /// instead of ending the process.
-    fn guarded(path: &Path, open: impl FnOnce() -> Result<Database, DatabaseError>) -> Result<(Self, Contents), LogError> {
+    fn open_verified(path: &Path, open: impl FnOnce() -> Result<Database, DatabaseError>) -> Result<(Self, LogMeta), LogError> {
         let run = || {
             let database = open().map_err(|e| open_error(path, e))?;
             let file = Self { database, path: path.to_owned() };
             file.check_format()?;
-            let contents = file.load()?;
-            Ok((file, contents))
+            let meta = file.load()?;
+            Ok((file, meta))
         };
-        caught(run).unwrap_or_else(|| Err(damaged(path, "its pages are corrupt")))
+        catch_silently(run).unwrap_or_else(|| Err(corrupt(path, "its pages are corrupt")))
     }
 
     fn check_format(&self) -> Result<(), LogError> {
         let found = match self.meta(KEY_FORMAT)? {
             None => return self.write_format(),
-            Some(bytes) => u32::from_be_bytes(bytes.try_into().map_err(|_| damaged(&self.path, "its format"))?),
+            Some(bytes) => u32::from_be_bytes(bytes.try_into().map_err(|_| corrupt(&self.path, "its format"))?),
         };
-        if found > FORMAT {
-            return Err(LogError::FutureFormat { path: self.path.clone(), found, known: FORMAT });
+        if found > FORMAT_VERSION {
+            return Err(LogError::FutureFormat { path: self.path.clone(), found, supported: FORMAT_VERSION });
         }
         Ok(())
     }
@@ -126,31 +126,31 @@ impl LogFile {
             txn.set_durability(Durability::Immediate).map_err(boxed)?;
             {
                 txn.open_table(LOG).map_err(boxed)?;
-                put(&mut txn.open_table(META).map_err(boxed)?, KEY_FORMAT, &FORMAT.to_be_bytes())?;
+                put(&mut txn.open_table(META).map_err(boxed)?, KEY_FORMAT, &FORMAT_VERSION.to_be_bytes())?;
             }
             txn.commit().map_err(boxed)
         };
         run().map_err(|e| LogError::Open { path: self.path.clone(), cause: cause(e) })
     }
 
-    fn load(&self) -> Result<Contents, LogError> {
+    fn load(&self) -> Result<LogMeta, LogError> {
         let position = |key| -> Result<Option<Position>, LogError> {
             let found = self.meta(key)?;
-            found.map(|bytes| Position::decode(&bytes).ok_or_else(|| damaged(&self.path, format!("record {key}")))).transpose()
+            found.map(|bytes| Position::decode(&bytes).ok_or_else(|| corrupt(&self.path, format!("record {key}")))).transpose()
         };
         let text = |key| -> Result<Option<String>, LogError> {
             let found = self.meta(key)?.map(String::from_utf8).transpose();
-            found.map_err(|_| damaged(&self.path, format!("record {key}")))
+            found.map_err(|_| corrupt(&self.path, format!("record {key}")))
         };
         let purged = position(KEY_PURGED)?;
-        Ok(Contents {
+        Ok(LogMeta {
             last: self.check_entries(purged)?.or(purged),
             purged,
             committed: position(KEY_COMMITTED)?,
             vote: self.meta(KEY_VOTE)?,
             server_id: text(KEY_SERVER_ID)?,
             cluster_id: text(KEY_CLUSTER_ID)?,
-            sealed: position(KEY_SEALED)?,
+            switch_point: position(KEY_SWITCH_POINT)?,
         })
     }
 
@@ -159,12 +159,12 @@ impl LogFile {
         let mut last: Option<Position> = None;
         let mut expected = purged.map(|p| p.index.saturating_add(1));
         self.scan(0..u64::MAX, |index, bytes| {
-            let position = LogRecord::check(index, bytes).ok_or_else(|| self.rotten(index))?;
+            let position = LogRecord::check(index, bytes).ok_or_else(|| self.checksum_error(index))?;
             if expected.is_some_and(|e| e != index) {
-                return Err(damaged(&self.path, format!("entry {} is missing", expected.unwrap_or_default())));
+                return Err(corrupt(&self.path, format!("entry {} is missing", expected.unwrap_or_default())));
             }
             if last.is_some_and(|l| l.term > position.term) {
-                return Err(damaged(&self.path, format!("the term of entry {index} is lower than the one before")));
+                return Err(corrupt(&self.path, format!("the term of entry {index} is lower than the one before")));
             }
             last = Some(position);
             expected = Some(index.saturating_add(1));
@@ -199,21 +199,21 @@ impl LogFile {
     pub(crate) fn read(&self, range: Range<u64>) -> Result<Vec<LogRecord>, LogError> {
         let mut records = Vec::new();
         self.scan(range, |index, bytes| {
-            records.push(LogRecord::read(index, bytes).ok_or_else(|| self.rotten(index))?);
+            records.push(LogRecord::read(index, bytes).ok_or_else(|| self.checksum_error(index))?);
             Ok(())
         })?;
         Ok(records)
     }
 
-    fn rotten(&self, index: u64) -> LogError {
-        damaged(&self.path, format!("entry {index}: wrong checksum"))
+    fn checksum_error(&self, index: u64) -> LogError {
+        corrupt(&self.path, format!("entry {index}: wrong checksum"))
     }
 
     fn scan(&self, range: Range<u64>, mut visit: impl FnMut(u64, &[u8]) -> Result<(), LogError>) -> Result<(), LogError> {
         let fail = |e: redb::Error| read_error(&self.path, e);
         let txn = self.database.begin_read().map_err(|e| fail(e.into()))?;
         let table = match txn.open_table(LOG) {
-            Err(TableError::TableDoesNotExist(_)) => return Err(damaged(&self.path, "the table of entries is missing")),
+            Err(TableError::TableDoesNotExist(_)) => return Err(corrupt(&self.path, "the table of entries is missing")),
             other => other.map_err(|e| fail(e.into()))?,
         };
         for row in table.range(range).map_err(|e| fail(e.into()))? {
@@ -231,8 +231,8 @@ impl LogFile {
             other => other.map_err(|e| fail(e.into()))?,
         };
         let Some(found) = table.get(key).map_err(|e| fail(e.into()))? else { return Ok(None) };
-        let body = frame::open(key.as_bytes(), found.value());
-        Ok(Some(body.ok_or_else(|| damaged(&self.path, format!("record {key}: wrong checksum")))?.to_vec()))
+        let body = frame::decode(key.as_bytes(), found.value());
+        Ok(Some(body.ok_or_else(|| corrupt(&self.path, format!("record {key}: wrong checksum")))?.to_vec()))
     }
 }
 
@@ -246,40 +246,40 @@ fn builder() -> Builder {
 fn apply(write: &Write, log: &mut Table<'_, u64, &'static [u8]>, meta: &mut Table<'_, &'static str, &'static [u8]>) -> Result<(), Failure> {
     match write {
         Write::Append(records) => {
-            let count = if planted::is_on(Bug::AppendLosesEntry) { records.len().saturating_sub(1) } else { records.len() };
+            let count = if injected::is_on(Bug::AppendLosesEntry) { records.len().saturating_sub(1) } else { records.len() };
             for record in records.iter().take(count) {
-                let mut place = log.insert_reserve(record.index(), record.bytes()).map_err(boxed)?;
-                record.write(place.as_mut());
+                let mut slot = log.insert_reserve(record.index(), record.bytes()).map_err(boxed)?;
+                record.write(slot.as_mut());
             }
         }
-        Write::GoOn(succession) => {
-            for record in &succession.records {
-                let mut place = log.insert_reserve(record.index(), record.bytes()).map_err(boxed)?;
-                record.write(place.as_mut());
+        Write::SwitchCluster(switch) => {
+            for record in &switch.records {
+                let mut slot = log.insert_reserve(record.index(), record.bytes()).map_err(boxed)?;
+                record.write(slot.as_mut());
             }
-            put(meta, KEY_VOTE, &succession.vote)?;
-            put(meta, KEY_CLUSTER_ID, succession.cluster_id.as_bytes())?;
-            if let Some(last) = succession.records.last() {
-                put(meta, KEY_SEALED, &last.position.encode())?;
+            put(meta, KEY_VOTE, &switch.vote)?;
+            put(meta, KEY_CLUSTER_ID, switch.cluster_id.as_bytes())?;
+            if let Some(last) = switch.records.last() {
+                put(meta, KEY_SWITCH_POINT, &last.position.encode())?;
             }
         }
-        Write::Vote(_) if planted::is_on(Bug::VoteNotSynced) => {}
+        Write::Vote(_) if injected::is_on(Bug::VoteNotSynced) => {}
         Write::Vote(vote) => put(meta, KEY_VOTE, vote)?,
         Write::ServerId(id) => put(meta, KEY_SERVER_ID, id.as_bytes())?,
         Write::ClusterId(id) => put(meta, KEY_CLUSTER_ID, id.as_bytes())?,
-        Write::Truncate { .. } if planted::is_on(Bug::TruncationNotWritten) => {}
+        Write::Truncate { .. } if injected::is_on(Bug::TruncationNotWritten) => {}
         Write::Truncate { from } => log.retain_in(*from.., |_, _| false).map_err(boxed)?,
         Write::Purge(upto) => {
             log.retain_in(..=upto.index, |_, _| false).map_err(boxed)?;
             put(meta, KEY_PURGED, &upto.encode())?;
         }
-        Write::Settle => put(meta, KEY_FORMAT, &FORMAT.to_be_bytes())?,
+        Write::Settle => put(meta, KEY_FORMAT, &FORMAT_VERSION.to_be_bytes())?,
     }
     Ok(())
 }
 
 fn put(meta: &mut Table<'_, &'static str, &'static [u8]>, key: &str, body: &[u8]) -> Result<(), Failure> {
-    meta.insert(key, frame::seal(key.as_bytes(), body).as_slice()).map_err(boxed)?;
+    meta.insert(key, frame::encode(key.as_bytes(), body).as_slice()).map_err(boxed)?;
     Ok(())
 }
 
@@ -292,20 +292,20 @@ fn cause(e: Failure) -> Cause {
     Arc::new(*e)
 }
 
-fn damaged(path: &Path, what: impl Into<String>) -> LogError {
-    LogError::Damaged { path: path.to_owned(), what: what.into() }
+fn corrupt(path: &Path, detail: impl Into<String>) -> LogError {
+    LogError::Corrupt { path: path.to_owned(), detail: detail.into() }
 }
 
 fn open_error(path: &Path, e: DatabaseError) -> LogError {
     match e {
         DatabaseError::DatabaseAlreadyOpen => LogError::InUse { path: path.to_owned() },
-        DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => damaged(path, e.to_string()),
-        DatabaseError::Storage(redb::StorageError::Corrupted(what)) => damaged(path, what),
+        DatabaseError::UpgradeRequired(_) | DatabaseError::RepairAborted => corrupt(path, e.to_string()),
+        DatabaseError::Storage(redb::StorageError::Corrupted(detail)) => corrupt(path, detail),
         // redb reports a wrong file header or a truncated file as these I/O errors.
         DatabaseError::Storage(redb::StorageError::Io(e))
             if matches!(e.kind(), std::io::ErrorKind::InvalidData | std::io::ErrorKind::UnexpectedEof) =>
         {
-            damaged(path, e.to_string())
+            corrupt(path, e.to_string())
         }
         other => LogError::Open { path: path.to_owned(), cause: Arc::new(other) },
     }
@@ -313,8 +313,8 @@ fn open_error(path: &Path, e: DatabaseError) -> LogError {
 
 fn read_error(path: &Path, e: redb::Error) -> LogError {
     match e {
-        redb::Error::Corrupted(what) => damaged(path, what),
-        redb::Error::Io(e) if e.kind() == std::io::ErrorKind::UnexpectedEof => damaged(path, e.to_string()),
+        redb::Error::Corrupted(detail) => corrupt(path, detail),
+        redb::Error::Io(e) if e.kind() == std::io::ErrorKind::UnexpectedEof => corrupt(path, e.to_string()),
         other => LogError::Read { path: path.to_owned(), cause: Arc::new(other) },
     }
 }

@@ -16,13 +16,13 @@ mod writer;
 pub use error::LogError;
 pub use record::{LogRecord, Position};
 pub use tail::TAIL_BYTES;
-pub use writer::{BATCH_BYTES, BATCH_WRITES, Done, LogWriter, SETTLES_AFTER, Waiting, Written};
+pub use writer::{LogWriter, MAX_BATCH_BYTES, MAX_BATCH_WRITES, PendingBatch, SETTLE_DELAY, WriteCallback, WrittenBatch};
 
 use crate::{
-    DataFolder,
-    planted::{self, Bug},
+    DataDir,
+    injected::{self, Bug},
 };
-use file::{Contents, LogFile, Write};
+use file::{LogFile, LogMeta, Write};
 use redb::StorageBackend;
 use std::{
     ops::Range,
@@ -64,7 +64,7 @@ pub struct Bounds {
 
 /// The writes that move a log to another cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Succession {
+pub struct ClusterSwitch {
     /// Entries that follow the last one.
     pub records: Vec<LogRecord>,
     /// The new vote.
@@ -88,8 +88,8 @@ struct Shared {
     path: PathBuf,
     tail: Mutex<Tail>,
     queue: mpsc::Sender<Job>,
-    room: Arc<Semaphore>,
-    failed: OnceLock<LogError>,
+    queue_capacity: Arc<Semaphore>,
+    failure: OnceLock<LogError>,
     /// The file, for reads. `None` once closed.
     file: Mutex<Option<Arc<LogFile>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -105,8 +105,8 @@ impl LogStore {
     ///
     /// # Errors
     /// If the file cannot be opened, is in use, is corrupt, or was written by a newer build.
-    pub fn open(folder: &DataFolder) -> Result<Self, LogError> {
-        let path = folder.server().map_err(|e| LogError::Folder(Arc::new(e)))?.join(FILE);
+    pub fn open(data_dir: &DataDir) -> Result<Self, LogError> {
+        let path = data_dir.server().map_err(|e| LogError::DataDir(Arc::new(e)))?.join(FILE);
         Self::start(LogFile::open(&path)?, path, TAIL_BYTES)
     }
 
@@ -126,25 +126,25 @@ impl LogStore {
     /// As [`LogStore::open`].
     pub fn open_driven(disk: impl StorageBackend, tail_bytes: usize) -> Result<(Self, LogWriter), LogError> {
         let path = PathBuf::from(FILE);
-        Ok(Self::make(LogFile::open_on(disk, &path)?, path, tail_bytes))
+        Ok(Self::from_file(LogFile::open_on(disk, &path)?, path, tail_bytes))
     }
 
-    fn start(opened: (LogFile, Contents), path: PathBuf, tail_bytes: usize) -> Result<Self, LogError> {
-        let (log, writer) = Self::make(opened, path.clone(), tail_bytes);
+    fn start(opened: (LogFile, LogMeta), path: PathBuf, tail_bytes: usize) -> Result<Self, LogError> {
+        let (log, writer) = Self::from_file(opened, path.clone(), tail_bytes);
         let thread = writer.spawn().map_err(|e| LogError::Open { path, cause: Arc::new(e) })?;
         *log.shared.thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
         Ok(log)
     }
 
-    fn make((file, contents): (LogFile, Contents), path: PathBuf, tail_bytes: usize) -> (Self, LogWriter) {
+    fn from_file((file, meta): (LogFile, LogMeta), path: PathBuf, tail_bytes: usize) -> (Self, LogWriter) {
         let (queue, receiver) = mpsc::channel(QUEUE_WRITES);
         let file = Arc::new(file);
         let shared = Arc::new(Shared {
             path,
-            tail: Mutex::new(Tail::new(contents, tail_bytes)),
+            tail: Mutex::new(Tail::new(meta, tail_bytes)),
             queue,
-            room: Arc::new(Semaphore::new(QUEUE_BYTES)),
-            failed: OnceLock::new(),
+            queue_capacity: Arc::new(Semaphore::new(QUEUE_BYTES)),
+            failure: OnceLock::new(),
             file: Mutex::new(Some(Arc::clone(&file))),
             thread: Mutex::new(None),
             is_settled: AtomicBool::new(true),
@@ -161,10 +161,10 @@ impl LogStore {
     ///
     /// # Errors
     /// If the entries are not contiguous, or the log has failed or is closed. Then nothing was appended and `done` is not called.
-    pub async fn append(&self, records: Vec<LogRecord>, done: Done) -> Result<(), LogError> {
+    pub async fn append(&self, records: Vec<LogRecord>, done: WriteCallback) -> Result<(), LogError> {
         let bytes = records.iter().map(LogRecord::bytes).sum();
         self.submit(bytes, done, |tail| {
-            self.check_follows(tail, &records)?;
+            self.check_contiguous(tail, &records)?;
             tail.append(&records);
             Ok(Write::Append(records))
         })
@@ -175,9 +175,9 @@ impl LogStore {
     ///
     /// # Errors
     /// When the log has failed or is closed.
-    pub async fn save_vote(&self, vote: Vec<u8>, done: Done) -> Result<(), LogError> {
+    pub async fn save_vote(&self, vote: Vec<u8>, done: WriteCallback) -> Result<(), LogError> {
         self.submit(vote.len(), done, |tail| {
-            tail.contents.vote = Some(vote.clone());
+            tail.meta.vote = Some(vote.clone());
             Ok(Write::Vote(vote))
         })
         .await
@@ -187,9 +187,9 @@ impl LogStore {
     ///
     /// # Errors
     /// When the log has failed or is closed.
-    pub async fn save_server_id(&self, id: String, done: Done) -> Result<(), LogError> {
+    pub async fn save_server_id(&self, id: String, done: WriteCallback) -> Result<(), LogError> {
         self.submit(id.len(), done, |tail| {
-            tail.contents.server_id = Some(id.clone());
+            tail.meta.server_id = Some(id.clone());
             Ok(Write::ServerId(id))
         })
         .await
@@ -199,9 +199,9 @@ impl LogStore {
     ///
     /// # Errors
     /// When the log has failed or is closed.
-    pub async fn save_cluster_id(&self, id: String, done: Done) -> Result<(), LogError> {
+    pub async fn save_cluster_id(&self, id: String, done: WriteCallback) -> Result<(), LogError> {
         self.submit(id.len(), done, |tail| {
-            tail.contents.cluster_id = Some(id.clone());
+            tail.meta.cluster_id = Some(id.clone());
             Ok(Write::ClusterId(id))
         })
         .await
@@ -211,15 +211,15 @@ impl LogStore {
     ///
     /// # Errors
     /// If the entries are not contiguous, or the log has failed or is closed.
-    pub async fn go_on(&self, succession: Succession, done: Done) -> Result<(), LogError> {
-        let bytes = succession.records.iter().map(LogRecord::bytes).sum();
+    pub async fn switch_cluster(&self, switch: ClusterSwitch, done: WriteCallback) -> Result<(), LogError> {
+        let bytes = switch.records.iter().map(LogRecord::bytes).sum();
         self.submit(bytes, done, |tail| {
-            self.check_follows(tail, &succession.records)?;
-            tail.append(&succession.records);
-            tail.contents.vote = Some(succession.vote.clone());
-            tail.contents.cluster_id = Some(succession.cluster_id.clone());
-            tail.contents.sealed = succession.records.last().map(|r| r.position).or(tail.contents.sealed);
-            Ok(Write::GoOn(succession))
+            self.check_contiguous(tail, &switch.records)?;
+            tail.append(&switch.records);
+            tail.meta.vote = Some(switch.vote.clone());
+            tail.meta.cluster_id = Some(switch.cluster_id.clone());
+            tail.meta.switch_point = switch.records.last().map(|r| r.position).or(tail.meta.switch_point);
+            Ok(Write::SwitchCluster(switch))
         })
         .await
     }
@@ -228,7 +228,7 @@ impl LogStore {
     /// stale, which is safe because the next leader re-establishes the commit index.
     pub fn save_committed(&self, committed: Option<Position>) {
         let mut tail = self.shared.tail();
-        tail.contents.committed = committed;
+        tail.meta.committed = committed;
         tail.committed_unsaved = true;
     }
 
@@ -236,7 +236,7 @@ impl LogStore {
     ///
     /// # Errors
     /// When the log has failed or is closed.
-    pub async fn truncate_after(&self, last: Option<Position>, done: Done) -> Result<(), LogError> {
+    pub async fn truncate_after(&self, last: Option<Position>, done: WriteCallback) -> Result<(), LogError> {
         self.submit(0, done, |tail| {
             tail.truncate(last);
             Ok(Write::Truncate { from: last.map_or(0, |p| p.index.saturating_add(1)) })
@@ -248,10 +248,10 @@ impl LogStore {
     ///
     /// # Errors
     /// When the log has failed or is closed.
-    pub async fn purge(&self, upto: Position, done: Done) -> Result<(), LogError> {
+    pub async fn purge(&self, upto: Position, done: WriteCallback) -> Result<(), LogError> {
         self.submit(0, done, |tail| {
             tail.purge(upto);
-            Ok(Write::Purge(tail.contents.purged.unwrap_or(upto)))
+            Ok(Write::Purge(tail.meta.purged.unwrap_or(upto)))
         })
         .await
     }
@@ -268,67 +268,67 @@ impl LogStore {
     /// If an entry is corrupt or missing, or the disk cannot be read.
     pub fn read(&self, range: Range<u64>) -> Result<Vec<LogRecord>, LogError> {
         for _ in 0..READ_RETRIES {
-            let (wanted, held, seen) = {
+            let (on_disk, cached, before) = {
                 let tail = self.shared.tail();
-                let (wanted, held) = tail.read(range.clone());
-                (wanted, held, (tail.truncations, tail.contents.purged))
+                let (on_disk, cached) = tail.read(range.clone());
+                (on_disk, cached, (tail.truncations, tail.meta.purged))
             };
-            if wanted.is_empty() {
-                return Ok(held);
+            if on_disk.is_empty() {
+                return Ok(cached);
             }
-            let mut records = self.shared.file()?.read(wanted.clone())?;
-            let now = {
+            let mut records = self.shared.file()?.read(on_disk.clone())?;
+            let after = {
                 let tail = self.shared.tail();
-                (tail.truncations, tail.contents.purged)
+                (tail.truncations, tail.meta.purged)
             };
-            if now == seen {
-                self.check_whole(&wanted, &records)?;
-                records.extend(held);
+            if after == before {
+                self.check_complete(&on_disk, &records)?;
+                records.extend(cached);
                 return Ok(records);
             }
         }
-        let what = format!("entries {}..{} changed {READ_RETRIES} times while they were read", range.start, range.end);
-        Err(LogError::Damaged { path: self.shared.path.clone(), what })
+        let detail = format!("entries {}..{} changed {READ_RETRIES} times while they were read", range.start, range.end);
+        Err(LogError::Corrupt { path: self.shared.path.clone(), detail })
     }
 
     /// The last purged position and the last position.
     pub fn bounds(&self) -> Bounds {
         let tail = self.shared.tail();
-        Bounds { purged: tail.contents.purged, last: tail.contents.last }
+        Bounds { purged: tail.meta.purged, last: tail.meta.last }
     }
 
     /// The vote that was saved last.
     pub fn vote(&self) -> Option<Vec<u8>> {
-        self.shared.tail().contents.vote.clone()
+        self.shared.tail().meta.vote.clone()
     }
 
     /// The last recorded committed position.
     pub fn committed(&self) -> Option<Position> {
-        self.shared.tail().contents.committed
+        self.shared.tail().meta.committed
     }
 
     /// This server's Raft ID.
     pub fn server_id(&self) -> Option<String> {
-        self.shared.tail().contents.server_id.clone()
+        self.shared.tail().meta.server_id.clone()
     }
 
     /// The ID of the cluster that the entries belong to.
     pub fn cluster_id(&self) -> Option<String> {
-        self.shared.tail().contents.cluster_id.clone()
+        self.shared.tail().meta.cluster_id.clone()
     }
 
     /// The last entry that a cluster switch appended. Entries up to it must not be replicated to other servers.
-    pub fn sealed(&self) -> Option<Position> {
-        self.shared.tail().contents.sealed
+    pub fn switch_point(&self) -> Option<Position> {
+        self.shared.tail().meta.switch_point
     }
 
     /// The error that stopped the log from accepting writes, if any.
     pub fn failure(&self) -> Option<LogError> {
-        self.shared.failed.get().cloned()
+        self.shared.failure.get().cloned()
     }
 
     /// Whether corruption of any acknowledged write would be detected at the next start. This holds for all but the last batch, and for
-    /// that one too once the log has been idle for [`SETTLES_AFTER`].
+    /// that one too once the log has been idle for [`SETTLE_DELAY`].
     pub fn is_settled(&self) -> bool {
         self.shared.is_settled.load(Ordering::Relaxed)
     }
@@ -343,10 +343,10 @@ impl LogStore {
     pub fn close(&self) {
         let thread = self.shared.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(thread) = thread else { return };
-        let mut end = Job { write: None, bytes: 0, truncations: 0, done: Box::new(|_| {}), _room: None };
+        let mut end = Job { write: None, bytes: 0, truncations: 0, done: Box::new(|_| {}), _permit: None };
         // Spin while the queue is full, until the writer drains it. `blocking_send` would panic on an async runtime thread.
-        while let Err(mpsc::error::TrySendError::Full(back)) = self.shared.queue.try_send(end) {
-            end = back;
+        while let Err(mpsc::error::TrySendError::Full(unsent)) = self.shared.queue.try_send(end) {
+            end = unsent;
             std::thread::yield_now();
         }
         if thread.join().is_err() {
@@ -355,24 +355,29 @@ impl LogStore {
         self.shared.file.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    async fn submit(&self, bytes: usize, done: Done, change: impl FnOnce(&mut Tail) -> Result<Write, LogError>) -> Result<(), LogError> {
+    async fn submit(
+        &self,
+        bytes: usize,
+        done: WriteCallback,
+        change: impl FnOnce(&mut Tail) -> Result<Write, LogError>,
+    ) -> Result<(), LogError> {
         let closed = || LogError::Closed { path: self.shared.path.clone() };
-        let wanted = u32::try_from(bytes.clamp(1, QUEUE_BYTES)).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.shared.room).acquire_many_owned(wanted).await.map_err(|_| closed())?;
+        let permits = u32::try_from(bytes.clamp(1, QUEUE_BYTES)).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.shared.queue_capacity).acquire_many_owned(permits).await.map_err(|_| closed())?;
         let slot = self.shared.queue.reserve().await.map_err(|_| closed())?;
-        if let Some(failed) = self.failure() {
-            return Err(failed);
+        if let Some(failure) = self.failure() {
+            return Err(failure);
         }
         // Update the tail and enqueue under one lock, so that both see the same order.
         let mut tail = self.shared.tail();
         let write = change(&mut tail)?;
-        let done = if is_told_early(&write) { tell_early(done) } else { done };
-        slot.send(Job { write: Some(write), bytes, truncations: tail.truncations, done, _room: Some(room) });
+        let done = if acks_early(&write) { ack_early(done) } else { done };
+        slot.send(Job { write: Some(write), bytes, truncations: tail.truncations, done, _permit: Some(permit) });
         Ok(())
     }
 
-    fn check_follows(&self, tail: &Tail, records: &[LogRecord]) -> Result<(), LogError> {
-        let mut expected = tail.next();
+    fn check_contiguous(&self, tail: &Tail, records: &[LogRecord]) -> Result<(), LogError> {
+        let mut expected = tail.next_index();
         for record in records {
             let found = record.index();
             if let Some(expected) = expected.filter(|e| *e != found) {
@@ -385,22 +390,22 @@ impl LogStore {
 
     /// Keys are unique and ordered, so a matching count means that no entry is missing. Only a log that was never purged may start later
     /// than requested, because it never held the earlier entries.
-    fn check_whole(&self, wanted: &Range<u64>, records: &[LogRecord]) -> Result<(), LogError> {
-        let first = records.first().map_or(wanted.end, LogRecord::index);
-        let begins = first == wanted.start || self.bounds().purged.is_none();
-        if begins && records.len() as u64 == wanted.end - first {
+    fn check_complete(&self, range: &Range<u64>, records: &[LogRecord]) -> Result<(), LogError> {
+        let first = records.first().map_or(range.end, LogRecord::index);
+        let is_valid_start = first == range.start || self.bounds().purged.is_none();
+        if is_valid_start && records.len() as u64 == range.end - first {
             return Ok(());
         }
-        let what = format!("of entries {}..{} only {} are there", wanted.start, wanted.end, records.len());
-        Err(LogError::Damaged { path: self.shared.path.clone(), what })
+        let detail = format!("of entries {}..{} only {} are there", range.start, range.end, records.len());
+        Err(LogError::Corrupt { path: self.shared.path.clone(), detail })
     }
 }
 
-fn is_told_early(write: &Write) -> bool {
-    matches!(write, Write::Append(_)) && planted::is_on(Bug::AckBeforeFsync)
+fn acks_early(write: &Write) -> bool {
+    matches!(write, Write::Append(_)) && injected::is_on(Bug::AckBeforeFsync)
 }
 
-fn tell_early(done: Done) -> Done {
+fn ack_early(done: WriteCallback) -> WriteCallback {
     done(Ok(()));
     Box::new(|_| {})
 }
@@ -417,10 +422,10 @@ impl Shared {
 
     fn take_committed(&self) -> Option<Position> {
         let mut tail = self.tail();
-        std::mem::take(&mut tail.committed_unsaved).then_some(tail.contents.committed).flatten()
+        std::mem::take(&mut tail.committed_unsaved).then_some(tail.meta.committed).flatten()
     }
 
-    fn count<'a>(&self, writes: impl Iterator<Item = &'a Write>) {
+    fn record_stats<'a>(&self, writes: impl Iterator<Item = &'a Write>) {
         self.commits.fetch_add(1, Ordering::Relaxed);
         for write in writes {
             if let Write::Append(records) = write {

@@ -45,27 +45,27 @@ impl LogRecord {
         HEADER_BYTES + self.payload.len()
     }
     /// Writes checksum, term and payload; `into` has [`LogRecord::bytes`] bytes.
-    pub(crate) fn write(&self, into: &mut [u8]) {
+    pub(crate) fn write(&self, out: &mut [u8]) {
         let term = self.position.term.to_be_bytes();
         let sum = frame::checksum(&self.position.index.to_be_bytes(), &[&term, &self.payload]);
-        let Some((to_sum, rest)) = into.split_first_chunk_mut() else { return };
+        let Some((to_sum, rest)) = out.split_first_chunk_mut() else { return };
         let Some((to_term, to_payload)) = rest.split_first_chunk_mut() else { return };
         (*to_sum, *to_term) = (sum, term);
         to_payload.copy_from_slice(&self.payload);
     }
     /// Decodes the output of [`LogRecord::write`] for the entry at `index`. Returns `None` if it is corrupt.
     pub(crate) fn read(index: u64, bytes: &[u8]) -> Option<Self> {
-        let (position, payload) = opened(index, bytes)?;
+        let (position, payload) = verify(index, bytes)?;
         Some(Self { position, payload: Bytes::copy_from_slice(payload) })
     }
     /// As [`LogRecord::read`], but returns only the position.
     pub(crate) fn check(index: u64, bytes: &[u8]) -> Option<Position> {
-        opened(index, bytes).map(|(position, _)| position)
+        verify(index, bytes).map(|(position, _)| position)
     }
 }
 
-fn opened(index: u64, bytes: &[u8]) -> Option<(Position, &[u8])> {
-    let body = frame::open(&index.to_be_bytes(), bytes)?;
+fn verify(index: u64, bytes: &[u8]) -> Option<(Position, &[u8])> {
+    let body = frame::decode(&index.to_be_bytes(), bytes)?;
     let (term, payload) = body.split_first_chunk::<8>()?;
     Some((Position { term: u64::from_be_bytes(*term), index }, payload))
 }

@@ -1,16 +1,16 @@
 //! The in-memory part of the log: its bounds, the vote, and the newest entries. Pure.
 
-use super::{LogRecord, Position, file::Contents};
+use super::{LogRecord, Position, file::LogMeta};
 use std::{collections::VecDeque, ops::Range};
 
 /// How many bytes of durable entries stay cached, so that apply and replication need not read the disk. It equals the batch size, so a
 /// batch is still cached when it is applied.
-pub const TAIL_BYTES: usize = super::BATCH_BYTES;
+pub const TAIL_BYTES: usize = super::MAX_BATCH_BYTES;
 
 /// The readers' view of the log, which is never behind the disk.
 #[derive(Debug)]
 pub(crate) struct Tail {
-    pub(crate) contents: Contents,
+    pub(crate) meta: LogMeta,
     /// The newest entries, contiguous up to `meta.last`.
     records: VecDeque<LogRecord>,
     bytes: usize,
@@ -24,40 +24,40 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    pub(crate) fn new(contents: Contents, limit_bytes: usize) -> Self {
-        let durable = contents.last.map(|p| p.index);
-        Self { contents, records: VecDeque::new(), bytes: 0, limit_bytes, durable, truncations: 0, committed_unsaved: false }
+    pub(crate) fn new(meta: LogMeta, limit_bytes: usize) -> Self {
+        let durable = meta.last.map(|p| p.index);
+        Self { meta, records: VecDeque::new(), bytes: 0, limit_bytes, durable, truncations: 0, committed_unsaved: false }
     }
 
     /// The next index. `None` means any, because the log is empty and was never purged.
-    pub(crate) fn next(&self) -> Option<u64> {
-        self.contents.last.map(|p| p.index.saturating_add(1))
+    pub(crate) fn next_index(&self) -> Option<u64> {
+        self.meta.last.map(|p| p.index.saturating_add(1))
     }
 
     /// The first cached index. Reads from here on need no disk I/O.
-    fn first(&self) -> u64 {
-        self.records.front().map(LogRecord::index).or(self.next()).unwrap_or(0)
+    fn first_index(&self) -> u64 {
+        self.records.front().map(LogRecord::index).or(self.next_index()).unwrap_or(0)
     }
 
     /// Appends entries that follow the last one.
     pub(crate) fn append(&mut self, records: &[LogRecord]) {
         for record in records {
             self.bytes += record.bytes();
-            self.contents.last = Some(record.position);
+            self.meta.last = Some(record.position);
             self.records.push_back(record.clone());
         }
     }
 
     /// Removes the entries after `last`, if there are any.
     pub(crate) fn truncate(&mut self, last: Option<Position>) {
-        if self.contents.last.map(|p| p.index) <= last.map(|p| p.index) {
+        if self.meta.last.map(|p| p.index) <= last.map(|p| p.index) {
             return;
         }
         let keep = last.map_or(0, |p| p.index.saturating_add(1));
         while self.records.back().is_some_and(|r| r.index() >= keep) {
             self.bytes -= self.records.pop_back().map_or(0, |r| r.bytes());
         }
-        self.contents.last = last.max(self.contents.purged);
+        self.meta.last = last.max(self.meta.purged);
         // Entries appended later at these indexes are not durable yet.
         self.durable = self.durable.min(last.map(|p| p.index));
         self.truncations += 1;
@@ -68,9 +68,9 @@ impl Tail {
         while self.records.front().is_some_and(|r| r.index() <= upto.index) {
             self.bytes -= self.records.pop_front().map_or(0, |r| r.bytes());
         }
-        self.contents.purged = self.contents.purged.max(Some(upto));
-        if self.contents.last.is_none_or(|l| l.index <= upto.index) {
-            self.contents.last = Some(upto);
+        self.meta.purged = self.meta.purged.max(Some(upto));
+        if self.meta.last.is_none_or(|l| l.index <= upto.index) {
+            self.meta.last = Some(upto);
             self.durable = Some(upto.index);
         }
     }
@@ -88,17 +88,17 @@ impl Tail {
 
     /// Splits a range into the leading part that must be read from disk and the cached entries after it.
     pub(crate) fn read(&self, range: Range<u64>) -> (Range<u64>, Vec<LogRecord>) {
-        let end = range.end.min(self.next().unwrap_or(0));
-        let start = range.start.max(self.contents.purged.map_or(0, |p| p.index.saturating_add(1)));
-        let first = self.first();
-        let skip = usize::try_from(start.saturating_sub(first)).unwrap_or(usize::MAX);
-        let take = usize::try_from(end.saturating_sub(start.max(first))).unwrap_or(usize::MAX);
-        let held = self.records.iter().skip(skip).take(take).cloned().collect();
-        (start..end.min(first).max(start), held)
+        let end = range.end.min(self.next_index().unwrap_or(0));
+        let start = range.start.max(self.meta.purged.map_or(0, |p| p.index.saturating_add(1)));
+        let first_index = self.first_index();
+        let skip = usize::try_from(start.saturating_sub(first_index)).unwrap_or(usize::MAX);
+        let take = usize::try_from(end.saturating_sub(start.max(first_index))).unwrap_or(usize::MAX);
+        let cached = self.records.iter().skip(skip).take(take).cloned().collect();
+        (start..end.min(first_index).max(start), cached)
     }
 
     #[cfg(test)]
-    pub(crate) fn held(&self) -> usize {
+    pub(crate) fn cached_len(&self) -> usize {
         self.records.len()
     }
 }
@@ -116,51 +116,51 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_on_disk_is_let_go_and_only_beyond_the_limit() {
-        let mut tail = Tail::new(Contents::default(), 250);
+    fn evicts_only_durable_entries_beyond_the_limit() {
+        let mut tail = Tail::new(LogMeta::default(), 250);
         tail.append(&(1..=4).map(record).collect::<Vec<_>>());
-        assert_eq!(tail.held(), 4, "nothing is on disk: nothing may go");
+        assert_eq!(tail.cached_len(), 4, "nothing is durable, so nothing may be evicted");
         tail.flushed(1, 0);
-        assert_eq!(tail.held(), 3);
+        assert_eq!(tail.cached_len(), 3);
         tail.flushed(4, 0);
-        assert_eq!(tail.held(), 2, "two of 100 bytes are within 250, three are not");
+        assert_eq!(tail.cached_len(), 2, "two of 100 bytes are within 250, three are not");
         assert_eq!(tail.read(0..10), (0..3, vec![record(3), record(4)]));
         assert_eq!(tail.read(2..4), (2..3, vec![record(3)]));
         assert_eq!(tail.read(4..5), (4..4, vec![record(4)]));
     }
 
     #[test]
-    fn an_entry_that_replaces_a_truncated_one_is_not_on_disk_yet() {
-        let mut tail = Tail::new(Contents::default(), 0);
+    fn entry_appended_after_truncation_is_not_durable() {
+        let mut tail = Tail::new(LogMeta::default(), 0);
         tail.append(&[record(1), record(2), record(3)]);
         tail.truncate(Some(at(1)));
         tail.append(&[record(2)]);
         tail.flushed(3, 0);
-        assert_eq!(tail.held(), 2, "the flush was of entries before the truncation");
+        assert_eq!(tail.cached_len(), 2, "the flush was of entries before the truncation");
         tail.flushed(2, 1);
-        assert_eq!(tail.held(), 0);
-        assert_eq!(tail.contents.last, Some(at(2)));
+        assert_eq!(tail.cached_len(), 0);
+        assert_eq!(tail.meta.last, Some(at(2)));
     }
 
     #[test]
-    fn truncating_behind_the_end_changes_nothing() {
-        let mut tail = Tail::new(Contents::default(), 1000);
+    fn truncating_past_the_end_is_a_no_op() {
+        let mut tail = Tail::new(LogMeta::default(), 1000);
         tail.truncate(Some(at(9)));
-        assert_eq!(tail.contents.last, None);
+        assert_eq!(tail.meta.last, None);
         tail.append(&[record(1), record(2)]);
         tail.truncate(Some(at(2)));
         tail.truncate(Some(at(9)));
-        assert_eq!((tail.contents.last, tail.held(), tail.truncations), (Some(at(2)), 2, 0));
+        assert_eq!((tail.meta.last, tail.cached_len(), tail.truncations), (Some(at(2)), 2, 0));
     }
 
     #[test]
-    fn purging_beyond_the_end_leaves_an_empty_log_that_goes_on_behind_it() {
-        let mut tail = Tail::new(Contents::default(), 1000);
+    fn purging_past_the_end_advances_the_next_index() {
+        let mut tail = Tail::new(LogMeta::default(), 1000);
         tail.append(&[record(1), record(2)]);
         tail.purge(at(9));
-        assert_eq!((tail.next(), tail.held()), (Some(10), 0));
+        assert_eq!((tail.next_index(), tail.cached_len()), (Some(10), 0));
         assert_eq!(tail.read(0..20), (10..10, vec![]));
         tail.purge(at(4));
-        assert_eq!(tail.contents.purged, Some(at(9)));
+        assert_eq!(tail.meta.purged, Some(at(9)));
     }
 }

@@ -10,7 +10,7 @@ use super::{
     error::LogError,
     file::{LogFile, Write},
 };
-use crate::planted::{self, Bug};
+use crate::injected::{self, Bug};
 use std::{
     io,
     sync::{Arc, Weak, atomic::Ordering},
@@ -23,15 +23,15 @@ use tokio::{
 };
 
 /// Maximum number of writes per transaction.
-pub const BATCH_WRITES: usize = 1024;
+pub const MAX_BATCH_WRITES: usize = 1024;
 /// A batch accepts no more writes once it reaches this size.
-pub const BATCH_BYTES: usize = 8 << 20;
+pub const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// Idle time after which the log is settled.
-pub const SETTLES_AFTER: Duration = Duration::from_millis(200);
+pub const SETTLE_DELAY: Duration = Duration::from_millis(200);
 
 /// Called once, when a write is durable or has failed. Runs on the writer's thread, so it must be short and must not block.
-pub type Done = Box<dyn FnOnce(Result<(), LogError>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 /// A queued write.
 pub(crate) struct Job {
@@ -39,9 +39,9 @@ pub(crate) struct Job {
     pub(crate) bytes: usize,
     /// The tail's truncation count when the write was queued.
     pub(crate) truncations: u64,
-    pub(crate) done: Done,
+    pub(crate) done: WriteCallback,
     /// The write's share of the queue capacity, released when it completes.
-    pub(crate) _room: Option<OwnedSemaphorePermit>,
+    pub(crate) _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Executes a log's queued writes. It runs on its own thread, unless the log was opened with [`super::LogStore::open_driven`]: then the
@@ -51,11 +51,11 @@ pub struct LogWriter {
     /// The readers' state. It is dropped with the last handle; queued writes are still completed.
     shared: Weak<Shared>,
     queue: mpsc::Receiver<Job>,
-    failed: Option<LogError>,
+    failure: Option<LogError>,
 }
 
 /// Work that the writer has picked up but not yet written.
-pub struct Waiting(Next);
+pub struct PendingBatch(Next);
 
 enum Next {
     /// The first write of a batch.
@@ -65,33 +65,33 @@ enum Next {
 }
 
 /// A batch that was written and synced, or failed, and whose callbacks have not run yet.
-pub struct Written {
+pub struct WrittenBatch {
     batch: Vec<Job>,
     result: Result<(), LogError>,
 }
 
-impl Written {
+impl WrittenBatch {
     /// Runs the callbacks. Returns false if the log is to be closed.
-    pub fn tell(self) -> bool {
-        let ends = self.batch.iter().any(|job| job.write.is_none());
+    pub fn notify(self) -> bool {
+        let should_close = self.batch.iter().any(|job| job.write.is_none());
         for job in self.batch {
             (job.done)(self.result.clone());
         }
-        !ends
+        !should_close
     }
 }
 
 impl LogWriter {
     pub(super) fn new(file: Arc<LogFile>, shared: Weak<Shared>, queue: mpsc::Receiver<Job>) -> Self {
-        Self { file, shared, queue, failed: None }
+        Self { file, shared, queue, failure: None }
     }
 
     /// Spawns a thread that writes until every log handle is dropped, or a job without a write stops it.
     pub(crate) fn spawn(mut self) -> io::Result<JoinHandle<()>> {
-        let waits = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let run = move || {
-            while let Some(next) = waits.block_on(self.next()) {
-                if !self.write(next).tell() {
+            while let Some(next) = runtime.block_on(self.next()) {
+                if !self.write(next).notify() {
                     break;
                 }
             }
@@ -101,31 +101,31 @@ impl LogWriter {
     }
 
     /// Waits for work. Returns `None` when every log handle is dropped. Cancel-safe.
-    pub async fn next(&mut self) -> Option<Waiting> {
+    pub async fn next(&mut self) -> Option<PendingBatch> {
         let job = if self.is_settled() {
             self.queue.recv().await
         } else {
-            let Ok(job) = timeout(SETTLES_AFTER, self.queue.recv()).await else { return Some(Waiting(Next::Settle)) };
+            let Ok(job) = timeout(SETTLE_DELAY, self.queue.recv()).await else { return Some(PendingBatch(Next::Settle)) };
             job
         };
-        job.map(|job| Waiting(Next::Write(job)))
+        job.map(|job| PendingBatch(Next::Write(job)))
     }
 
     /// Writes `next` and the writes queued behind it in one transaction, and syncs. Blocks on disk I/O.
-    pub fn write(&mut self, next: Waiting) -> Written {
+    pub fn write(&mut self, next: PendingBatch) -> WrittenBatch {
         let batch = match next.0 {
-            Next::Write(first) => gather(first, &mut self.queue),
+            Next::Write(first) => collect_batch(first, &mut self.queue),
             Next::Settle => {
                 self.settle();
                 vec![]
             }
         };
         let result = self.commit(&batch);
-        Written { batch, result }
+        WrittenBatch { batch, result }
     }
 
     fn is_settled(&self) -> bool {
-        self.failed.is_some() || self.shared.upgrade().is_none_or(|shared| shared.is_settled.load(Ordering::Relaxed))
+        self.failure.is_some() || self.shared.upgrade().is_none_or(|shared| shared.is_settled.load(Ordering::Relaxed))
     }
 
     /// Commits once more, as the module documentation explains. A failure surfaces at the next write.
@@ -140,20 +140,20 @@ impl LogWriter {
     /// Persists the committed position and rejects all further writes. Blocks on disk I/O.
     pub fn finish(mut self) {
         let committed = self.shared.upgrade().and_then(|s| s.take_committed());
-        if self.failed.is_none() && committed.is_some() {
+        if self.failure.is_none() && committed.is_some() {
             // Ignore a failure: a stale value is safe, and a disk problem surfaces at the next start.
             let _ = self.transact(std::iter::empty(), committed);
         }
         self.queue.close();
-        while let Ok(late) = self.queue.try_recv() {
-            (late.done)(Err(LogError::Closed { path: self.file.path.clone() }));
+        while let Ok(job) = self.queue.try_recv() {
+            (job.done)(Err(LogError::Closed { path: self.file.path.clone() }));
         }
     }
 
     fn commit(&mut self, batch: &[Job]) -> Result<(), LogError> {
         let writes = || batch.iter().filter_map(|job| job.write.as_ref());
-        if let Some(failed) = &self.failed {
-            return Err(failed.clone());
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
         }
         if writes().next().is_none() {
             return Ok(());
@@ -165,7 +165,7 @@ impl LogWriter {
         }
         self.transact(writes(), committed)?;
         if let Some(shared) = shared {
-            shared.count(writes());
+            shared.record_stats(writes());
             shared.flushed(batch);
         }
         Ok(())
@@ -173,26 +173,26 @@ impl LogWriter {
 
     fn transact<'w>(&mut self, writes: impl Iterator<Item = &'w Write>, committed: Option<Position>) -> Result<(), LogError> {
         let written = self.file.commit(writes, committed);
-        if planted::is_on(Bug::FailedSyncIgnored) {
+        if injected::is_on(Bug::FailedSyncIgnored) {
             return Ok(());
         }
         written.map_err(|cause| {
             let path = self.file.path.clone();
             tracing::error!(path = %path.display(), %cause, "the raft log cannot be written any more");
-            let failed = LogError::Failed { path, cause };
+            let failure = LogError::Failed { path, cause };
             if let Some(shared) = self.shared.upgrade() {
-                let _ = shared.failed.set(failed.clone());
+                let _ = shared.failure.set(failure.clone());
             }
-            self.failed = Some(failed.clone());
-            failed
+            self.failure = Some(failure.clone());
+            failure
         })
     }
 }
 
-fn gather(first: Job, queue: &mut mpsc::Receiver<Job>) -> Vec<Job> {
+fn collect_batch(first: Job, queue: &mut mpsc::Receiver<Job>) -> Vec<Job> {
     let mut bytes = first.bytes;
     let mut batch = vec![first];
-    while batch.len() < BATCH_WRITES && bytes < BATCH_BYTES {
+    while batch.len() < MAX_BATCH_WRITES && bytes < MAX_BATCH_BYTES {
         let Ok(job) = queue.try_recv() else { break };
         bytes += job.bytes;
         batch.push(job);

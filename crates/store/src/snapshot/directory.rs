@@ -1,6 +1,6 @@
 //! The directory operations that snapshots need, as a trait so that tests can substitute a fake.
 
-use crate::folder::sync_directory;
+use crate::data_dir::sync_directory;
 use std::{
     fmt::Debug,
     fs::{File, OpenOptions},

@@ -10,24 +10,25 @@ mod format;
 pub use directory::{Directory, FsDirectory};
 
 use crate::{
-    DataFolder, FolderError, SERVER_ADVICE,
-    folder::make_private,
-    planted::{self, Bug},
+    DataDir, DataDirError, SERVER_RECOVERY_HINT,
+    data_dir::create_private_dir,
+    injected::{self, Bug},
 };
-use format::{Flaw, Parsed};
+use format::{FormatError, Parsed};
 use std::{
     io,
     sync::{Arc, Mutex, PoisonError},
 };
 
 /// Number of snapshots kept: the newest, and the previous one in case the newest is corrupt.
-pub const KEEP: usize = 2;
+pub const RETAINED_SNAPSHOTS: usize = 2;
 
 const EXTENSION: &str = ".snap";
-const TEMPORARY: &str = ".tmp";
-/// Suffix of a snapshot that was received from another server but not yet adopted. It ends with [`TEMPORARY`], so it is removed at startup.
-const STAGED: &str = ".staged.tmp";
-const DAMAGED: &str = ".damaged";
+const TEMP_SUFFIX: &str = ".tmp";
+/// Suffix of a snapshot that was received from another server but not yet adopted. It ends with [`TEMP_SUFFIX`], so it is removed at
+/// startup.
+const STAGED_SUFFIX: &str = ".staged.tmp";
+const CORRUPT_SUFFIX: &str = ".damaged";
 const DIRECTORY: &str = "snapshots";
 
 /// The last entry that a snapshot includes.
@@ -43,7 +44,7 @@ impl SnapshotId {
     fn file_name(self) -> String {
         format!("{}-{}{EXTENSION}", self.index, self.term)
     }
-    fn of_file(name: &str) -> Option<Self> {
+    fn from_file_name(name: &str) -> Option<Self> {
         let (index, term) = name.strip_suffix(EXTENSION)?.split_once('-')?;
         let id = Self { index: index.parse().ok()?, term: term.parse().ok()? };
         // "+1-01.snap" parses too, but its ID would map to a different file name.
@@ -56,7 +57,7 @@ impl SnapshotId {
 pub enum SnapshotError {
     /// The directory cannot be created.
     #[error("open snapshots: the data directory cannot be used")]
-    Folder(#[from] FolderError),
+    DataDir(#[from] DataDirError),
     /// A disk operation failed.
     #[error("{action} snapshot {file}; free or repair the disk")]
     Io {
@@ -69,22 +70,22 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// The file is corrupt.
-    #[error("snapshot {file} is damaged ({flaw}); {SERVER_ADVICE}")]
-    Damaged {
+    #[error("snapshot {file} is damaged ({detail}); {SERVER_RECOVERY_HINT}")]
+    Corrupt {
         /// The snapshot file.
         file: String,
         /// How the corruption was detected.
-        flaw: String,
+        detail: String,
     },
     /// Written by a newer build.
-    #[error("snapshot {file} has format {found}, but this build reads up to {known}; upgrade floe on this server")]
+    #[error("snapshot {file} has format {found}, but this build reads up to {supported}; upgrade floe on this server")]
     FutureFormat {
         /// The snapshot file.
         file: String,
         /// The file's format version.
         found: u32,
         /// The newest version that this build reads.
-        known: u32,
+        supported: u32,
     },
 }
 
@@ -120,9 +121,9 @@ impl SnapshotFile {
     /// If it cannot be read, is corrupt, or was written by a newer build.
     pub fn read(&self) -> Result<Snapshot, SnapshotError> {
         let mut bytes = self.bytes()?;
-        let parsed = checked(&bytes, &self.display())?;
+        let parsed = verify(&bytes, &self.display())?;
         if parsed.id != self.id {
-            return Err(SnapshotError::Damaged { file: self.display(), flaw: "its content does not match its file name".to_owned() });
+            return Err(SnapshotError::Corrupt { file: self.display(), detail: "its content does not match its file name".to_owned() });
         }
         let (meta, body_bytes) = (parsed.meta.to_vec(), parsed.body.len());
         // The body is the end of the file. Shift it to the front to avoid a second large allocation.
@@ -140,7 +141,7 @@ impl SnapshotFile {
     }
 
     fn name(&self) -> String {
-        if self.is_staged { format!("{}{STAGED}", self.id.file_name()) } else { self.id.file_name() }
+        if self.is_staged { format!("{}{STAGED_SUFFIX}", self.id.file_name()) } else { self.id.file_name() }
     }
 
     fn display(&self) -> String {
@@ -149,10 +150,12 @@ impl SnapshotFile {
 }
 
 /// Parses and verifies a snapshot file. `file` is its name for messages.
-fn checked<'a>(bytes: &'a [u8], file: &str) -> Result<Parsed<'a>, SnapshotError> {
-    format::parse(bytes).map_err(|flaw| match flaw {
-        Flaw::Future(found) => SnapshotError::FutureFormat { file: file.to_owned(), found, known: format::FORMAT },
-        flaw => SnapshotError::Damaged { file: file.to_owned(), flaw: flaw.to_string() },
+fn verify<'a>(bytes: &'a [u8], file: &str) -> Result<Parsed<'a>, SnapshotError> {
+    format::parse(bytes).map_err(|detail| match detail {
+        FormatError::FutureVersion(found) => {
+            SnapshotError::FutureFormat { file: file.to_owned(), found, supported: format::FORMAT_VERSION }
+        }
+        detail => SnapshotError::Corrupt { file: file.to_owned(), detail: detail.to_string() },
     })
 }
 
@@ -160,7 +163,7 @@ fn checked<'a>(bytes: &'a [u8], file: &str) -> Result<Parsed<'a>, SnapshotError>
 #[derive(Clone, Debug)]
 pub struct SnapshotStore {
     directory: Arc<dyn Directory>,
-    writing: Arc<Mutex<()>>,
+    write_lock: Arc<Mutex<()>>,
 }
 
 impl SnapshotStore {
@@ -168,20 +171,20 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// If the directory cannot be created or read.
-    pub fn open(folder: &DataFolder) -> Result<Self, SnapshotError> {
-        let path = folder.server()?.join(DIRECTORY);
-        make_private(&path)?;
+    pub fn open(data_dir: &DataDir) -> Result<Self, SnapshotError> {
+        let path = data_dir.server()?.join(DIRECTORY);
+        create_private_dir(&path)?;
         Self::open_in(Arc::new(FsDirectory::new(&path)))
     }
 
-    /// Opens the snapshots in any directory, such as [`crate::twin::Folder`].
+    /// Opens the snapshots in any directory, such as [`crate::twin::DataDir`].
     ///
     /// # Errors
     /// As [`SnapshotStore::open`].
     pub fn open_in(directory: Arc<dyn Directory>) -> Result<Self, SnapshotError> {
-        let store = Self { directory, writing: Arc::default() };
+        let store = Self { directory, write_lock: Arc::default() };
         for name in store.names()? {
-            if name.ends_with(TEMPORARY) {
+            if name.ends_with(TEMP_SUFFIX) {
                 tracing::info!(file = store.directory.display(&name), "remove a snapshot that was not finished");
                 store.remove(&name)?;
             }
@@ -189,16 +192,16 @@ impl SnapshotStore {
         Ok(store)
     }
 
-    /// Saves a snapshot durably, and removes all but the newest [`KEEP`].
+    /// Saves a snapshot durably, and removes all but the newest [`RETAINED_SNAPSHOTS`].
     ///
     /// # Errors
     /// If a disk operation fails. A failed write leaves the existing snapshots intact, and nothing of this one.
     pub fn save(&self, id: SnapshotId, meta: &[u8], body: &[u8]) -> Result<SnapshotFile, SnapshotError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let name = id.file_name();
-        let temporary = format!("{name}{TEMPORARY}");
+        let temporary = format!("{name}{TEMP_SUFFIX}");
         self.write(&temporary, &[&format::header(id, meta, body), meta, body])?;
-        self.name_it(&temporary, id)
+        self.publish(&temporary, id)
     }
 
     /// Durably stages another server's snapshot ([`SnapshotFile::bytes`]). It becomes one of this server's only through
@@ -207,15 +210,15 @@ impl SnapshotStore {
     /// # Errors
     /// If the bytes are not a valid snapshot, or a disk operation fails. Nothing is left behind.
     pub fn stage(&self, bytes: &[u8]) -> Result<SnapshotFile, SnapshotError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let id = checked(bytes, "from another server")?.id;
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let id = verify(bytes, "from another server")?.id;
         let staged = SnapshotFile { directory: Arc::clone(&self.directory), id, is_staged: true };
         self.write(&staged.name(), &[bytes])?;
         Ok(staged)
     }
 
-    /// Makes a staged snapshot one of this server's, and removes all but the newest [`KEEP`]. A snapshot that is not staged is returned
-    /// unchanged.
+    /// Makes a staged snapshot one of this server's, and removes all but the newest [`RETAINED_SNAPSHOTS`]. A snapshot that is not staged
+    /// is returned unchanged.
     ///
     /// # Errors
     /// If a disk operation fails.
@@ -223,8 +226,8 @@ impl SnapshotStore {
         if !file.is_staged {
             return Ok(file.clone());
         }
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        self.name_it(&file.name(), file.id)
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        self.publish(&file.name(), file.id)
     }
 
     /// Removes a staged snapshot that was not adopted.
@@ -232,14 +235,14 @@ impl SnapshotStore {
     /// # Errors
     /// If a disk operation fails.
     pub fn discard(&self, staged: &SnapshotFile) -> Result<(), SnapshotError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let name = staged.name();
         if staged.is_staged && self.names()?.contains(&name) { self.remove(&name) } else { Ok(()) }
     }
 
     /// Writes and syncs a file, and removes it on failure.
     fn write(&self, name: &str, parts: &[&[u8]]) -> Result<(), SnapshotError> {
-        let written = self.directory.write(name, parts).and_then(|()| self.synced(|| self.directory.sync_file(name)));
+        let written = self.directory.write(name, parts).and_then(|()| self.maybe_sync(|| self.directory.sync_file(name)));
         written.map_err(|source| {
             if let Err(error) = self.directory.remove(name) {
                 tracing::debug!(file = self.directory.display(name), %error, "nothing to remove of a snapshot that was not written");
@@ -248,16 +251,16 @@ impl SnapshotStore {
         })
     }
 
-    fn synced(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        if planted::is_on(Bug::SnapshotNotSynced) { Ok(()) } else { sync() }
+    fn maybe_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if injected::is_on(Bug::SnapshotNotSynced) { Ok(()) } else { sync() }
     }
 
     /// Renames a complete file to its final snapshot name, and removes old snapshots.
-    fn name_it(&self, from: &str, id: SnapshotId) -> Result<SnapshotFile, SnapshotError> {
+    fn publish(&self, from: &str, id: SnapshotId) -> Result<SnapshotFile, SnapshotError> {
         let name = id.file_name();
-        let named = self.directory.rename(from, &name).and_then(|()| self.synced(|| self.directory.sync()));
-        named.map_err(|source| SnapshotError::Io { action: "write", file: self.directory.display(&name), source })?;
-        for old in self.list()?.iter().skip(KEEP) {
+        let renamed = self.directory.rename(from, &name).and_then(|()| self.maybe_sync(|| self.directory.sync()));
+        renamed.map_err(|source| SnapshotError::Io { action: "write", file: self.directory.display(&name), source })?;
+        for old in self.list()?.iter().skip(RETAINED_SNAPSHOTS) {
             self.remove(&old.id.file_name())?;
         }
         Ok(self.file(id))
@@ -268,12 +271,12 @@ impl SnapshotStore {
     /// # Errors
     /// When the directory cannot be read.
     pub fn list(&self) -> Result<Vec<SnapshotFile>, SnapshotError> {
-        let mut ids: Vec<SnapshotId> = self.names()?.iter().filter_map(|name| SnapshotId::of_file(name)).collect();
+        let mut ids: Vec<SnapshotId> = self.names()?.iter().filter_map(|name| SnapshotId::from_file_name(name)).collect();
         ids.sort_unstable_by(|a, b| b.cmp(a));
         Ok(ids.into_iter().map(|id| self.file(id)).collect())
     }
 
-    /// The newest intact snapshot. Corrupt ones are logged, skipped and renamed, so that they do not count toward [`KEEP`].
+    /// The newest intact snapshot. Corrupt ones are logged, skipped and renamed, so that they do not count toward [`RETAINED_SNAPSHOTS`].
     ///
     /// # Errors
     /// If a disk operation fails, or a newer build wrote a snapshot: falling back to an older one would restore stale state.
@@ -281,9 +284,9 @@ impl SnapshotStore {
         for file in self.list()? {
             match file.read() {
                 Ok(snapshot) => return Ok(Some(snapshot)),
-                Err(SnapshotError::Damaged { file: name, flaw }) => {
-                    tracing::warn!("snapshot {name} is damaged ({flaw}); falling back to an older snapshot or the Raft log");
-                    self.set_aside(file.id);
+                Err(SnapshotError::Corrupt { file: name, detail }) => {
+                    tracing::warn!("snapshot {name} is damaged ({detail}); falling back to an older snapshot or the Raft log");
+                    self.quarantine(file.id);
                 }
                 Err(other) => return Err(other),
             }
@@ -291,9 +294,9 @@ impl SnapshotStore {
         Ok(None)
     }
 
-    fn set_aside(&self, id: SnapshotId) {
+    fn quarantine(&self, id: SnapshotId) {
         let name = id.file_name();
-        if let Err(error) = self.directory.rename(&name, &format!("{name}{DAMAGED}")) {
+        if let Err(error) = self.directory.rename(&name, &format!("{name}{CORRUPT_SUFFIX}")) {
             tracing::warn!(file = self.directory.display(&name), %error, "a damaged snapshot could not be renamed");
         }
     }
@@ -304,7 +307,7 @@ impl SnapshotStore {
     }
 
     /// Whether the file is one of this store's.
-    pub fn holds(&self, file: &SnapshotFile) -> bool {
+    pub fn owns(&self, file: &SnapshotFile) -> bool {
         Arc::ptr_eq(&self.directory, &file.directory)
     }
 

@@ -3,8 +3,8 @@
 use crate::support::*;
 use floe_store::{
     LogRecord, LogStore, Position,
-    log::{Bounds, Succession},
-    twin::{Chance, Disk, Fault},
+    fake_disk::{Disk, Fault, SeededRng},
+    log::{Bounds, ClusterSwitch},
 };
 use proptest::prelude::*;
 
@@ -16,7 +16,7 @@ enum Step {
     },
     Vote(u8),
     /// Writes entries, vote and cluster ID atomically.
-    GoOn(u8),
+    SwitchCluster(u8),
     Truncate {
         back: u64,
     },
@@ -31,7 +31,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         5 => (1..6_u64, prop_oneof![Just(20_usize), Just(600), Just(9000)]).prop_map(|(count, bytes)| Step::Append { count, bytes }),
         1 => any::<u8>().prop_map(Step::Vote),
-        1 => any::<u8>().prop_map(Step::GoOn),
+        1 => any::<u8>().prop_map(Step::SwitchCluster),
         1 => (0..5_u64).prop_map(|back| Step::Truncate { back }),
         1 => (0..5_u64).prop_map(|forward| Step::Purge { forward }),
         3 => Just(Step::Wait),
@@ -45,7 +45,7 @@ struct Model {
     purged: Option<Position>,
     vote: Option<Vec<u8>>,
     cluster: Option<String>,
-    sealed: Option<Position>,
+    switch_point: Option<Position>,
     term: u64,
 }
 
@@ -53,48 +53,55 @@ impl Model {
     fn last(&self) -> Option<Position> {
         self.entries.last().map(|e| e.position).or(self.purged)
     }
-    fn of(log: &LogStore, term: u64) -> Self {
+    fn from_log(log: &LogStore, term: u64) -> Self {
         let Bounds { purged, .. } = log.bounds();
-        Self { entries: log.read(0..u64::MAX).unwrap(), purged, vote: log.vote(), cluster: log.cluster_id(), sealed: log.sealed(), term }
+        Self {
+            entries: log.read(0..u64::MAX).unwrap(),
+            purged,
+            vote: log.vote(),
+            cluster: log.cluster_id(),
+            switch_point: log.switch_point(),
+            term,
+        }
     }
     /// Applies the step to the model and submits it to the log.
-    fn run(&mut self, step: &Step, log: &LogStore) -> Option<Answer> {
-        let (tell, told) = done();
+    fn run(&mut self, step: &Step, log: &LogStore) -> Option<Ack> {
+        let (callback, ack) = ack_channel();
         match step {
             Step::Wait => return None,
             Step::Append { count, bytes } => {
                 let next = self.last().map_or(0, |p| p.index + 1);
                 let new: Vec<_> = (next..next + count).map(|i| record(self.term, i, *bytes)).collect();
                 self.entries.extend(new.clone());
-                now(log.append(new, tell)).ok()?;
+                block_on(log.append(new, callback)).ok()?;
             }
             Step::Vote(vote) => {
                 self.vote = Some(vec![*vote]);
-                now(log.save_vote(vec![*vote], tell)).ok()?;
+                block_on(log.save_vote(vec![*vote], callback)).ok()?;
             }
-            Step::GoOn(seed) => {
+            Step::SwitchCluster(seed) => {
                 let next = self.last().map_or(0, |p| p.index + 1);
                 let records: Vec<_> = (next..next + 3).map(|i| record(self.term, i, 600)).collect();
                 self.entries.extend(records.clone());
-                (self.vote, self.cluster, self.sealed) = (Some(vec![*seed]), Some(seed.to_string()), self.last());
-                let succession = Succession { records, vote: vec![*seed], cluster_id: seed.to_string() };
-                now(log.go_on(succession, tell)).ok()?;
+                (self.vote, self.cluster, self.switch_point) = (Some(vec![*seed]), Some(seed.to_string()), self.last());
+                let switch = ClusterSwitch { records, vote: vec![*seed], cluster_id: seed.to_string() };
+                block_on(log.switch_cluster(switch, callback)).ok()?;
             }
             Step::Truncate { back } => {
                 let keep = self.entries.len().saturating_sub(usize::try_from(*back).unwrap());
                 self.entries.truncate(keep);
                 self.term += 1;
-                now(log.truncate_after(self.last(), tell)).ok()?;
+                block_on(log.truncate_after(self.last(), callback)).ok()?;
             }
             Step::Purge { forward } => {
                 let first = self.entries.first()?.index();
                 let upto = self.entries.iter().find(|e| e.index() == first + forward)?.position;
                 self.entries.retain(|e| e.index() > upto.index);
                 self.purged = Some(upto);
-                now(log.purge(upto, tell)).ok()?;
+                block_on(log.purge(upto, callback)).ok()?;
             }
         }
-        Some(told)
+        Some(ack)
     }
 }
 
@@ -103,35 +110,35 @@ fn run(steps: &[Step], fault: Fault) -> Option<(Vec<Model>, usize, Disk)> {
     let disk = Disk::new(fault);
     let Ok(log) = LogStore::open_on(disk.clone(), 4000) else { return None };
     let mut model = Model { term: 1, ..Model::default() };
-    let mut moments = vec![model.clone()];
-    let mut waiting: Vec<(usize, Answer)> = Vec::new();
+    let mut states = vec![model.clone()];
+    let mut pending: Vec<(usize, Ack)> = Vec::new();
     let mut acknowledged = 0;
     for step in steps.iter().chain([&Step::Wait]) {
-        if let Some(told) = model.run(step, &log) {
-            moments.push(model.clone());
-            waiting.push((moments.len() - 1, told));
+        if let Some(ack) = model.run(step, &log) {
+            states.push(model.clone());
+            pending.push((states.len() - 1, ack));
         } else if log.failure().is_some() {
             // The rejected step changed the model, but not the log.
             break;
         } else if matches!(step, Step::Wait) {
-            acknowledged = collect(&mut waiting, acknowledged);
+            acknowledged = await_acks(&mut pending, acknowledged);
         }
     }
-    acknowledged = collect(&mut waiting, acknowledged);
+    acknowledged = await_acks(&mut pending, acknowledged);
     if log.failure().is_none() {
-        assert_eq!(Model::of(&log, model.term), model, "without a fault the log is what the model says");
+        assert_eq!(Model::from_log(&log, model.term), model, "without a fault, the log matches the model");
     }
     drop(log);
-    Some((moments, acknowledged, disk))
+    Some((states, acknowledged, disk))
 }
 
-fn collect(waiting: &mut Vec<(usize, Answer)>, mut acknowledged: usize) -> usize {
+fn await_acks(pending: &mut Vec<(usize, Ack)>, mut acknowledged: usize) -> usize {
     let mut failed = false;
-    for (moment, told) in waiting.drain(..) {
-        match told.recv().unwrap() {
+    for (state_index, ack) in pending.drain(..) {
+        match ack.recv().unwrap() {
             Ok(()) => {
                 assert!(!failed, "a write was acknowledged after one that failed");
-                acknowledged = moment;
+                acknowledged = state_index;
             }
             Err(_) => failed = true,
         }
@@ -144,60 +151,61 @@ proptest! {
     #[test]
     fn nothing_acknowledged_is_lost(
         steps in prop::collection::vec(step(), 1..40),
-        moment in any::<prop::sample::Index>(),
+        crash_point in any::<prop::sample::Index>(),
         is_full in any::<bool>(),
         seed in any::<u64>(),
     ) {
-        let (_, _, whole) = run(&steps, Fault::None).unwrap();
+        let (_, _, clean_run) = run(&steps, Fault::None).unwrap();
         // Batching varies between runs, so the last operations may never happen.
-        let at = moment.index(whole.operations().try_into().unwrap()).try_into().unwrap();
+        let at = crash_point.index(clean_run.operations().try_into().unwrap()).try_into().unwrap();
         for fault in [Fault::PowerCut { at }, if is_full { Fault::Full { at } } else { Fault::SyncFails { at } }] {
-            let Some((moments, acknowledged, disk)) = run(&steps, fault) else { continue };
-            is_one_of(&moments[acknowledged..], disk.after_crash(&mut Chance::new(seed))).map_err(TestCaseError::fail)?;
+            let Some((states, acknowledged, disk)) = run(&steps, fault) else { continue };
+            recovers_to_one_of(&states[acknowledged..], disk.after_crash(&mut SeededRng::new(seed))).map_err(TestCaseError::fail)?;
         }
     }
 }
 
 /// Checks that a disk with this content recovers to one of the allowed states.
-fn is_one_of(allowed: &[Model], content: Vec<u8>) -> Result<(), String> {
-    let log = LogStore::open_on(Disk::with(content, Fault::None), 0).map_err(|e| format!("{e}: {e:?}"))?;
+fn recovers_to_one_of(allowed: &[Model], content: Vec<u8>) -> Result<(), String> {
+    let log = LogStore::open_on(Disk::with_content(content, Fault::None), 0).map_err(|e| format!("{e}: {e:?}"))?;
     let found = (log.read(0..u64::MAX).unwrap(), log.bounds().purged, log.vote());
     let same = |m: &Model| (&m.entries, &m.purged, &m.vote) == (&found.0, &found.1, &found.2);
-    if allowed.iter().any(same) { Ok(()) } else { Err(format!("found {found:?}, which is none of {} moments", allowed.len())) }
+    if allowed.iter().any(same) { Ok(()) } else { Err(format!("found {found:?}, which matches none of {} allowed states", allowed.len())) }
 }
 
 /// Cuts the power at each operation in turn, and tries every subset of the unsynced changes. With many changes, it tries each prefix, each
 /// suffix, and each set of all but one.
 #[test]
-fn whatever_the_disk_had_written_when_the_power_went_nothing_acknowledged_is_lost() {
+fn acknowledged_writes_survive_any_subset_of_unsynced_changes() {
     let append = |bytes| Step::Append { count: 3, bytes };
-    let steps = [append(20), Step::Vote(1), Step::Wait, append(9000), Step::Wait, Step::Truncate { back: 2 }, append(600), Step::GoOn(7)];
+    let steps =
+        [append(20), Step::Vote(1), Step::Wait, append(9000), Step::Wait, Step::Truncate { back: 2 }, append(600), Step::SwitchCluster(7)];
     let steps: Vec<Step> = steps.into_iter().chain([Step::Wait, Step::Purge { forward: 2 }, append(20), Step::Wait]).collect();
-    let (_, _, whole) = run(&steps, Fault::None).unwrap();
-    let (mut cuts, mut contents) = (0, 0);
-    for at in 0..whole.operations() {
-        let Some((moments, acknowledged, disk)) = run(&steps, Fault::PowerCut { at }) else { continue };
+    let (_, _, clean_run) = run(&steps, Fault::None).unwrap();
+    let (mut cuts, mut images) = (0, 0);
+    for at in 0..clean_run.operations() {
+        let Some((states, acknowledged, disk)) = run(&steps, Fault::PowerCut { at }) else { continue };
         let unsynced = disk.unsynced();
         let choices: Vec<Vec<bool>> = if unsynced <= 5 {
             (0..1_u32 << unsynced).map(|set| (0..unsynced).map(|n| set >> n & 1 == 1).collect()).collect()
         } else {
-            let of = |happened: &dyn Fn(usize, usize) -> bool| -> Vec<Vec<bool>> {
-                (0..=unsynced).map(|at| (0..unsynced).map(|n| happened(n, at)).collect()).collect()
+            let subsets = |survives: &dyn Fn(usize, usize) -> bool| -> Vec<Vec<bool>> {
+                (0..=unsynced).map(|at| (0..unsynced).map(|n| survives(n, at)).collect()).collect()
             };
-            [of(&|n, at| n < at), of(&|n, at| n >= at), of(&|n, at| n != at)].concat()
+            [subsets(&|n, at| n < at), subsets(&|n, at| n >= at), subsets(&|n, at| n != at)].concat()
         };
         cuts += 1;
-        contents += choices.len();
-        for happened in choices {
+        images += choices.len();
+        for survives in choices {
             // The writer may still be doing its last write, so there may be more changes than choices.
-            let content = disk.after_crash_with(|n| happened.get(n) == Some(&true));
-            is_one_of(&moments[acknowledged..], content)
-                .unwrap_or_else(|why| panic!("cut at {at}, of the unsynced happened {happened:?}: {why}"));
+            let content = disk.after_crash_with(|n| survives.get(n) == Some(&true));
+            recovers_to_one_of(&states[acknowledged..], content)
+                .unwrap_or_else(|reason| panic!("power cut at {at}, surviving unsynced changes {survives:?}: {reason}"));
         }
     }
-    eprintln!("{cuts} cuts, {contents} contents of the disk");
+    eprintln!("{cuts} cuts, {images} contents of the disk");
     // The counts depend on batching.
-    assert!(cuts > 25 && contents > 300, "too few to say anything");
+    assert!(cuts > 25 && images > 300, "too few cases for a meaningful test");
 }
 
 /// Shows that the property above can fail: a disk that loses synced writes is detected.
@@ -211,8 +219,8 @@ fn a_disk_that_lies_about_syncs_is_caught() {
         // As if no sync had succeeded since the disk was new: every write is uncertain.
         let writes = Disk::new(Fault::SyncFails { at: 0 });
         let _ = LogStore::open_on(writes.clone(), 0);
-        let content = writes.after_crash(&mut Chance::new(*seed));
-        !LogStore::open_on(Disk::with(content, Fault::None), 0).is_ok_and(|log| log.read(0..21).unwrap() == records(1, 0..=20))
+        let content = writes.after_crash(&mut SeededRng::new(*seed));
+        !LogStore::open_on(Disk::with_content(content, Fault::None), 0).is_ok_and(|log| log.read(0..21).unwrap() == records(1, 0..=20))
     });
     assert!(lost.count() > 0);
 }

@@ -3,9 +3,9 @@
 use floe_model::alloc::AllocUpdate;
 use floe_model::{AllocClientStatus, AllocId, Allocation, Job};
 use floe_store::{
-    DataFolder, LocalError, LocalState,
+    DataDir, LocalError, LocalState,
+    fake_disk::{Disk, Fault, SeededRng},
     local::NodeIdentity,
-    twin::{Chance, Disk, Fault},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -31,17 +31,17 @@ fn put(local: &LocalState, id: &str, pid: u32) -> Result<(), LocalError> {
 }
 
 #[test]
-fn everything_comes_back_after_reopening() {
+fn state_persists_across_reopen() {
     let dir = tempfile::tempdir().unwrap();
-    let folder = DataFolder::open(dir.path()).unwrap();
-    let local = LocalState::open(&folder).unwrap();
+    let data_dir = DataDir::open(dir.path()).unwrap();
+    let local = LocalState::open(&data_dir).unwrap();
     assert_eq!(local.identity().unwrap(), None);
     let identity = NodeIdentity { node_id: "n1".into(), secret: "hush".to_owned() };
     local.transaction(|t| t.put_identity(&identity)).unwrap();
     put(&local, "a", 1).unwrap();
     put(&local, "b", 5).unwrap();
     drop(local);
-    let local = LocalState::open(&folder).unwrap();
+    let local = LocalState::open(&data_dir).unwrap();
     assert_eq!(local.identity().unwrap(), Some(identity));
     assert_eq!(local.allocations().unwrap(), [alloc("a"), alloc("b")]);
     assert_eq!(local.allocation(&"b".into()).unwrap(), Some(alloc("b")));
@@ -53,10 +53,10 @@ fn everything_comes_back_after_reopening() {
 }
 
 #[test]
-fn a_database_of_an_older_build_gets_the_tables_that_it_lacks() {
+fn missing_tables_are_added_to_older_database() {
     let dir = tempfile::tempdir().unwrap();
-    let folder = DataFolder::open(dir.path()).unwrap();
-    let local = LocalState::open(&folder).unwrap();
+    let data_dir = DataDir::open(dir.path()).unwrap();
+    let local = LocalState::open(&data_dir).unwrap();
     put(&local, "a", 1).unwrap();
     drop(local);
     let remove = |table: &'static str| {
@@ -66,29 +66,29 @@ fn a_database_of_an_older_build_gets_the_tables_that_it_lacks() {
         txn.commit().unwrap();
     };
     remove("rendered");
-    let local = LocalState::open(&folder).unwrap();
+    let local = LocalState::open(&data_dir).unwrap();
     assert_eq!(local.allocations().unwrap(), [alloc("a")]);
     local.transaction(|t| t.put_rendered(&"a".into(), "main", &"digest")).unwrap();
     drop(local);
-    let local = LocalState::open(&folder).unwrap();
+    let local = LocalState::open(&data_dir).unwrap();
     assert_eq!(local.rendered::<String>(&"a".into()).unwrap(), [("main".to_owned(), "digest".to_owned())].into());
     local.transaction(|t| t.remove_allocation(&"a".into())).unwrap();
     assert!(local.rendered::<String>(&"a".into()).unwrap().is_empty());
     drop(local);
     // A missing table that every build creates means corruption.
     remove("statuses");
-    assert!(matches!(LocalState::open(&folder), Err(LocalError::Damaged { .. })));
+    assert!(matches!(LocalState::open(&data_dir), Err(LocalError::Corrupt { .. })));
 }
 
 #[test]
-fn an_allocation_goes_with_all_that_belongs_to_it_and_nothing_else() {
+fn remove_allocation_removes_exactly_its_rows() {
     let local = LocalState::open_on(Disk::new(Fault::None)).unwrap();
     for id in ["a", "a\0", "aa", "b"] {
         put(&local, id, 1).unwrap();
     }
     local.transaction(|t| t.remove_allocation(&"a".into())).unwrap();
-    let left: Vec<String> = local.allocations().unwrap().into_iter().map(|a| a.id.as_str().to_owned()).collect();
-    assert_eq!(left, ["a\0", "aa", "b"]);
+    let remaining: Vec<String> = local.allocations().unwrap().into_iter().map(|a| a.id.as_str().to_owned()).collect();
+    assert_eq!(remaining, ["a\0", "aa", "b"]);
     assert!(local.task_handles::<Handle>(&"a".into()).unwrap().is_empty());
     assert_eq!(local.network::<String>(&"a".into()).unwrap(), None);
     assert_eq!((local.statuses().unwrap().len(), local.networks::<String>().unwrap().len()), (3, 3));
@@ -98,9 +98,9 @@ fn an_allocation_goes_with_all_that_belongs_to_it_and_nothing_else() {
 }
 
 #[test]
-fn a_transaction_that_fails_changes_nothing() {
+fn failed_transaction_rolls_back() {
     #[derive(Debug, thiserror::Error)]
-    enum Mine {
+    enum TestError {
         #[error("no")]
         No,
         #[error(transparent)]
@@ -108,17 +108,17 @@ fn a_transaction_that_fails_changes_nothing() {
     }
     let local = LocalState::open_on(Disk::new(Fault::None)).unwrap();
     put(&local, "a", 1).unwrap();
-    let result: Result<(), Mine> = local.transaction(|t| {
+    let result: Result<(), TestError> = local.transaction(|t| {
         t.remove_allocation(&"a".into())?;
         t.put_allocation(&alloc("b"))?;
-        Err(Mine::No)
+        Err(TestError::No)
     });
-    assert!(matches!(result, Err(Mine::No)));
+    assert!(matches!(result, Err(TestError::No)));
     assert_eq!(local.allocations().unwrap(), [alloc("a")]);
 }
 
 #[test]
-fn a_record_of_another_type_is_an_error_with_its_name() {
+fn decode_error_names_the_record() {
     let local = LocalState::open_on(Disk::new(Fault::None)).unwrap();
     put(&local, "a", 1).unwrap();
     let error = local.task_handles::<String>(&"a".into()).unwrap_err();
@@ -133,31 +133,31 @@ fn the_secret_is_never_printed() {
 }
 
 #[test]
-fn a_second_opener_is_refused() {
+fn second_open_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let folder = DataFolder::open(dir.path()).unwrap();
-    let local = LocalState::open(&folder).unwrap();
-    assert!(matches!(LocalState::open(&folder), Err(LocalError::InUse { .. })));
+    let data_dir = DataDir::open(dir.path()).unwrap();
+    let local = LocalState::open(&data_dir).unwrap();
+    assert!(matches!(LocalState::open(&data_dir), Err(LocalError::InUse { .. })));
     drop(local);
-    LocalState::open(&folder).unwrap();
+    LocalState::open(&data_dir).unwrap();
 }
 
 #[test]
-fn a_damaged_file_is_named_with_what_to_do() {
+fn corruption_error_names_file_and_remedy() {
     let dir = tempfile::tempdir().unwrap();
-    let folder = DataFolder::open(dir.path()).unwrap();
-    drop(LocalState::open(&folder).unwrap());
+    let data_dir = DataDir::open(dir.path()).unwrap();
+    drop(LocalState::open(&data_dir).unwrap());
     let path = dir.path().join("client/state.redb");
     for content in [vec![0; 5000], b"rubbish".to_vec(), Vec::new()] {
         std::fs::write(&path, content).unwrap();
-        let error = LocalState::open(&folder).unwrap_err();
-        assert!(matches!(error, LocalError::Damaged { .. }), "{error:?}");
+        let error = LocalState::open(&data_dir).unwrap_err();
+        assert!(matches!(error, LocalError::Corrupt { .. }), "{error:?}");
         assert!(error.to_string().contains("client/state.redb") && error.to_string().contains("move it away"), "{error}");
     }
 }
 
 #[test]
-fn damage_is_found_or_is_not_in_use() {
+fn corruption_is_detected_or_harmless() {
     let disk = Disk::new(Fault::None);
     let ids: Vec<String> = (0..20).map(|n| format!("alloc-{n:02}")).collect();
     {
@@ -165,27 +165,27 @@ fn damage_is_found_or_is_not_in_use() {
         ids.iter().for_each(|id| put(&local, id, 1).unwrap());
     }
     let content = disk.content();
-    let all = |local: &LocalState| -> Result<_, LocalError> {
+    let read_all = |local: &LocalState| -> Result<_, LocalError> {
         Ok((local.allocations()?, local.networks::<String>()?, local.statuses()?, local.task_handles::<Handle>(&ids[3].as_str().into())?))
     };
-    let expected = all(&LocalState::open_on(Disk::with(content.clone(), Fault::None)).unwrap()).unwrap();
+    let expected = read_all(&LocalState::open_on(Disk::with_content(content.clone(), Fault::None)).unwrap()).unwrap();
     assert_eq!(expected.0.len(), 20);
-    let mut found = 0;
+    let mut detected = 0;
     for seed in 0..400 {
-        let mut chance = Chance::new(seed);
+        let mut rng = SeededRng::new(seed);
         let mut bad = content.clone();
-        let start = usize::try_from(chance.below(bad.len() as u64)).unwrap();
-        bad.iter_mut().skip(start).take(512).for_each(|b| *b = u8::try_from(chance.below(256)).unwrap());
-        match LocalState::open_on(Disk::with(bad, Fault::None)).and_then(|local| all(&local)) {
+        let start = usize::try_from(rng.below(bad.len() as u64)).unwrap();
+        bad.iter_mut().skip(start).take(512).for_each(|b| *b = u8::try_from(rng.below(256)).unwrap());
+        match LocalState::open_on(Disk::with_content(bad, Fault::None)).and_then(|local| read_all(&local)) {
             Ok(read) => assert_eq!(read, expected, "seed {seed}: damage at {start} was served"),
-            Err(_) => found += 1,
+            Err(_) => detected += 1,
         }
     }
-    assert!(found > 10, "only {found} were found");
+    assert!(detected > 10, "only {detected} were found");
 }
 
 #[test]
-fn what_a_transaction_acknowledged_survives_a_power_cut_at_every_operation() {
+fn acknowledged_transactions_survive_any_power_cut() {
     let total = {
         let disk = Disk::new(Fault::None);
         fill(&disk);
@@ -194,15 +194,15 @@ fn what_a_transaction_acknowledged_survives_a_power_cut_at_every_operation() {
     for cut in 0..total {
         let fault = if cut % 2 == 0 { Fault::PowerCut { at: cut } } else { Fault::SyncFails { at: cut } };
         let disk = Disk::new(fault);
-        let kept = fill(&disk);
-        let found = disk.after_crash(&mut Chance::new(cut));
-        let opened = LocalState::open_on(Disk::with(found, Fault::None));
+        let acknowledged = fill(&disk);
+        let image = disk.after_crash(&mut SeededRng::new(cut));
+        let opened = LocalState::open_on(Disk::with_content(image, Fault::None));
         let Ok(local) = opened else {
-            assert_eq!(kept, 0, "cut {cut}: {}", opened.unwrap_err());
+            assert_eq!(acknowledged, 0, "cut {cut}: {}", opened.unwrap_err());
             continue;
         };
         let count = local.allocations().unwrap().len();
-        assert!(count >= kept && count <= kept + 1, "cut {cut}: {kept} were acknowledged, {count} are there");
+        assert!(count >= acknowledged && count <= acknowledged + 1, "cut {cut}: {acknowledged} were acknowledged, {count} are there");
         assert_eq!(local.statuses().unwrap().len(), count, "cut {cut}: half a transaction");
     }
 }
@@ -211,7 +211,7 @@ fn what_a_transaction_acknowledged_survives_a_power_cut_at_every_operation() {
 fn fill(disk: &Disk) -> usize {
     let Ok(local) = LocalState::open_on(disk.clone()) else { return 0 };
     let results: Vec<bool> = (0..8).map(|n| put(&local, &format!("a{n}"), n).is_ok()).collect();
-    let kept = results.iter().take_while(|ok| **ok).count();
-    assert!(results[kept..].iter().all(|ok| !ok), "a transaction succeeded after one that failed: {results:?}");
-    kept
+    let acknowledged = results.iter().take_while(|ok| **ok).count();
+    assert!(results[acknowledged..].iter().all(|ok| !ok), "a transaction succeeded after one that failed: {results:?}");
+    acknowledged
 }

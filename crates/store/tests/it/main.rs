@@ -3,9 +3,9 @@
 
 mod support;
 
+mod corruption;
 mod crash;
-mod damage;
-mod folder;
+mod data_dir;
 mod local;
 mod log;
 mod snapshot;

@@ -4,34 +4,34 @@ use floe_model::{Allocation, DeploymentId, Nanos, Timestamp, alloc::AllocDeploym
 
 /// Tracks an allocation's health, for its deployment if it has one.
 #[derive(Clone, Debug)]
-pub(super) struct Watch {
+pub(super) struct HealthTracker {
     deployment: DeploymentId,
     min_healthy: Nanos,
     deadline: Timestamp,
     /// Whether service checks count.
-    asks_checks: bool,
+    uses_checks: bool,
     /// The start of the current healthy period.
-    since: Option<Timestamp>,
+    healthy_since: Option<Timestamp>,
     verdict: Option<(bool, Timestamp)>,
 }
 
 /// The allocation's health at one instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sight {
+pub(super) enum HealthState {
     /// All tasks are running or have succeeded, as their roles require, and the service checks pass.
-    Well,
+    Healthy,
     /// Not healthy yet, or not at present.
-    NotYet,
+    Pending,
     /// It failed, or is shutting down by itself.
     Failed,
     /// The servers are stopping it, which says nothing about its health.
-    Unwanted,
+    Stopped,
 }
 
-impl Watch {
+impl HealthTracker {
     /// A tracker for an allocation without a verdict. It uses the group's `update` block in a deployment, and otherwise its `migrate`
     /// block, which governs replacements for allocations on draining nodes.
-    pub(super) fn over(alloc: &Allocation, now: Timestamp) -> Option<Watch> {
+    pub(super) fn new(alloc: &Allocation, now: Timestamp) -> Option<HealthTracker> {
         if alloc.is_healthy() || alloc.is_unhealthy() {
             return None;
         }
@@ -44,24 +44,24 @@ impl Watch {
             (update.health_check, update.min_healthy_time, update.healthy_deadline)
         };
         // `migrate` allows equal times, which would leave the tasks no time to start.
-        let deadline = deadline.map(|most| if min_healthy == Some(most) { most.saturating_add(most) } else { most });
-        Some(Watch {
+        let deadline = deadline.map(|limit| if min_healthy == Some(limit) { limit.saturating_add(limit) } else { limit });
+        Some(HealthTracker {
             deployment: alloc.deployment_id.clone(),
             min_healthy: min_healthy.unwrap_or_default(),
             deadline: now.plus(deadline.unwrap_or(Nanos::from_mins(5))),
-            asks_checks: check != Some(HealthCheck::TaskStates),
-            since: None,
+            uses_checks: check != Some(HealthCheck::TaskStates),
+            healthy_since: None,
             verdict: None,
         })
     }
 
     /// Whether this tracker is for the allocation's current deployment.
-    pub(super) fn is_of(&self, alloc: &Allocation) -> bool {
+    pub(super) fn is_for(&self, alloc: &Allocation) -> bool {
         self.deployment == alloc.deployment_id
     }
 
-    pub(super) fn asks_checks(&self) -> bool {
-        self.asks_checks
+    pub(super) fn uses_checks(&self) -> bool {
+        self.uses_checks
     }
 
     pub(super) fn verdict(&self) -> Option<AllocDeploymentStatus> {
@@ -70,20 +70,20 @@ impl Watch {
     }
 
     /// Records the current state. Returns when to call it again if nothing changes.
-    pub(super) fn look(&mut self, sight: Sight, now: Timestamp) -> Option<Timestamp> {
+    pub(super) fn observe(&mut self, state: HealthState, now: Timestamp) -> Option<Timestamp> {
         if self.verdict.is_some() {
             return None;
         }
-        self.since = if sight == Sight::Well { self.since.or(Some(now)) } else { None };
-        let healthy_at = self.since.map(|s| s.plus(self.min_healthy));
+        self.healthy_since = if state == HealthState::Healthy { self.healthy_since.or(Some(now)) } else { None };
+        let healthy_at = self.healthy_since.map(|s| s.plus(self.min_healthy));
         if healthy_at.is_some_and(|t| t <= now) {
             self.verdict = Some((true, now));
             return None;
         }
-        if sight == Sight::Unwanted {
+        if state == HealthState::Stopped {
             return None;
         }
-        if sight == Sight::Failed || self.deadline <= now {
+        if state == HealthState::Failed || self.deadline <= now {
             self.verdict = Some((false, now));
             return None;
         }

@@ -44,7 +44,7 @@ impl Role {
 
 /// A task's ordering rules.
 #[derive(Clone, Debug)]
-struct Place {
+struct Rules {
     role: Role,
     leader: bool,
     after: Vec<TaskAfter>,
@@ -76,7 +76,7 @@ impl Gate {
 /// The ordering rules of a group's tasks.
 #[derive(Clone, Debug)]
 pub(super) struct Order {
-    places: BTreeMap<String, Place>,
+    rules: BTreeMap<String, Rules>,
     /// How long a task must run without interruption to count as healthy.
     min_healthy: Nanos,
 }
@@ -84,50 +84,52 @@ pub(super) struct Order {
 impl Order {
     pub(super) fn of(group: Option<&TaskGroup>) -> Order {
         let tasks = group.into_iter().flat_map(|g| &g.tasks);
-        let place = |t: &Task| Place { role: Role::of(t), leader: t.leader, after: t.after.clone() };
+        let task_rules = |t: &Task| Rules { role: Role::of(t), leader: t.leader, after: t.after.clone() };
         let update = group.and_then(|g| g.update.as_ref()).and_then(|u| u.min_healthy_time);
         // A job without rollouts (batch) has no `min_healthy_time`.
         let min_healthy = update.or(floe_model::canonical::default_update().min_healthy_time).unwrap_or_default();
-        Order { places: tasks.map(|t| (t.name.clone(), place(t))).collect(), min_healthy }
+        Order { rules: tasks.map(|t| (t.name.clone(), task_rules(t))).collect(), min_healthy }
     }
 
     pub(super) fn role(&self, name: &str) -> Role {
-        self.places.get(name).map_or(Role::Main, |p| p.role)
+        self.rules.get(name).map_or(Role::Main, |p| p.role)
     }
     pub(super) fn is_poststop(&self, name: &str) -> bool {
         self.role(name) == Role::Poststop
     }
     /// Whether the group shuts down when this task exits.
     pub(super) fn is_leader(&self, name: &str) -> bool {
-        self.places.get(name).is_some_and(|p| p.leader)
+        self.rules.get(name).is_some_and(|p| p.leader)
     }
 
     /// Whether a waiting task may start. The gate of a poststop task never opens: the shutdown starts it.
     pub(super) fn gate(&self, name: &str, tasks: &Tasks, checks: &Checks, now: Timestamp) -> Gate {
-        let Some(place) = self.places.get(name) else { return Gate::Closed };
-        let all = |of: &[Role], is: fn(&TaskMachine) -> bool| tasks.iter().filter(|(n, _)| of.contains(&self.role(n))).all(|(_, t)| is(t));
-        let hook = match place.role {
+        let Some(task_rules) = self.rules.get(name) else { return Gate::Closed };
+        let all = |roles: &[Role], predicate: fn(&TaskMachine) -> bool| {
+            tasks.iter().filter(|(n, _)| roles.contains(&self.role(n))).all(|(_, t)| predicate(t))
+        };
+        let hook = match task_rules.role {
             Role::Prestart | Role::PrestartSidecar => true,
-            Role::Main => all(&[Role::Prestart], TaskMachine::ended_well) && all(&[Role::PrestartSidecar], TaskMachine::is_running),
-            Role::Poststart | Role::PoststartSidecar => all(&[Role::Main], |t| t.is_running() || t.ended_well()),
+            Role::Main => all(&[Role::Prestart], TaskMachine::has_succeeded) && all(&[Role::PrestartSidecar], TaskMachine::is_running),
+            Role::Poststart | Role::PoststartSidecar => all(&[Role::Main], |t| t.is_running() || t.has_succeeded()),
             Role::Poststop => false,
         };
-        place.after.iter().fold(Gate::when(hook), |gate, a| gate.and(self.met(a, tasks, checks, now)))
+        task_rules.after.iter().fold(Gate::when(hook), |gate, a| gate.and(self.after_gate(a, tasks, checks, now)))
     }
 
-    fn met(&self, after: &TaskAfter, tasks: &Tasks, checks: &Checks, now: Timestamp) -> Gate {
+    fn after_gate(&self, after: &TaskAfter, tasks: &Tasks, checks: &Checks, now: Timestamp) -> Gate {
         let Some(task) = tasks.get(&after.task) else { return Gate::Closed };
         match after.state {
-            AfterState::Started => Gate::when(task.is_running() || task.ended_well()),
-            AfterState::Exited => Gate::when(task.ended_well()),
+            AfterState::Started => Gate::when(task.is_running() || task.has_succeeded()),
+            AfterState::Exited => Gate::when(task.has_succeeded()),
             // A task that succeeded before `min_healthy_time` elapsed had nothing more to do.
-            AfterState::Healthy if task.ended_well() => Gate::Open,
+            AfterState::Healthy if task.has_succeeded() => Gate::Open,
             AfterState::Healthy if !task.is_running() => Gate::Closed,
             AfterState::Healthy => {
-                match checks.pass_since(&after.task, task.state().started_at).map(|since| since.plus(self.min_healthy)) {
+                match checks.passing_since_for(&after.task, task.state().started_at).map(|since| since.plus(self.min_healthy)) {
                     None => Gate::Closed,
-                    Some(moment) if moment <= now => Gate::Open,
-                    Some(moment) => Gate::Until(moment),
+                    Some(at) if at <= now => Gate::Open,
+                    Some(at) => Gate::Until(at),
                 }
             }
         }
@@ -135,57 +137,57 @@ impl Order {
 
     /// Describes what a task waits for before it starts; `None` if it starts at once.
     pub(super) fn waits_for(&self, name: &str) -> Option<String> {
-        let place = self.places.get(name)?;
-        let has = |roles: &[Role]| self.places.values().any(|p| roles.contains(&p.role));
-        let hook = match place.role {
+        let task_rules = self.rules.get(name)?;
+        let has = |roles: &[Role]| self.rules.values().any(|p| roles.contains(&p.role));
+        let hook = match task_rules.role {
             Role::Main if has(&[Role::Prestart, Role::PrestartSidecar]) => Some("the prestart tasks".to_owned()),
             Role::Poststart | Role::PoststartSidecar => Some("the main tasks".to_owned()),
             Role::Poststop => Some("the end of all other tasks".to_owned()),
             _ => None,
         };
-        let named = place.after.iter().map(|a| format!("task {:?} to be {}", a.task, a.state));
+        let named = task_rules.after.iter().map(|a| format!("task {:?} to be {}", a.task, a.state));
         let parts: Vec<String> = hook.into_iter().chain(named).collect();
         (!parts.is_empty()).then(|| parts.join(" and "))
     }
 
     /// The live tasks of the current shutdown stage: first the leader, then the other non-sidecar tasks, then the sidecars. Empty when only
     /// poststop tasks are left.
-    pub(super) fn next_to_end(&self, tasks: &Tasks) -> Vec<String> {
+    pub(super) fn next_to_stop(&self, tasks: &Tasks) -> Vec<String> {
         let live = || tasks.iter().filter(|(n, t)| !t.is_dead() && !self.is_poststop(n)).map(|(n, _)| n);
-        let step = |n: &str| if self.is_leader(n) { 0 } else { 1 + u8::from(self.role(n).is_sidecar()) };
-        let first = live().map(|n| step(n)).min();
-        live().filter(|n| Some(step(n)) == first).cloned().collect()
+        let stage = |n: &str| if self.is_leader(n) { 0 } else { 1 + u8::from(self.role(n).is_sidecar()) };
+        let first = live().map(|n| stage(n)).min();
+        live().filter(|n| Some(stage(n)) == first).cloned().collect()
     }
 
     /// Whether all tasks except sidecars and poststop tasks are dead.
-    pub(super) fn is_work_over(&self, tasks: &Tasks) -> bool {
+    pub(super) fn is_work_done(&self, tasks: &Tasks) -> bool {
         let mut work = tasks.iter().filter(|(n, _)| !self.role(n).is_sidecar() && !self.is_poststop(n));
         work.all(|(_, t)| t.is_dead())
     }
 
     /// The main tasks.
-    pub(super) fn work<'a>(&'a self, tasks: &'a Tasks) -> impl Iterator<Item = (&'a String, &'a TaskMachine)> {
+    pub(super) fn main_tasks<'a>(&'a self, tasks: &'a Tasks) -> impl Iterator<Item = (&'a String, &'a TaskMachine)> {
         tasks.iter().filter(|(n, _)| self.role(n) == Role::Main)
     }
 
     /// Whether every main task is running.
-    pub(super) fn is_all_work_running(&self, tasks: &Tasks) -> bool {
-        let mut main = self.work(tasks).peekable();
+    pub(super) fn all_main_running(&self, tasks: &Tasks) -> bool {
+        let mut main = self.main_tasks(tasks).peekable();
         main.peek().is_some() && main.all(|(_, t)| t.is_running())
     }
 
     /// Whether a main task may have a process, and so may be serving clients.
-    pub(super) fn is_work_running(&self, tasks: &Tasks) -> bool {
-        self.work(tasks).any(|(_, t)| t.may_have_process())
+    pub(super) fn any_main_running(&self, tasks: &Tasks) -> bool {
+        self.main_tasks(tasks).any(|(_, t)| t.may_have_process())
     }
 
     /// Whether every task is in the state that its role requires of a healthy group.
-    pub(super) fn is_well(&self, tasks: &Tasks) -> bool {
+    pub(super) fn is_healthy(&self, tasks: &Tasks) -> bool {
         !tasks.is_empty()
             && tasks.iter().all(|(name, t)| match self.role(name) {
-                Role::Prestart => t.ended_well(),
+                Role::Prestart => t.has_succeeded(),
                 Role::Main | Role::PrestartSidecar | Role::PoststartSidecar => t.is_running(),
-                Role::Poststart => t.is_running() || t.ended_well(),
+                Role::Poststart => t.is_running() || t.has_succeeded(),
                 Role::Poststop => true,
             })
     }

@@ -1,9 +1,9 @@
 //! Recovers an allocation from a previous agent's records.
 
 use super::{
-    AllocMachine, Phase, Step,
-    end::{Cause, End},
-    job_and_group, lift,
+    Action, AllocMachine, Phase, job_and_group,
+    shutdown::{Cause, Shutdown},
+    to_alloc_action,
 };
 use crate::task::{Recovered, TaskMachine};
 use floe_model::{Allocation, TaskState, Timestamp, alloc::event};
@@ -18,36 +18,36 @@ impl AllocMachine {
         mut recovered: BTreeMap<String, Recovered>,
         now: Timestamp,
         jitter: u16,
-    ) -> (Self, Vec<Step>) {
+    ) -> (Self, Vec<Action>) {
         let mut machine = AllocMachine::new(alloc, now);
-        let mut steps = Vec::new();
-        let Some((job, group)) = job_and_group(alloc) else { return (machine, steps) };
+        let mut actions = Vec::new();
+        let Some((job, group)) = job_and_group(alloc) else { return (machine, actions) };
         for task in &group.tasks {
             let restored = TaskMachine::restore(task, job.job_type, saved.get(&task.name).cloned(), now);
             machine.tasks.insert(task.name.clone(), restored);
         }
-        machine.began = saved.values().flat_map(known_starts).min();
-        machine.end = machine.known_cause(alloc, &recovered).map(|cause| End { cause, from: now });
-        let why = machine.end.as_ref().map(|e| e.cause.why());
+        machine.started_at = saved.values().flat_map(known_starts).min();
+        machine.shutdown = machine.known_cause(alloc, &recovered).map(|cause| Shutdown { cause, delay_until: now });
+        let reason = machine.shutdown.as_ref().map(|e| e.cause.reason());
         for (name, task) in &mut machine.tasks {
             let found = recovered.remove(name).unwrap_or(Recovered::NotStarted);
-            let unwanted = why.as_deref().filter(|_| !machine.order.is_poststop(name));
-            steps.extend(task.recover(found, unwanted, now, jitter).into_iter().map(|s| lift(name, s)));
+            let stop_reason = reason.as_deref().filter(|_| !machine.order.is_poststop(name));
+            actions.extend(task.recover(found, stop_reason, now, jitter).into_iter().map(|s| to_alloc_action(name, s)));
         }
         if !machine.may_have_processes() {
-            machine.tasks.values_mut().for_each(TaskMachine::keep_order);
+            machine.tasks.values_mut().for_each(TaskMachine::wait_for_gate);
         }
-        let begun = |t: &TaskMachine| t.may_have_process() || t.is_dead() || t.has_run() || t.state().restarts > 0;
-        if machine.tasks.values().any(begun) {
+        let has_started = |t: &TaskMachine| t.may_have_process() || t.is_dead() || t.has_run() || t.state().restarts > 0;
+        if machine.tasks.values().any(has_started) {
             machine.phase = Phase::Running;
             let found = machine.tasks.values().filter(|t| t.has_run()).map(|t| t.state().started_at);
-            machine.began = machine.began.into_iter().chain(found).min();
+            machine.started_at = machine.started_at.into_iter().chain(found).min();
         }
         if alloc.desired_transition.no_shutdown_delay == Some(true) {
-            steps.extend(machine.skip_shutdown_delay(now));
+            actions.extend(machine.skip_shutdown_delay(now));
         }
-        steps.extend(machine.settle(now));
-        (machine, steps)
+        actions.extend(machine.advance(now));
+        (machine, actions)
     }
 
     /// The cause of a shutdown that had started when the records were written, or that is due regardless of what happened to the tasks
@@ -57,8 +57,8 @@ impl AllocMachine {
             return Some(Cause::Stopped(alloc.desired_description.clone()));
         }
         // A started poststop task proves that all other tasks were dead, even if that was not persisted.
-        let after_all = |(n, t): (&String, &TaskMachine)| self.order.is_poststop(n) && (t.has_run() || recovered.contains_key(n));
-        self.cause().or_else(|| self.tasks.iter().any(after_all).then_some(Cause::WorkOver))
+        let is_started_poststop = |(n, t): (&String, &TaskMachine)| self.order.is_poststop(n) && (t.has_run() || recovered.contains_key(n));
+        self.cause().or_else(|| self.tasks.iter().any(is_started_poststop).then_some(Cause::MainTasksDead))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Recovers a task from a previous agent's records: its last reported state and its shim's records.
 
-use super::{Exit, Phase, TaskMachine, TaskStep};
+use super::{Exit, Phase, TaskAction, TaskMachine};
 use crate::events;
 use floe_model::{
     JobType, Nanos, Task, TaskState, Timestamp,
@@ -36,7 +36,7 @@ impl TaskMachine {
 
     /// Applies the recovered outcome. With a `stop_reason`, an exit counts as requested and the task does not restart. A running task is
     /// left running, because its allocation decides the stop order.
-    pub fn recover(&mut self, found: Recovered, unwanted: Option<&str>, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
+    pub fn recover(&mut self, found: Recovered, stop_reason: Option<&str>, now: Timestamp, jitter: u16) -> Vec<TaskAction> {
         if self.is_dead() {
             return Vec::new();
         }
@@ -45,60 +45,60 @@ impl TaskMachine {
             Recovered::NotStarted if self.has_run() => Recovered::Lost("its records are missing".to_owned()),
             found => found,
         };
-        let waits_until = self.restart_at(&found);
-        if let Some(until) = waits_until {
+        let backoff_until = self.restart_at(&found);
+        if let Some(until) = backoff_until {
             self.phase = Phase::Backoff { until };
         } else if found != Recovered::NotStarted {
             let kill_at = now.plus(self.kill_timeout);
-            let restarting = |counts| Phase::Restarting { signal_at: None, kill_at, forced: false, counts };
-            self.phase = self.restart_asked().map_or(Phase::Running, restarting);
+            let restarting = |is_counted| Phase::Restarting { signal_at: None, kill_at, forced: false, is_counted };
+            self.phase = self.pending_restart().map_or(Phase::Running, restarting);
         }
         match found {
             // Do not start before all tasks are recovered: the group may be shutting down.
-            _ if waits_until.is_some() => waits_until.map(TaskStep::WakeAt).into_iter().collect(),
+            _ if backoff_until.is_some() => backoff_until.map(TaskAction::WakeAt).into_iter().collect(),
             Recovered::Running => {
-                self.has_started(now);
+                self.record_start(now);
                 match self.phase {
                     // The signal may not have been sent.
-                    Phase::Restarting { kill_at, .. } => vec![TaskStep::Signal, TaskStep::WakeAt(kill_at)],
+                    Phase::Restarting { kill_at, .. } => vec![TaskAction::Signal, TaskAction::WakeAt(kill_at)],
                     _ => Vec::new(),
                 }
             }
             Recovered::Exited(exit) => {
-                self.has_started(exit.at);
-                self.was_asked(unwanted, now);
-                let steps = self.exited(&exit, now, jitter);
-                self.not_at_once(steps, now)
+                self.record_start(exit.at);
+                self.mark_stop_requested(stop_reason, now);
+                let actions = self.exited(&exit, now, jitter);
+                self.defer_start(actions, now)
             }
             Recovered::Lost(reason) => {
-                self.was_asked(unwanted, now);
+                self.mark_stop_requested(stop_reason, now);
                 self.state.push_event(events::restore_failed(now, &reason));
-                let steps = self.gone(now, jitter);
-                self.not_at_once(steps, now)
+                let actions = self.handle_lost(now, jitter);
+                self.defer_start(actions, now)
             }
             Recovered::NotStarted => Vec::new(),
         }
     }
 
     /// Makes a pending restart wait for the task's gate.
-    pub fn keep_order(&mut self) {
-        self.keeps_order = matches!(self.phase, Phase::Backoff { .. });
+    pub fn wait_for_gate(&mut self) {
+        self.waits_for_gate = matches!(self.phase, Phase::Backoff { .. });
     }
 
     /// Defers a start until all tasks are recovered, because the group may be shutting down.
-    fn not_at_once(&mut self, steps: Vec<TaskStep>, now: Timestamp) -> Vec<TaskStep> {
-        if steps != [TaskStep::Start] {
-            return steps;
+    fn defer_start(&mut self, actions: Vec<TaskAction>, now: Timestamp) -> Vec<TaskAction> {
+        if actions != [TaskAction::Start] {
+            return actions;
         }
         self.phase = Phase::Backoff { until: now };
-        vec![TaskStep::WakeAt(now)]
+        vec![TaskAction::WakeAt(now)]
     }
 
     /// With a `stop_reason`, marks the exit that is about to be recorded as requested. The process has already exited, so nothing is
     /// signalled.
-    pub fn was_asked(&mut self, unwanted: Option<&str>, now: Timestamp) {
-        if let Some(why) = unwanted.filter(|_| matches!(self.phase, Phase::Starting | Phase::Running | Phase::Restarting { .. })) {
-            self.kill(why, now);
+    pub fn mark_stop_requested(&mut self, stop_reason: Option<&str>, now: Timestamp) {
+        if let Some(reason) = stop_reason.filter(|_| matches!(self.phase, Phase::Starting | Phase::Running | Phase::Restarting { .. })) {
+            self.kill(reason, now);
         }
     }
 
@@ -117,9 +117,9 @@ impl TaskMachine {
     }
 
     /// `Some` if a requested restart was still pending when the task was saved, with whether the restart policy counts it.
-    fn restart_asked(&self) -> Option<bool> {
-        const DECIDE: [&str; 3] = [event::STARTED, event::RESTARTING, event::RESTART_SIGNALED];
-        let mut decisive = self.state.events.iter().rev().filter(|e| DECIDE.contains(&e.event_type.as_str()));
+    fn pending_restart(&self) -> Option<bool> {
+        const DECISIVE: [&str; 3] = [event::STARTED, event::RESTARTING, event::RESTART_SIGNALED];
+        let mut decisive = self.state.events.iter().rev().filter(|e| DECISIVE.contains(&e.event_type.as_str()));
         let last = decisive.next().filter(|e| e.event_type == event::RESTART_SIGNALED)?;
         // A task in backoff restarted at once.
         let waited = decisive.next().is_some_and(|e| e.event_type == event::RESTARTING);
@@ -127,7 +127,7 @@ impl TaskMachine {
     }
 
     /// Records a start that was not saved because the agent crashed right after it.
-    fn has_started(&mut self, at: Timestamp) {
+    fn record_start(&mut self, at: Timestamp) {
         self.state.state = TaskPhase::Running;
         let last = self.state.events.iter().rev().find(|e| [event::STARTED, event::RESTARTING].contains(&e.event_type.as_str()));
         if last.map_or(self.state.started_at.is_never(), |e| e.event_type == event::RESTARTING) {
@@ -137,15 +137,15 @@ impl TaskMachine {
     }
 
     /// Handles an exit with an unknown status.
-    fn gone(&mut self, now: Timestamp, jitter: u16) -> Vec<TaskStep> {
+    fn handle_lost(&mut self, now: Timestamp, jitter: u16) -> Vec<TaskAction> {
         if matches!(self.phase, Phase::Stopping { .. }) {
             self.state.push_event(events::killed(now));
-            self.end(now);
+            self.mark_dead(now);
             return Vec::new();
         }
-        if matches!(self.phase, Phase::Restarting { counts: false, .. }) {
-            return self.restart_as_asked(now);
+        if matches!(self.phase, Phase::Restarting { is_counted: false, .. }) {
+            return self.restart_as_requested(now);
         }
-        self.judge(false, now, jitter)
+        self.apply_restart_policy(false, now, jitter)
     }
 }

@@ -5,7 +5,7 @@ use floe_model::{
     alloc::event,
     group::{RestartMode, RestartPolicy, UpdateStrategy},
 };
-use floe_tasks::{AllocMachine, Exit, Input, Recovered, Step};
+use floe_tasks::{Action, AllocMachine, Exit, Input, Recovered};
 use proptest::prelude::*;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -51,27 +51,27 @@ fn exited(task: &str, code: i32, s: i64) -> Input {
 fn stop() -> Input {
     Input::Stop { reason: "the job was stopped".to_owned() }
 }
-fn start(task: &str) -> Step {
-    Step::Start(task.to_owned())
+fn start(task: &str) -> Action {
+    Action::Start(task.to_owned())
 }
 fn last_event(m: &AllocMachine, task: &str) -> String {
     m.task_states()[task].events.last().unwrap().event_type.clone()
 }
 
-fn kinds(m: &AllocMachine, task: &str) -> Vec<String> {
+fn event_types(m: &AllocMachine, task: &str) -> Vec<String> {
     m.task_states()[task].events.iter().map(|e| e.event_type.clone()).collect()
 }
 
 #[test]
-fn a_script_that_must_not_fail_fails_its_task() {
+fn fatal_script_failure_fails_its_task() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 2), at(0));
     m.handle(Input::Prepared, at(1), 0);
     m.handle(started("t", 2), at(2), 0);
     let failed = |fatal| Input::ScriptFailed { task: "t".to_owned(), message: "exit code 1".to_owned(), fatal };
-    assert_eq!(m.handle(failed(false), at(3), 0), vec![Step::Report]);
+    assert_eq!(m.handle(failed(false), at(3), 0), vec![Action::Report]);
     assert_eq!((last_event(&m, "t").as_str(), m.status().0), (event::HOOK_FAILED, AllocClientStatus::Running));
-    assert_eq!(m.handle(failed(true), at(4), 0)[0], Step::Signal("t".to_owned()));
-    assert_eq!(m.handle(exited("t", 0, 5), at(5), 0), vec![Step::CleanUp, Step::Report], "it is not started again");
+    assert_eq!(m.handle(failed(true), at(4), 0)[0], Action::Signal("t".to_owned()));
+    assert_eq!(m.handle(exited("t", 0, 5), at(5), 0), vec![Action::CleanUp, Action::Report], "it is not started again");
     assert_eq!(m.status(), (AllocClientStatus::Failed, "Failed tasks: t (exit code 1)".to_owned()));
 }
 
@@ -80,22 +80,22 @@ fn a_service_starts_runs_and_is_stopped_in_order() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 2), at(0));
     assert!(m.is_preparing());
     assert_eq!(m.status().0, AllocClientStatus::Pending);
-    assert_eq!(m.handle(Input::Prepared, at(1), 0), vec![start("t"), Step::Report]);
+    assert_eq!(m.handle(Input::Prepared, at(1), 0), vec![start("t"), Action::Report]);
     assert_eq!(last_event(&m, "t"), event::TASK_SETUP);
-    assert_eq!(m.handle(started("t", 2), at(2), 0), vec![Step::Report]);
+    assert_eq!(m.handle(started("t", 2), at(2), 0), vec![Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Running);
-    assert_eq!(m.handle(stop(), at(3), 0), vec![Step::Signal("t".to_owned()), Step::WakeAt(at(6)), Step::Report]);
-    assert_eq!(m.handle(Input::Tick, at(6), 0), vec![Step::Kill("t".to_owned())]);
+    assert_eq!(m.handle(stop(), at(3), 0), vec![Action::Signal("t".to_owned()), Action::WakeAt(at(6)), Action::Report]);
+    assert_eq!(m.handle(Input::Tick, at(6), 0), vec![Action::Kill("t".to_owned())]);
     assert_eq!(m.handle(Input::Tick, at(7), 0), vec![], "killed once");
-    assert_eq!(m.handle(exited("t", 137, 7), at(7), 0), vec![Step::CleanUp, Step::Report]);
-    assert_eq!(m.status().0, AllocClientStatus::Complete, "what was asked to stop did not fail");
+    assert_eq!(m.handle(exited("t", 137, 7), at(7), 0), vec![Action::CleanUp, Action::Report]);
+    assert_eq!(m.status().0, AllocClientStatus::Complete, "a requested stop is not a failure");
     assert_eq!(last_event(&m, "t"), event::KILLED);
     m.handle(Input::Cleaned, at(8), 0);
-    assert!(m.is_gone());
+    assert!(m.is_finished());
 }
 
 /// Two running main tasks with a shutdown delay of 8 s, in a group with one of 2 s.
-fn delaying() -> AllocMachine {
+fn machine_with_delays() -> AllocMachine {
     let mut alloc = alloc(&["a", "b"], JobType::Service, 0);
     let group = &mut Arc::make_mut(alloc.job.as_mut().unwrap()).task_groups[0];
     group.shutdown_delay = Some(Nanos::from_secs(2));
@@ -109,12 +109,15 @@ fn delaying() -> AllocMachine {
 
 #[test]
 fn a_restart_waits_for_the_group_delay_only_when_all_main_tasks_go_down() {
-    let of = |tasks: &[&str]| Input::RestartTasks { tasks: tasks.iter().map(|t| (*t).to_owned()).collect(), reason: String::new() };
-    let (signal, kill) = (Step::Signal("a".to_owned()), Step::Kill("a".to_owned()));
-    for (input, delay) in [(restart("a"), 8), (of(&["a"]), 8), (of(&["a", "b"]), 10), (Input::RestartAll(String::new()), 10)] {
-        let mut m = delaying();
-        assert_eq!(m.handle(input, at(0), 0)[0], Step::WakeAt(at(delay)));
-        assert_eq!(m.handle(Input::Tick, at(delay - 1), 0)[0], Step::WakeAt(at(delay)));
+    let restart_tasks =
+        |tasks: &[&str]| Input::RestartTasks { tasks: tasks.iter().map(|t| (*t).to_owned()).collect(), reason: String::new() };
+    let (signal, kill) = (Action::Signal("a".to_owned()), Action::Kill("a".to_owned()));
+    for (input, delay) in
+        [(restart("a"), 8), (restart_tasks(&["a"]), 8), (restart_tasks(&["a", "b"]), 10), (Input::RestartAll(String::new()), 10)]
+    {
+        let mut m = machine_with_delays();
+        assert_eq!(m.handle(input, at(0), 0)[0], Action::WakeAt(at(delay)));
+        assert_eq!(m.handle(Input::Tick, at(delay - 1), 0)[0], Action::WakeAt(at(delay)));
         assert_eq!(m.handle(Input::Tick, at(delay), 0)[0], signal);
         assert_eq!(m.handle(Input::Tick, at(delay + 3), 0)[0], kill);
     }
@@ -122,11 +125,11 @@ fn a_restart_waits_for_the_group_delay_only_when_all_main_tasks_go_down() {
 
 #[test]
 fn a_stop_during_the_delay_of_a_restart_still_signals_the_task() {
-    let mut m = delaying();
+    let mut m = machine_with_delays();
     m.handle(restart("a"), at(0), 0);
     m.handle(stop(), at(1), 0);
     m.handle(Input::Tick, at(3), 0);
-    assert_eq!(m.handle(Input::Tick, at(8), 0)[0], Step::Signal("a".to_owned()));
+    assert_eq!(m.handle(Input::Tick, at(8), 0)[0], Action::Signal("a".to_owned()));
     assert!(!m.handle(exited("a", 0, 9), at(9), 0).contains(&start("a")));
 }
 
@@ -135,177 +138,177 @@ fn restart(task: &str) -> Input {
 }
 
 #[test]
-fn a_restart_that_was_asked_for_is_not_counted_by_the_policy() {
+fn requested_restart_is_not_counted_by_the_policy() {
     // The policy allows no restarts.
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 0), at(0));
     m.handle(Input::Prepared, at(0), 0);
-    assert_eq!(m.handle(restart("t"), at(0), 0), vec![], "it is starting anyhow");
+    assert_eq!(m.handle(restart("t"), at(0), 0), vec![], "it is already starting");
     m.handle(started("t", 1), at(1), 0);
     assert_eq!(m.running().collect::<Vec<_>>(), ["t"]);
-    assert_eq!(m.handle(restart("t"), at(2), 0), vec![Step::Signal("t".to_owned()), Step::WakeAt(at(5)), Step::Report]);
+    assert_eq!(m.handle(restart("t"), at(2), 0), vec![Action::Signal("t".to_owned()), Action::WakeAt(at(5)), Action::Report]);
     assert_eq!(m.running().count(), 0);
     assert_eq!(m.handle(restart("t"), at(2), 0), vec![], "once is enough");
-    assert_eq!(m.handle(Input::Tick, at(5), 0), vec![Step::Kill("t".to_owned())], "it does not listen");
-    assert_eq!(m.handle(exited("t", 137, 6), at(6), 0), vec![start("t"), Step::Report]);
+    assert_eq!(m.handle(Input::Tick, at(5), 0), vec![Action::Kill("t".to_owned())], "it ignores the signal");
+    assert_eq!(m.handle(exited("t", 137, 6), at(6), 0), vec![start("t"), Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Running);
     m.handle(started("t", 7), at(7), 0);
     assert_eq!(m.task_states()["t"].restarts, 1);
-    assert_eq!(kinds(&m, "t")[3..], [event::RESTART_SIGNALED, event::TERMINATED, event::RESTARTING, event::STARTED]);
+    assert_eq!(event_types(&m, "t")[3..], [event::RESTART_SIGNALED, event::TERMINATED, event::RESTARTING, event::STARTED]);
     // The task's own failure still counts.
     m.handle(exited("t", 1, 8), at(8), 0);
     assert_eq!(m.status().0, AllocClientStatus::Failed);
-    assert_eq!(m.handle(restart("t"), at(9), 0), vec![], "what is over is over");
+    assert_eq!(m.handle(restart("t"), at(9), 0), vec![], "a dead task is not restarted");
 }
 
 /// The policy allows no restarts, and the agent crashes while the task is stopping.
 #[test]
-fn a_restart_that_was_asked_for_comes_about_though_the_agent_dies() {
+fn requested_restart_survives_an_agent_crash() {
     let a = alloc(&["t"], JobType::Service, 0);
     let mut m = AllocMachine::new(&a, at(0));
     m.handle(Input::Prepared, at(0), 0);
     m.handle(started("t", 1), at(1), 0);
     m.handle(restart("t"), at(2), 0);
-    let after = |found| AllocMachine::recover(&a, &m.task_states(), BTreeMap::from([("t".to_owned(), found)]), at(4), 0);
+    let recover = |found| AllocMachine::recover(&a, &m.task_states(), BTreeMap::from([("t".to_owned(), found)]), at(4), 0);
     for found in [Recovered::Exited(exit(143, 3)), Recovered::Lost("the machine was restarted".to_owned())] {
-        let (mut m, steps) = after(found);
-        assert!(steps.contains(&Step::WakeAt(at(4))), "{steps:?}");
+        let (mut m, actions) = recover(found);
+        assert!(actions.contains(&Action::WakeAt(at(4))), "{actions:?}");
         assert_eq!(m.handle(Input::Tick, at(4), 0)[0], start("t"));
         assert_eq!((last_event(&m, "t").as_str(), m.task_states()["t"].restarts), (event::RESTARTING, 1));
     }
-    let (mut m, steps) = after(Recovered::Running);
-    assert_eq!(steps[..2], [Step::Signal("t".to_owned()), Step::WakeAt(at(7))], "the signal may not have been sent");
+    let (mut m, actions) = recover(Recovered::Running);
+    assert_eq!(actions[..2], [Action::Signal("t".to_owned()), Action::WakeAt(at(7))], "the signal may not have been sent");
     assert!(m.handle(exited("t", 143, 5), at(5), 0).contains(&start("t")));
 }
 
 /// A restart request ends the backoff, and the agent crashes before it learns of the start.
 #[test]
-fn a_restart_that_has_begun_is_not_asked_for_again() {
+fn started_restart_is_not_repeated_after_recovery() {
     let a = alloc(&["t"], JobType::Service, 1);
     let mut m = AllocMachine::new(&a, at(0));
     m.handle(Input::Prepared, at(0), 0);
     m.handle(started("t", 1), at(1), 0);
     m.handle(exited("t", 1, 2), at(2), 0);
     m.handle(restart("t"), at(3), 0);
-    let after = |found| AllocMachine::recover(&a, &m.task_states(), BTreeMap::from([("t".to_owned(), found)]), at(4), 0);
-    let (m, steps) = after(Recovered::Running);
-    assert!(!steps.contains(&Step::Signal("t".to_owned())), "{steps:?}");
+    let recover = |found| AllocMachine::recover(&a, &m.task_states(), BTreeMap::from([("t".to_owned(), found)]), at(4), 0);
+    let (m, actions) = recover(Recovered::Running);
+    assert!(!actions.contains(&Action::Signal("t".to_owned())), "{actions:?}");
     assert_eq!(m.running().collect::<Vec<_>>(), ["t"]);
-    let (mut m, _) = after(Recovered::Exited(exit(1, 2)));
-    assert_eq!(m.status().0, AllocClientStatus::Running, "that end was judged before");
+    let (mut m, _) = recover(Recovered::Exited(exit(1, 2)));
+    assert_eq!(m.status().0, AllocClientStatus::Running, "that exit was already handled");
     assert!(m.handle(Input::Tick, at(7), 0).contains(&start("t")));
 }
 
 #[test]
-fn a_restart_ends_the_wait_for_one_and_gives_way_to_a_stop() {
+fn restart_ends_backoff_and_yields_to_a_stop() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 3), at(0));
     m.handle(Input::Prepared, at(0), 0);
     m.handle(started("t", 0), at(0), 0);
     m.handle(exited("t", 1, 1), at(1), 0);
-    assert_eq!(m.handle(restart("t"), at(2), 0), vec![start("t"), Step::Report]);
+    assert_eq!(m.handle(restart("t"), at(2), 0), vec![start("t"), Action::Report]);
     assert_eq!(m.handle(Input::Tick, at(6), 0), vec![], "and not twice");
     m.handle(started("t", 6), at(6), 0);
     m.handle(restart("t"), at(7), 0);
-    assert_eq!(m.handle(stop(), at(8), 0), vec![Step::WakeAt(at(10)), Step::Report], "it was signalled already");
+    assert_eq!(m.handle(stop(), at(8), 0), vec![Action::WakeAt(at(10)), Action::Report], "it was signalled already");
     assert_eq!(m.handle(restart("t"), at(8), 0), vec![]);
-    assert_eq!(m.handle(Input::Tick, at(10), 0), vec![Step::Kill("t".to_owned())]);
-    assert_eq!(m.handle(exited("t", 137, 11), at(11), 0), vec![Step::CleanUp, Step::Report], "it is not started again");
+    assert_eq!(m.handle(Input::Tick, at(10), 0), vec![Action::Kill("t".to_owned())]);
+    assert_eq!(m.handle(exited("t", 137, 11), at(11), 0), vec![Action::CleanUp, Action::Report], "it is not started again");
     assert_eq!(m.status().0, AllocClientStatus::Complete);
 }
 
 #[test]
-fn what_templates_wait_for_is_told_until_the_task_is_dead() {
+fn template_events_are_recorded_until_the_task_is_dead() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 3), at(0));
     m.handle(Input::Prepared, at(0), 0);
-    let told = Input::Template { task: "t".to_owned(), message: "Missing: x".to_owned() };
-    assert_eq!(m.handle(told.clone(), at(1), 0), vec![Step::Report], "it has not started");
+    let message = Input::Template { task: "t".to_owned(), message: "Missing: x".to_owned() };
+    assert_eq!(m.handle(message.clone(), at(1), 0), vec![Action::Report], "it has not started");
     assert_eq!(last_event(&m, "t"), event::TEMPLATE);
     assert_eq!(m.status().0, AllocClientStatus::Pending);
     m.handle(started("t", 2), at(2), 0);
-    assert_eq!(m.handle(told.clone(), at(3), 0), vec![Step::Report]);
+    assert_eq!(m.handle(message.clone(), at(3), 0), vec![Action::Report]);
     m.handle(stop(), at(4), 0);
     m.handle(exited("t", 0, 5), at(5), 0);
-    assert_eq!(m.handle(told, at(6), 0), vec![]);
+    assert_eq!(m.handle(message, at(6), 0), vec![]);
 }
 
 #[test]
-fn a_signal_is_told() {
+fn signal_is_recorded_as_an_event() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 3), at(0));
     m.handle(Input::Prepared, at(0), 0);
     m.handle(started("t", 0), at(0), 0);
     assert_eq!(
         m.handle(Input::Signaled { task: "t".to_owned(), signal: "SIGHUP".to_owned(), reason: "asked for".to_owned() }, at(1), 0),
-        vec![Step::Report]
+        vec![Action::Report]
     );
     assert_eq!(last_event(&m, "t"), event::SIGNALING);
     assert_eq!(m.task_states()["t"].events.last().unwrap().task_signal, "SIGHUP");
 }
 
 #[test]
-fn a_task_that_fails_is_restarted_and_then_given_up_with_its_siblings() {
+fn failing_task_restarts_then_fails_and_stops_its_siblings() {
     let mut m = AllocMachine::new(&alloc(&["bad", "good"], JobType::Service, 1), at(0));
     m.handle(Input::Prepared, at(0), 0);
     m.handle(started("bad", 0), at(0), 0);
     m.handle(started("good", 0), at(0), 0);
-    assert_eq!(m.handle(exited("bad", 1, 1), at(1), 0), vec![Step::WakeAt(at(6)), Step::Report]);
+    assert_eq!(m.handle(exited("bad", 1, 1), at(1), 0), vec![Action::WakeAt(at(6)), Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Running);
     assert_eq!(m.handle(Input::Tick, at(6), 0), vec![start("bad")]);
     m.handle(started("bad", 6), at(6), 0);
-    let steps = m.handle(exited("bad", 1, 7), at(7), 0);
-    assert_eq!(steps, vec![Step::Signal("good".to_owned()), Step::WakeAt(at(10)), Step::Report]);
+    let actions = m.handle(exited("bad", 1, 7), at(7), 0);
+    assert_eq!(actions, vec![Action::Signal("good".to_owned()), Action::WakeAt(at(10)), Action::Report]);
     assert_eq!(
         m.status(),
         (AllocClientStatus::Running, "Tasks are stopping: a sibling failed".to_owned()),
-        "it holds what it has until all ended"
+        "it holds its resources until all tasks are dead"
     );
     assert_eq!(m.task_states()["bad"].restarts, 1);
-    assert_eq!(kinds(&m, "good").iter().rev().take(2).collect::<Vec<_>>(), [event::KILLING, event::SIBLING_FAILED]);
-    assert_eq!(m.handle(exited("good", 0, 8), at(8), 0), vec![Step::CleanUp, Step::Report]);
+    assert_eq!(event_types(&m, "good").iter().rev().take(2).collect::<Vec<_>>(), [event::KILLING, event::SIBLING_FAILED]);
+    assert_eq!(m.handle(exited("good", 0, 8), at(8), 0), vec![Action::CleanUp, Action::Report]);
     assert!(!m.task_states()["good"].failed);
-    let why = "Failed tasks: bad (Exceeded allowed attempts 1 in interval 1m40s and mode is \"fail\")";
-    assert_eq!(m.status(), (AllocClientStatus::Failed, why.to_owned()));
+    let description = "Failed tasks: bad (Exceeded allowed attempts 1 in interval 1m40s and mode is \"fail\")";
+    assert_eq!(m.status(), (AllocClientStatus::Failed, description.to_owned()));
 }
 
 #[test]
-fn a_batch_is_complete_when_its_tasks_ended_well() {
+fn batch_is_complete_when_its_tasks_succeed() {
     let mut m = AllocMachine::new(&alloc(&["a", "b"], JobType::Batch, 0), at(0));
     m.handle(Input::Prepared, at(0), 0);
     for t in ["a", "b"] {
         m.handle(started(t, 0), at(0), 0);
     }
-    assert_eq!(m.handle(exited("a", 0, 1), at(1), 0), vec![Step::Report]);
-    assert_eq!(m.handle(exited("b", 0, 2), at(2), 0), vec![Step::CleanUp, Step::Report]);
+    assert_eq!(m.handle(exited("a", 0, 1), at(1), 0), vec![Action::Report]);
+    assert_eq!(m.handle(exited("b", 0, 2), at(2), 0), vec![Action::CleanUp, Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Complete);
 }
 
 #[test]
-fn what_cannot_be_prepared_fails_with_the_reason() {
+fn failed_preparation_reports_the_reason() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 2), at(0));
-    let steps = m.handle(Input::PrepareFailed("port 80/tcp is taken".to_owned()), at(1), 0);
-    assert_eq!(steps, vec![Step::CleanUp, Step::Report]);
+    let actions = m.handle(Input::PrepareFailed("port 80/tcp is taken".to_owned()), at(1), 0);
+    assert_eq!(actions, vec![Action::CleanUp, Action::Report]);
     assert_eq!(m.status(), (AllocClientStatus::Failed, "port 80/tcp is taken".to_owned()));
     assert_eq!(m.task_states()["t"].events.last().unwrap().setup_error, "port 80/tcp is taken");
 }
 
 #[test]
-fn a_command_that_cannot_start_follows_the_policy_unless_it_never_can() {
+fn start_failure_follows_the_policy_unless_fatal() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 5), at(0));
     m.handle(Input::Prepared, at(0), 0);
     let fail = |fatal| Input::StartFailed { task: "t".to_owned(), error: "no such command".to_owned(), fatal };
-    assert_eq!(m.handle(fail(false), at(0), 0), vec![Step::WakeAt(at(5)), Step::Report]);
+    assert_eq!(m.handle(fail(false), at(0), 0), vec![Action::WakeAt(at(5)), Action::Report]);
     m.handle(Input::Tick, at(5), 0);
-    assert_eq!(m.handle(fail(true), at(5), 0), vec![Step::CleanUp, Step::Report]);
+    assert_eq!(m.handle(fail(true), at(5), 0), vec![Action::CleanUp, Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Failed);
 }
 
 #[test]
-fn a_download_that_fails_is_told_and_tried_again_by_the_policy() {
+fn failed_download_is_reported_and_retried_by_the_policy() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 5), at(0));
     m.handle(Input::Prepared, at(0), 0);
-    assert_eq!(m.handle(Input::Downloading { task: "t".to_owned() }, at(0), 0), vec![Step::Report]);
+    assert_eq!(m.handle(Input::Downloading { task: "t".to_owned() }, at(0), 0), vec![Action::Report]);
     let fail = |fatal| Input::DownloadFailed { task: "t".to_owned(), error: "404".to_owned(), fatal };
-    assert_eq!(m.handle(fail(false), at(0), 0), vec![Step::WakeAt(at(5)), Step::Report]);
-    assert_eq!(m.handle(Input::Tick, at(5), 0), vec![Step::Start("t".to_owned())]);
-    assert_eq!(m.handle(fail(true), at(5), 0), vec![Step::CleanUp, Step::Report]);
+    assert_eq!(m.handle(fail(false), at(0), 0), vec![Action::WakeAt(at(5)), Action::Report]);
+    assert_eq!(m.handle(Input::Tick, at(5), 0), vec![Action::Start("t".to_owned())]);
+    assert_eq!(m.handle(fail(true), at(5), 0), vec![Action::CleanUp, Action::Report]);
     assert_eq!(m.status(), (AllocClientStatus::Failed, "Failed tasks: t (404)".to_owned()));
     assert_eq!(m.task_states()["t"].events.last().unwrap().download_error, "404");
 }
@@ -313,7 +316,7 @@ fn a_download_that_fails_is_told_and_tried_again_by_the_policy() {
 #[test]
 fn stopping_before_anything_ran_ends_at_once() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 2), at(0));
-    assert_eq!(m.handle(stop(), at(1), 0), vec![Step::CleanUp, Step::Report]);
+    assert_eq!(m.handle(stop(), at(1), 0), vec![Action::CleanUp, Action::Report]);
     assert_eq!(m.status().0, AllocClientStatus::Complete);
     assert_eq!(m.handle(Input::Prepared, at(2), 0), vec![], "prepared too late starts nothing");
 }
@@ -322,18 +325,18 @@ fn stopping_before_anything_ran_ends_at_once() {
 fn stopping_while_a_task_starts_signals_it_when_it_runs() {
     let mut m = AllocMachine::new(&alloc(&["t"], JobType::Service, 2), at(0));
     m.handle(Input::Prepared, at(0), 0);
-    assert_eq!(m.handle(stop(), at(1), 0), vec![Step::Signal("t".to_owned()), Step::WakeAt(at(4)), Step::Report]);
-    assert_eq!(m.handle(started("t", 2), at(2), 0), vec![Step::Signal("t".to_owned()), Step::Report]);
-    assert_eq!(m.handle(exited("t", 0, 3), at(3), 0), vec![Step::CleanUp, Step::Report]);
+    assert_eq!(m.handle(stop(), at(1), 0), vec![Action::Signal("t".to_owned()), Action::WakeAt(at(4)), Action::Report]);
+    assert_eq!(m.handle(started("t", 2), at(2), 0), vec![Action::Signal("t".to_owned()), Action::Report]);
+    assert_eq!(m.handle(exited("t", 0, 3), at(3), 0), vec![Action::CleanUp, Action::Report]);
 }
 
 #[test]
-fn health_needs_all_tasks_on_end() {
+fn health_needs_tasks_to_run_uninterrupted() {
     let mut a = alloc(&["t"], JobType::Service, 2);
     a.deployment_id = "d".into();
     let mut m = AllocMachine::new(&a, at(0));
     m.handle(Input::Prepared, at(0), 0);
-    assert!(m.handle(started("t", 1), at(1), 0).contains(&Step::WakeAt(at(11))));
+    assert!(m.handle(started("t", 1), at(1), 0).contains(&Action::WakeAt(at(11))));
     m.handle(exited("t", 1, 8), at(8), 0);
     m.handle(Input::Tick, at(13), 0);
     m.handle(started("t", 13), at(13), 0);
@@ -344,16 +347,16 @@ fn health_needs_all_tasks_on_end() {
 }
 
 #[test]
-fn health_is_bad_after_the_deadline() {
+fn unhealthy_after_the_deadline() {
     let mut a = alloc(&["t"], JobType::Service, 2);
     a.deployment_id = "d".into();
     let mut m = AllocMachine::new(&a, at(0));
-    assert_eq!(m.handle(Input::Tick, at(60), 0), vec![Step::Report]);
+    assert_eq!(m.handle(Input::Tick, at(60), 0), vec![Action::Report]);
     assert_eq!(m.health().unwrap().healthy, Some(false));
 }
 
 #[test]
-fn after_the_agents_death_what_runs_runs_on_and_what_ended_is_judged() {
+fn recovery_keeps_running_tasks_and_handles_exits() {
     let a = alloc(&["one", "two"], JobType::Batch, 0);
     let mut m = AllocMachine::new(&a, at(0));
     m.handle(Input::Prepared, at(0), 0);
@@ -361,18 +364,18 @@ fn after_the_agents_death_what_runs_runs_on_and_what_ended_is_judged() {
         m.handle(started(t, 0), at(0), 0);
     }
     let recovered = BTreeMap::from([("one".to_owned(), Recovered::Running), ("two".to_owned(), Recovered::Exited(exit(0, 5)))]);
-    let (m, steps) = AllocMachine::recover(&a, &m.task_states(), recovered, at(9), 0);
-    assert_eq!(steps, vec![]);
+    let (m, actions) = AllocMachine::recover(&a, &m.task_states(), recovered, at(9), 0);
+    assert_eq!(actions, vec![]);
     assert_eq!(m.status().0, AllocClientStatus::Running);
     assert_eq!(m.task_states()["one"].started_at, at(0), "it has been running all the time");
     let recovered = BTreeMap::from([("one".to_owned(), Recovered::Lost("the machine was restarted".to_owned()))]);
-    let (m, steps) = AllocMachine::recover(&a, &m.task_states(), recovered, at(9), 0);
-    assert_eq!(steps, vec![Step::CleanUp]);
+    let (m, actions) = AllocMachine::recover(&a, &m.task_states(), recovered, at(9), 0);
+    assert_eq!(actions, vec![Action::CleanUp]);
     assert_eq!(m.status().0, AllocClientStatus::Failed);
 }
 
 #[test]
-fn what_the_servers_want_stopped_is_not_judged_after_the_agents_death() {
+fn recovery_of_a_stopped_allocation_ignores_exit_codes() {
     let mut a = alloc(&["one", "two", "three"], JobType::Service, 5);
     let mut m = AllocMachine::new(&a, at(0));
     m.handle(Input::Prepared, at(0), 0);
@@ -386,16 +389,16 @@ fn what_the_servers_want_stopped_is_not_judged_after_the_agents_death() {
         ("two".to_owned(), Recovered::Exited(exit(1, 5))),
         ("three".to_owned(), Recovered::Lost("its supervisor was killed".to_owned())),
     ]);
-    let (mut m, steps) = AllocMachine::recover(&a, &saved, recovered, at(9), 0);
-    assert_eq!(steps.first(), Some(&Step::Signal("one".to_owned())), "{steps:?}");
-    assert!(!steps.iter().any(|s| matches!(s, Step::Start(_))), "{steps:?}");
-    let steps = m.handle(Input::Exited { task: "one".to_owned(), exit: exit(1, 10) }, at(10), 0);
-    assert!(steps.contains(&Step::CleanUp), "{steps:?}");
+    let (mut m, actions) = AllocMachine::recover(&a, &saved, recovered, at(9), 0);
+    assert_eq!(actions.first(), Some(&Action::Signal("one".to_owned())), "{actions:?}");
+    assert!(!actions.iter().any(|s| matches!(s, Action::Start(_))), "{actions:?}");
+    let actions = m.handle(Input::Exited { task: "one".to_owned(), exit: exit(1, 10) }, at(10), 0);
+    assert!(actions.contains(&Action::CleanUp), "{actions:?}");
     assert_eq!(m.status().0, AllocClientStatus::Complete);
 }
 
 #[test]
-fn a_wait_for_a_restart_goes_on_after_the_agents_death() {
+fn backoff_continues_after_an_agent_crash() {
     let a = alloc(&["t"], JobType::Service, 5);
     let mut m = AllocMachine::new(&a, at(0));
     m.handle(Input::Prepared, at(0), 0);
@@ -404,40 +407,40 @@ fn a_wait_for_a_restart_goes_on_after_the_agents_death() {
     let saved = m.task_states();
     let restarts = saved["t"].restarts;
     for found in [Recovered::Exited(exit(1, 5)), Recovered::Lost("the machine was restarted".to_owned())] {
-        let (m, steps) = AllocMachine::recover(&a, &saved, BTreeMap::from([("t".to_owned(), found)]), at(6), 0);
-        assert!(matches!(steps.as_slice(), [Step::WakeAt(_)]), "{steps:?}");
+        let (m, actions) = AllocMachine::recover(&a, &saved, BTreeMap::from([("t".to_owned(), found)]), at(6), 0);
+        assert!(matches!(actions.as_slice(), [Action::WakeAt(_)]), "{actions:?}");
         assert_eq!((m.task_states()["t"].events.len(), m.task_states()["t"].restarts), (saved["t"].events.len(), restarts));
     }
     // The task did restart, and the agent crashed before reporting it.
     for found in [Recovered::Exited(exit(1, 50)), Recovered::Running] {
-        let judged = found != Recovered::Running;
+        let has_exited = found != Recovered::Running;
         let (m, _) = AllocMachine::recover(&a, &saved, BTreeMap::from([("t".to_owned(), found)]), at(60), 0);
         let count = |kind: &str| m.task_states()["t"].events.iter().filter(|e| e.event_type == kind).count();
-        assert_eq!((count("Started"), count("Terminated")), (2, 1 + usize::from(judged)));
+        assert_eq!((count("Started"), count("Terminated")), (2, 1 + usize::from(has_exited)));
     }
 }
 
 #[test]
-fn what_was_received_but_never_prepared_is_prepared_after_the_agents_death() {
+fn unprepared_allocation_is_prepared_after_an_agent_crash() {
     let a = alloc(&["t"], JobType::Service, 2);
-    let (m, steps) = AllocMachine::recover(&a, &BTreeMap::new(), BTreeMap::new(), at(9), 0);
-    assert!(m.is_preparing() && steps.is_empty());
+    let (m, actions) = AllocMachine::recover(&a, &BTreeMap::new(), BTreeMap::new(), at(9), 0);
+    assert!(m.is_preparing() && actions.is_empty());
 }
 
 proptest! {
     /// For any sequence of inputs: no panic, nothing starts after cleanup, and cleanup is requested at most once. Once stopped, with
     /// processes that obey a kill, the allocation finishes.
     #[test]
-    fn every_life_ends(inputs in proptest::collection::vec((0u8..8, 0usize..2, 0i64..20), 0..60)) {
+    fn every_allocation_finishes(inputs in proptest::collection::vec((0u8..8, 0usize..2, 0i64..20), 0..60)) {
         let names = ["a", "b"];
         let mut m = AllocMachine::new(&alloc(&names, JobType::Service, 2), at(0));
         let (mut now, mut cleanups) = (0, 0);
         let mut ended = false;
-        let mut check = |steps: Vec<Step>, ended: &mut bool| {
-            for s in steps {
+        let mut check = |actions: Vec<Action>, ended: &mut bool| {
+            for s in actions {
                 match s {
-                    Step::CleanUp => { cleanups += 1; *ended = true; }
-                    Step::Start(_) | Step::Signal(_) | Step::Kill(_) => assert!(!*ended),
+                    Action::CleanUp => { cleanups += 1; *ended = true; }
+                    Action::Start(_) | Action::Signal(_) | Action::Kill(_) => assert!(!*ended),
                     _ => {}
                 }
             }
@@ -455,41 +458,41 @@ proptest! {
                 5 if wait > 15 => stop(),
                 _ => Input::Tick,
             };
-            let steps = m.handle(input, at(now), 0);
-            check(steps, &mut ended);
+            let actions = m.handle(input, at(now), 0);
+            check(actions, &mut ended);
         }
-        let steps = m.handle(stop(), at(now), 0);
-        check(steps, &mut ended);
+        let actions = m.handle(stop(), at(now), 0);
+        check(actions, &mut ended);
         for name in names {
-            let steps = m.handle(Input::Exited { task: name.to_owned(), exit: exit(0, now) }, at(now + 10), 0);
-            check(steps, &mut ended);
+            let actions = m.handle(Input::Exited { task: name.to_owned(), exit: exit(0, now) }, at(now + 10), 0);
+            check(actions, &mut ended);
         }
         prop_assert!(ended && m.status().0.is_terminal());
         m.handle(Input::Cleaned, at(now), 0);
-        prop_assert!(m.is_gone());
+        prop_assert!(m.is_finished());
     }
 }
 
 #[test]
-fn what_a_driver_tells_is_an_event_of_a_start_and_no_more() {
+fn driver_messages_only_add_events_to_a_start() {
     let alloc = alloc(&["t"], JobType::Service, 1);
-    let told = || Input::Told { task: "t".to_owned(), message: "Downloading image x".to_owned() };
+    let message = || Input::DriverMessage { task: "t".to_owned(), message: "Downloading image x".to_owned() };
     let mut machine = AllocMachine::new(&alloc, at(0));
-    assert_eq!(machine.handle(told(), at(0), 0), [Step::Report], "an image may be fetched before it is the task's turn");
-    assert_eq!(machine.handle(Input::Fetched, at(0), 0), [Step::Report]);
+    assert_eq!(machine.handle(message(), at(0), 0), [Action::Report], "an image may be prefetched before the task starts");
+    assert_eq!(machine.handle(Input::Prefetched, at(0), 0), [Action::Report]);
     assert_eq!(last_event(&machine, "t"), event::FETCHED);
     machine.handle(Input::Prepared, at(1), 0);
-    assert_eq!(machine.handle(told(), at(2), 0), [Step::Report]);
+    assert_eq!(machine.handle(message(), at(2), 0), [Action::Report]);
     assert_eq!(last_event(&machine, "t"), event::DRIVER);
     machine.handle(started("t", 3), at(3), 0);
     machine.handle(exited("t", 1, 4), at(4), 0);
     machine.handle(Input::Tick, at(9), 0);
-    machine.handle(told(), at(10), 0);
+    machine.handle(message(), at(10), 0);
     // The agent crashes during the second pull. The previous exit was already handled, and is not handled again.
     let saved = machine.task_states();
     let recovered = BTreeMap::from([("t".to_owned(), Recovered::Exited(exit(1, 4)))]);
-    let (mut again, steps) = AllocMachine::recover(&alloc, &saved, recovered, at(11), 0);
-    assert_eq!(steps, [Step::WakeAt(at(9))]);
-    assert_eq!(again.handle(Input::Tick, at(11), 0), [start("t")]);
-    assert_eq!((again.task_states()["t"].restarts, again.task_states()["t"].failed), (1, false));
+    let (mut restored, actions) = AllocMachine::recover(&alloc, &saved, recovered, at(11), 0);
+    assert_eq!(actions, [Action::WakeAt(at(9))]);
+    assert_eq!(restored.handle(Input::Tick, at(11), 0), [start("t")]);
+    assert_eq!((restored.task_states()["t"].restarts, restored.task_states()["t"].failed), (1, false));
 }

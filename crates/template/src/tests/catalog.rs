@@ -29,18 +29,18 @@ fn service_lists_passing_instances_unless_a_filter_says_otherwise() {
         ("`db@dc-c` `critical`", "c"),
         ("``", ""),
     ] {
-        assert_eq!(text(&format!("{{{{ range service {arguments} }}}}{{{{ .ID }}}}{{{{ end }}}}"), found()), ids, "{arguments}");
+        assert_eq!(render_text(&format!("{{{{ range service {arguments} }}}}{{{{ .ID }}}}{{{{ end }}}}"), found()), ids, "{arguments}");
     }
     let fields = "{{ range service `db` }}{{ .ServiceMeta.role }} {{ .Status }} {{ .Weights.Passing }}\
                   {{ range .ServiceTaggedAddresses }} {{ .Address }}/{{ .Port }}{{ end }}{{ end }}";
-    assert_eq!(text(fields, found()), "a passing 1 fd00::2/5432 fd00::1/9");
+    assert_eq!(render_text(fields, found()), "a passing 1 fd00::2/5432 fd00::1/9");
     for bad in ["db~near", "db|sick", "db@../x", "a/b"] {
-        assert!(over(&format!("{{{{ service `{bad}` }}}}"), found()).is_err(), "{bad}");
+        assert!(render_with(&format!("{{{{ service `{bad}` }}}}"), found()).is_err(), "{bad}");
     }
 }
 
 #[test]
-fn a_nodes_consul_adds_the_instances_that_the_catalog_lacks() {
+fn consul_adds_instances_missing_from_the_catalog() {
     let names = |name: &str| Found::Services(Arc::new(vec![ServiceName { name: name.to_owned(), tags: vec![] }]));
     let found = [
         (Dependency::Service("db".into()), db(&[("a", Passing, "default")])),
@@ -51,5 +51,5 @@ fn a_nodes_consul_adds_the_instances_that_the_catalog_lacks() {
     let env = [("NOMAD_NAMESPACE".to_owned(), "default".to_owned())].into();
     let values = Values { env, found: found.into(), stores: [(Store::Consul, vec![])].into(), ..values() };
     let source = "{{ range service `db` }}{{ .ID }} {{ end }}{{ range services }}{{ .Name }} {{ end }}";
-    assert_eq!(render(source, &Style::default(), &values).unwrap().text.unwrap(), "a vm consul db ");
+    assert_eq!(render(source, &RenderOptions::default(), &values).unwrap().text.unwrap(), "a vm consul db ");
 }

@@ -58,7 +58,7 @@ fn templates_render_as_in_nomad() {
         assert_eq!(*expected != case["nomad"], case["why"].is_string(), "{case}");
         // Naming nomadVar changes how fields are evaluated, and must not change the result.
         for prefix in ["", "{{/* nomadVar */}}"] {
-            let result = render(&format!("{prefix}{}", case["template"].as_str().unwrap()), &Style::default(), &cluster());
+            let result = render(&format!("{prefix}{}", case["template"].as_str().unwrap()), &RenderOptions::default(), &cluster());
             let actual = result.clone().map_or(Json::Null, |r| r.binary.map_or_else(|| json!(r.text.unwrap()), |bytes| json!(bytes)));
             if actual != *expected {
                 failures.push(format!("{case}\n  got {actual} {:?}", result.err()));
@@ -89,28 +89,28 @@ fn a_truncated_action_is_a_parse_error() {
             assert!(matches!(run(&source[..end]), Err(TemplateError::Parse(_))), "{}", &source[..end]);
         }
     }
-    assert!(failure(&format!("{{{{ {}", "(".repeat(100_000)), vec![]).contains("nested too deeply"));
+    assert!(render_error(&format!("{{{{ {}", "(".repeat(100_000)), vec![]).contains("nested too deeply"));
 }
 
 #[test]
 fn errors_point_into_the_source() {
     for call in ["nonsense", "mustEnv \"NONE\""] {
-        let message = failure(&format!("{{{{ `a\nb` }}}}\n{{{{ 2.0 }}}}{{{{ {call} }}}}"), vec![]);
+        let message = render_error(&format!("{{{{ `a\nb` }}}}\n{{{{ 2.0 }}}}{{{{ {call} }}}}"), vec![]);
         assert!(message.contains("line 3, column 13"), "{message}");
     }
 }
 
 #[test]
 fn a_value_may_be_as_large_as_the_output_and_the_limit_is_named() {
-    let of_size = |bytes| from_stores("{{ key `app/a` }}", vec![key("app/a", &"x".repeat(bytes))]);
-    assert!(of_size(MAX_OUTPUT_BYTES).is_ok());
-    assert!(of_size(MAX_OUTPUT_BYTES + 1).unwrap_err().to_string().contains(&MAX_OUTPUT_BYTES.to_string()));
+    let render_size = |bytes| render_with_stores("{{ key `app/a` }}", vec![key("app/a", &"x".repeat(bytes))]);
+    assert!(render_size(MAX_OUTPUT_BYTES).is_ok());
+    assert!(render_size(MAX_OUTPUT_BYTES + 1).unwrap_err().to_string().contains(&MAX_OUTPUT_BYTES.to_string()));
 }
 
 #[test]
-fn a_forged_item_opens_no_other_variable() {
+fn forged_item_cannot_read_another_variable() {
     let source = r#"{{/* nomadVar */}}{{ (sprig_dict "\x00item" "other").Parent.Items }}"#;
     let values = Values { found: [variable("other", &[("password", "hunter2")])].into(), ..values() };
-    let error = render(source, &Style { error_on_missing_key: true, ..Style::default() }, &values).unwrap_err();
+    let error = render(source, &RenderOptions { error_on_missing_key: true, ..RenderOptions::default() }, &values).unwrap_err();
     assert!(error.to_string().contains("\"Parent\""), "{error}");
 }

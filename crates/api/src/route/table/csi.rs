@@ -13,11 +13,11 @@ routes! {
 
     /// Register a volume that exists at the provider, or update or expand it.
     RegisterCsiVolume(id): Put "/v1/volume/csi/{id}", Namespace(Cap::CsiWriteVolume), Server,
-        types::CsiVolumes => types::CsiVolumes, [slow], csi::put(id, Wish::Register).await;
+        types::CsiVolumes => types::CsiVolumes, [slow], csi::put(id, VolumeOperation::Register).await;
 
     /// Create a volume at the provider, or update or expand it.
     CreateCsiVolume(id): Put "/v1/volume/csi/{id}/create", Namespace(Cap::CsiWriteVolume), Server,
-        types::CsiVolumes => types::CsiVolumes, [slow], csi::put(id, Wish::Create).await;
+        types::CsiVolumes => types::CsiVolumes, [slow], csi::put(id, VolumeOperation::Create).await;
 
     /// Remove a volume from the cluster and keep its data. `force` drops the claims of terminal allocations without detaching.
     DeregisterCsiVolume(id): Delete "/v1/volume/csi/{id}", Namespace(Cap::CsiWriteVolume), Server,

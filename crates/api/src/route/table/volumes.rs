@@ -9,11 +9,11 @@ routes! {
 
     /// Create or update a volume.
     CreateHostVolume: Put "/v1/volume/host/create", Namespace(Cap::HostVolumeCreate), Server,
-        types::HostVolumeRequest => types::HostVolumeResponse, [], volumes::put(Wish::Create).await;
+        types::HostVolumeRequest => types::HostVolumeResponse, [], volumes::put(VolumeOperation::Create).await;
 
     /// Register an existing directory as a volume.
     RegisterHostVolume: Put "/v1/volume/host/register", Namespace(Cap::HostVolumeRegister), Server,
-        types::HostVolumeRequest => types::HostVolumeResponse, [], volumes::put(Wish::Register).await;
+        types::HostVolumeRequest => types::HostVolumeResponse, [], volumes::put(VolumeOperation::Register).await;
 
     /// Read a volume and its allocations.
     HostVolume(id): Get "/v1/volume/host/{id}", Namespace(Cap::HostVolumeRead), Server,

@@ -37,7 +37,7 @@ fn describe(check: &AllocCheck, verbose: bool) -> String {
         ("Status", check.status.clone()),
         ("StatusCode", if check.status_code > 0 { check.status_code.to_string() } else { String::new() }),
         ("Mode", check.mode.clone()),
-        ("Timestamp", if check.timestamp > 0 { output::moment(Nanos::from_secs(check.timestamp).0) } else { String::new() }),
+        ("Timestamp", if check.timestamp > 0 { output::timestamp(Nanos::from_secs(check.timestamp).0) } else { String::new() }),
         ("Output", text.take(if verbose { usize::MAX } else { SHORT_OUTPUT_CHARS }).collect()),
     ];
     rows.retain(|(_, value)| !value.is_empty());
@@ -45,7 +45,7 @@ fn describe(check: &AllocCheck, verbose: bool) -> String {
 }
 
 /// Prints the check statuses stored on the servers.
-pub(super) fn summary(alloc: &Allocation) {
+pub(super) fn show_summary(alloc: &Allocation) {
     if alloc.checks.is_empty() || alloc.client_status.is_terminal() {
         return;
     }

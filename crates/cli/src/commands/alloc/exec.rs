@@ -1,8 +1,8 @@
 //! `floe alloc exec` and `floe job action`: runs a command inside a task and relays its standard streams.
 
-use super::{of_job, resolve};
+use super::{newest_alloc, resolve};
 use crate::{
-    args::{AllocExecArgs, Escape, JobActionArgs, TalkArgs},
+    args::{AllocExecArgs, Escape, JobActionArgs, SessionArgs},
     output::{self, columns},
 };
 use anyhow::{Context, bail};
@@ -25,18 +25,18 @@ use tokio::{
 };
 
 /// Read buffer size for standard input.
-const PIECE_BYTES: usize = 16 * 1024;
+const CHUNK_BYTES: usize = 16 * 1024;
 /// Number of input chunks that may be queued for sending.
-const WAITING: usize = 4;
+const INPUT_QUEUE_LEN: usize = 4;
 /// Interval between keepalive frames.
-const HEARTBEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn exec(client: &ApiClient, args: &AllocExecArgs) -> anyhow::Result<ExitCode> {
     let terminal = wants_terminal(&args.talk)?;
-    let alloc = if args.job { of_job(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
+    let alloc = if args.job { newest_alloc(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
     let mut query = vec![("command", serde_json::to_string(&args.command)?), ("tty", terminal.to_string())];
     query.extend(args.task.iter().map(|task| ("task", task.clone())));
-    talk(client.exec(alloc.id.as_str(), &query).await?, &args.talk, terminal).await
+    run_session(client.exec(alloc.id.as_str(), &query).await?, &args.talk, terminal).await
 }
 
 /// Runs a job action, or lists the job's actions if none is named.
@@ -50,14 +50,14 @@ pub(crate) async fn action(client: &ApiClient, args: &JobActionArgs) -> anyhow::
     };
     let terminal = wants_terminal(&args.talk)?;
     let mut query = vec![("action", action.clone()), ("tty", terminal.to_string())];
-    let further = [("group", &args.group), ("task", &args.task), ("allocID", &args.alloc)];
-    query.extend(further.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))));
-    talk(client.run_action(&job, &query).await?, &args.talk, terminal).await
+    let selectors = [("group", &args.group), ("task", &args.task), ("allocID", &args.alloc)];
+    query.extend(selectors.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))));
+    run_session(client.run_action(&job, &query).await?, &args.talk, terminal).await
 }
 
-fn wants_terminal(args: &TalkArgs) -> anyhow::Result<bool> {
-    let here = stdin().is_terminal() && stdout().is_terminal();
-    let terminal = args.tty.unwrap_or(here && args.stdin);
+fn wants_terminal(args: &SessionArgs) -> anyhow::Result<bool> {
+    let is_tty = stdin().is_terminal() && stdout().is_terminal();
+    let terminal = args.tty.unwrap_or(is_tty && args.stdin);
     if terminal && !args.stdin {
         bail!("-t needs -i: a terminal requires standard input");
     }
@@ -65,20 +65,20 @@ fn wants_terminal(args: &TalkArgs) -> anyhow::Result<bool> {
 }
 
 /// Relays input and output until the command exits or the user types the escape sequence.
-async fn talk((to, from): (ExecSender, ExecReceiver), args: &TalkArgs, terminal: bool) -> anyhow::Result<ExitCode> {
-    let raw = if terminal && stdin().is_terminal() { Some(Raw::enter()?) } else { None };
-    let input = input(args.stdin, if raw.is_some() { args.escape } else { Escape(None) });
+async fn run_session((sender, receiver): (ExecSender, ExecReceiver), args: &SessionArgs, terminal: bool) -> anyhow::Result<ExitCode> {
+    let raw = if terminal && stdin().is_terminal() { Some(RawMode::enter()?) } else { None };
+    let input = spawn_stdin_reader(args.stdin, if raw.is_some() { args.escape } else { Escape(None) });
     // Both directions run concurrently: a command may block on input until its output is read, and vice versa.
     tokio::select! {
-        code = show(from) => code,
-        told = tell(to, input, raw.as_ref()) => told.map(|()| ExitCode::FAILURE),
+        code = relay_output(receiver) => code,
+        sent = relay_input(sender, input, raw.as_ref()) => sent.map(|()| ExitCode::FAILURE),
     }
 }
 
 /// Prints the command's output until it exits, and returns its exit code.
-async fn show(mut from: ExecReceiver) -> anyhow::Result<ExitCode> {
+async fn relay_output(mut receiver: ExecReceiver) -> anyhow::Result<ExitCode> {
     let (mut out, mut err) = (tokio::io::stdout(), tokio::io::stderr());
-    while let Some(frame) = from.next().await? {
+    while let Some(frame) = receiver.next().await? {
         print(frame.stdout, &mut out).await?;
         print(frame.stderr, &mut err).await?;
         if let Some(result) = frame.result.filter(|_| frame.exited) {
@@ -88,48 +88,48 @@ async fn show(mut from: ExecReceiver) -> anyhow::Result<ExitCode> {
     bail!("the connection closed before the command exited")
 }
 
-async fn print(output: Option<ExecData>, to: &mut (impl AsyncWrite + Unpin)) -> anyhow::Result<()> {
+async fn print(output: Option<ExecData>, writer: &mut (impl AsyncWrite + Unpin)) -> anyhow::Result<()> {
     let data = output.map(|output| output.data).unwrap_or_default();
     if data.is_empty() {
         return Ok(());
     }
     let printed = async {
-        to.write_all(&data).await?;
-        to.flush().await
+        writer.write_all(&data).await?;
+        writer.flush().await
     };
     printed.await.context("print the command's output")
 }
 
 /// Sends input, terminal resizes and keepalives to the command until the user types the escape sequence.
-async fn tell(mut to: ExecSender, mut input: mpsc::Receiver<Typed>, terminal: Option<&Raw>) -> anyhow::Result<()> {
+async fn relay_input(mut sender: ExecSender, mut input: mpsc::Receiver<InputEvent>, terminal: Option<&RawMode>) -> anyhow::Result<()> {
     let mut resized = signal(SignalKind::window_change()).context("watch for terminal resizes")?;
-    let mut beat = tokio::time::interval(HEARTBEAT);
-    let mut listens = true;
-    let mut next = terminal.and_then(Raw::size);
+    let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
+    let mut is_input_open = true;
+    let mut next = terminal.and_then(RawMode::size);
     loop {
         if let Some(frame) = next.take() {
             // A failed send is ignored: the receiving half reports why the connection closed.
-            to.send(&frame).await;
+            sender.send(&frame).await;
         }
         next = tokio::select! {
-            typed = input.recv(), if listens => match typed {
-                Some(Typed::Bytes(bytes)) => Some(ExecInput::stdin(bytes)),
-                Some(Typed::End) => Some(ExecInput::end()),
-                Some(Typed::Escape) => return Ok(()),
+            event = input.recv(), if is_input_open => match event {
+                Some(InputEvent::Bytes(bytes)) => Some(ExecInput::stdin(bytes)),
+                Some(InputEvent::End) => Some(ExecInput::end()),
+                Some(InputEvent::Escape) => return Ok(()),
                 None => {
-                    listens = false;
+                    is_input_open = false;
                     None
                 }
             },
-            _ = resized.recv() => terminal.and_then(Raw::size),
-            _ = beat.tick() => Some(ExecInput::default()),
+            _ = resized.recv() => terminal.and_then(RawMode::size),
+            _ = heartbeat.tick() => Some(ExecInput::default()),
         };
     }
 }
 
 /// An event from standard input.
 #[derive(Debug, PartialEq, Eq)]
-enum Typed {
+enum InputEvent {
     Bytes(Bytes),
     End,
     /// The user typed the escape sequence.
@@ -137,73 +137,73 @@ enum Typed {
 }
 
 /// Reads standard input on a detached thread that lives until the process exits, because a terminal read cannot be cancelled.
-fn input(wanted: bool, escape: Escape) -> mpsc::Receiver<Typed> {
-    let (typed, received) = mpsc::channel(WAITING);
+fn spawn_stdin_reader(enabled: bool, escape: Escape) -> mpsc::Receiver<InputEvent> {
+    let (sender, receiver) = mpsc::channel(INPUT_QUEUE_LEN);
     std::thread::spawn(move || {
-        let mut keys = Keys { escape: escape.0, at: At::LineStart };
-        let mut buffer = vec![0; PIECE_BYTES];
-        while let Some(read @ 1..) = wanted.then(|| stdin().lock().read(&mut buffer).unwrap_or(0)) {
-            let (bytes, escaped) = keys.take(buffer.get(..read).unwrap_or_default());
-            if !bytes.is_empty() && typed.blocking_send(Typed::Bytes(bytes.into())).is_err() {
+        let mut detector = EscapeDetector { escape: escape.0, state: EscapeState::LineStart };
+        let mut buffer = vec![0; CHUNK_BYTES];
+        while let Some(read @ 1..) = enabled.then(|| stdin().lock().read(&mut buffer).unwrap_or(0)) {
+            let (bytes, escaped) = detector.feed(buffer.get(..read).unwrap_or_default());
+            if !bytes.is_empty() && sender.blocking_send(InputEvent::Bytes(bytes.into())).is_err() {
                 return;
             }
             if escaped {
-                let _ = typed.blocking_send(Typed::Escape);
+                let _ = sender.blocking_send(InputEvent::Escape);
                 return;
             }
         }
-        let _ = typed.blocking_send(Typed::End);
+        let _ = sender.blocking_send(InputEvent::End);
     });
-    received
+    receiver
 }
 
 /// Detects the escape sequence: the escape character at the start of a line, followed by a dot. A doubled escape character is forwarded
 /// once.
-struct Keys {
+struct EscapeDetector {
     escape: Option<u8>,
-    at: At,
+    state: EscapeState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum At {
+enum EscapeState {
     LineStart,
     Escaped,
-    Within,
+    MidLine,
 }
 
-impl Keys {
+impl EscapeDetector {
     /// Returns the bytes to forward, and whether the escape sequence was found.
-    fn take(&mut self, typed: &[u8]) -> (Vec<u8>, bool) {
-        let Some(escape) = self.escape else { return (typed.to_vec(), false) };
-        let mut passed = Vec::with_capacity(typed.len());
-        for key in typed {
-            match (self.at, *key) {
-                (At::LineStart, key) if key == escape => {
-                    self.at = At::Escaped;
+    fn feed(&mut self, input: &[u8]) -> (Vec<u8>, bool) {
+        let Some(escape) = self.escape else { return (input.to_vec(), false) };
+        let mut forwarded = Vec::with_capacity(input.len());
+        for key in input {
+            match (self.state, *key) {
+                (EscapeState::LineStart, key) if key == escape => {
+                    self.state = EscapeState::Escaped;
                     continue;
                 }
-                (At::Escaped, b'.') => return (passed, true),
-                (At::Escaped, key) if key == escape => {}
-                (At::Escaped, _) => passed.push(escape),
+                (EscapeState::Escaped, b'.') => return (forwarded, true),
+                (EscapeState::Escaped, key) if key == escape => {}
+                (EscapeState::Escaped, _) => forwarded.push(escape),
                 _ => {}
             }
-            passed.push(*key);
-            self.at = if matches!(key, b'\r' | b'\n') { At::LineStart } else { At::Within };
+            forwarded.push(*key);
+            self.state = if matches!(key, b'\r' | b'\n') { EscapeState::LineStart } else { EscapeState::MidLine };
         }
-        (passed, false)
+        (forwarded, false)
     }
 }
 
 /// Keeps the terminal in raw mode, and restores its settings on drop.
-struct Raw(Termios);
+struct RawMode(Termios);
 
-impl Raw {
+impl RawMode {
     fn enter() -> anyhow::Result<Self> {
-        let before = tcgetattr(stdin()).context("read the terminal settings")?;
-        let mut raw = before.clone();
+        let original = tcgetattr(stdin()).context("read the terminal settings")?;
+        let mut raw = original.clone();
         raw.make_raw();
         tcsetattr(stdin(), OptionalActions::Now, &raw).context("set the terminal up")?;
-        Ok(Self(before))
+        Ok(Self(original))
     }
 
     fn size(&self) -> Option<ExecInput> {
@@ -212,7 +212,7 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawMode {
     fn drop(&mut self) {
         // Restoring fails if the terminal is gone, which is harmless.
         let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);
@@ -223,11 +223,11 @@ impl Drop for Raw {
 mod tests {
     use super::*;
 
-    fn typed(pieces: &[&str]) -> (String, bool) {
-        let mut keys = Keys { escape: Some(b'~'), at: At::LineStart };
+    fn feed_all(chunks: &[&str]) -> (String, bool) {
+        let mut detector = EscapeDetector { escape: Some(b'~'), state: EscapeState::LineStart };
         let mut all = Vec::new();
-        for piece in pieces {
-            let (bytes, escaped) = keys.take(piece.as_bytes());
+        for chunk in chunks {
+            let (bytes, escaped) = detector.feed(chunk.as_bytes());
             all.extend(bytes);
             if escaped {
                 return (String::from_utf8_lossy(&all).into_owned(), true);
@@ -237,12 +237,12 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_that_let_go_count_at_the_beginning_of_a_line() {
-        assert_eq!(typed(&["ls\r", "~", ".x"]), ("ls\r".to_owned(), true));
-        assert_eq!(typed(&["~."]), (String::new(), true));
-        assert_eq!(typed(&["a~.\r"]), ("a~.\r".to_owned(), false));
-        assert_eq!(typed(&["~~.\n"]), ("~.\n".to_owned(), false));
-        assert_eq!(typed(&["~", "x\n"]), ("~x\n".to_owned(), false));
-        assert_eq!(Keys { escape: None, at: At::LineStart }.take(b"~."), (b"~.".to_vec(), false));
+    fn escape_sequence_matches_only_at_line_start() {
+        assert_eq!(feed_all(&["ls\r", "~", ".x"]), ("ls\r".to_owned(), true));
+        assert_eq!(feed_all(&["~."]), (String::new(), true));
+        assert_eq!(feed_all(&["a~.\r"]), ("a~.\r".to_owned(), false));
+        assert_eq!(feed_all(&["~~.\n"]), ("~.\n".to_owned(), false));
+        assert_eq!(feed_all(&["~", "x\n"]), ("~x\n".to_owned(), false));
+        assert_eq!(EscapeDetector { escape: None, state: EscapeState::LineStart }.feed(b"~."), (b"~.".to_vec(), false));
     }
 }

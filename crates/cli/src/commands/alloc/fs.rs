@@ -1,6 +1,6 @@
 //! `floe alloc fs`: lists and prints an allocation's files.
 
-use super::{BYTES_PER_LINE, TAIL_LINES, last_lines, of_job, resolve};
+use super::{BYTES_PER_LINE, TAIL_LINES, last_lines, newest_alloc, resolve};
 use crate::{
     args::AllocFsArgs,
     output::{self, columns},
@@ -10,7 +10,7 @@ use futures::StreamExt;
 use std::process::ExitCode;
 
 pub(crate) async fn fs(client: &ApiClient, args: &AllocFsArgs) -> anyhow::Result<ExitCode> {
-    let alloc = if args.job { of_job(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
+    let alloc = if args.job { newest_alloc(client, &args.alloc).await? } else { resolve::alloc(client, &args.alloc).await? };
     let id = alloc.id.as_str();
     let info = client.file_info(id, &args.path).await?;
     match (args.stat, info.is_dir) {
@@ -21,12 +21,12 @@ pub(crate) async fn fs(client: &ApiClient, args: &AllocFsArgs) -> anyhow::Result
     Ok(ExitCode::SUCCESS)
 }
 
-fn table(files: &[AllocFileInfo], machine: bool) -> String {
+fn table(files: &[AllocFileInfo], raw_sizes: bool) -> String {
     let mut rows = vec![["Mode", "Size", "Modified Time", "Name"].map(output::bold).to_vec()];
     rows.extend(files.iter().map(|f| {
-        let size = if machine { f.size.to_string() } else { output::bytes(f.size) };
+        let size = if raw_sizes { f.size.to_string() } else { output::bytes(f.size) };
         let slash = if f.is_dir && f.name != "/" { "/" } else { "" };
-        vec![f.file_mode.clone(), size, output::moment(f.mod_time.0), format!("{}{slash}", f.name)]
+        vec![f.file_mode.clone(), size, output::timestamp(f.mod_time.0), format!("{}{slash}", f.name)]
     }));
     columns(&rows)
 }
@@ -41,13 +41,13 @@ async fn print(client: &ApiClient, id: &str, args: &AllocFsArgs) -> anyhow::Resu
         ("origin", if from_end { "end" } else { "start" }.to_owned()),
         ("offset", offset.to_string()),
     ];
-    let mut pieces = std::pin::pin!(client.read_file(id, &query).await?);
+    let mut chunks = std::pin::pin!(client.read_file(id, &query).await?);
     let mut lines = lines;
-    while let Some(piece) = pieces.next().await {
-        let piece = piece?;
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk?;
         match lines.take() {
-            Some(count) => output::raw(last_lines(&piece, count)),
-            None => output::raw(&piece),
+            Some(count) => output::raw(last_lines(&chunk, count)),
+            None => output::raw(&chunk),
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use crate::output::{self, columns};
 use floe_api::{ApiClient, nixos, types::ServerMembers};
-use floe_inventory::Running;
+use floe_inventory::RunningCluster;
 use floe_model::StringMap;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -17,7 +17,11 @@ pub(super) struct Generation {
 }
 
 /// Returns the generations of the hosts that run NixOS. `nodes` holds the attributes of each live node, by name.
-pub(super) async fn read(client: &ApiClient, running: &Running, mut nodes: BTreeMap<String, StringMap>) -> anyhow::Result<Vec<Generation>> {
+pub(super) async fn read(
+    client: &ApiClient,
+    running: &RunningCluster,
+    mut nodes: BTreeMap<String, StringMap>,
+) -> anyhow::Result<Vec<Generation>> {
     let members: ServerMembers = client.get("/v1/agent/members", &[]).await?.value;
     for member in members.members.into_iter().filter(|member| member.tags.contains_key(nixos::VERSION)) {
         let server = running.servers.iter().find(|server| member.tags.get("id") == Some(&server.id));

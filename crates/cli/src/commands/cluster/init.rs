@@ -106,9 +106,9 @@ fn fill(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]) -> Stri
     for line in text.lines() {
         let indent = line.strip_suffix(line.trim_start()).unwrap_or_default();
         let replaced = match (line.trim_start(), tool) {
-            ("name = \"mine\";", _) => vec![format!("name = {};", string(name))],
-            ("floe.url = \"git+file:///path/to/floe\";", _) => vec![format!("floe.url = {};", string(&args.floe))],
-            (key, _) if key.contains(EXAMPLE_KEY) => keys.iter().map(|key| string(key)).collect(),
+            ("name = \"mine\";", _) => vec![format!("name = {};", nix_string(name))],
+            ("floe.url = \"git+file:///path/to/floe\";", _) => vec![format!("floe.url = {};", nix_string(&args.floe))],
+            (key, _) if key.contains(EXAMPLE_KEY) => keys.iter().map(|key| nix_string(key)).collect(),
             ("secrets = \"files\";", Some((tool, ..))) => vec![format!("secrets = \"{tool}\";")],
             (first, Some((tool, url, _))) if first.starts_with("nixpkgs.url = ") => {
                 vec![first.to_owned(), format!("{tool}.url = \"{url}\";"), format!("{tool}.inputs.nixpkgs.follows = \"nixpkgs\";")]
@@ -125,6 +125,6 @@ fn fill(text: &str, args: &ClusterInitArgs, name: &str, keys: &[String]) -> Stri
 }
 
 /// Quotes `text` as a Nix string literal.
-fn string(text: &str) -> String {
+fn nix_string(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$"))
 }

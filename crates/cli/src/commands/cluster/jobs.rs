@@ -24,7 +24,7 @@ const TRIAL_MARKER: &str = "/var/lib/floe-apply/trial";
 const MAX_REVISIONS: usize = 1000;
 /// The variable item that lists the revisions, oldest first.
 const ITEM: &str = "revisions";
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow::Result<ExitCode> {
     let jobs = &args.jobs;
@@ -34,7 +34,7 @@ pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow
         return Ok(ExitCode::SUCCESS);
     }
     let revision = revision(jobs)?;
-    let history = patiently(jobs, async || read_history(&client, &path).await).await?;
+    let history = retry(jobs, async || read_history(&client, &path).await).await?;
     let is_deployment = || Systems::read(Path::new("/")).is_some_and(|systems| systems.is_newly_switched());
     if !args.force && !jobs.dry_run && history.0.contains(&revision) && !is_deployment() {
         let is_current = history.0.last() == Some(&revision);
@@ -49,7 +49,7 @@ pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow
     // After a failure, the systemd unit retries and must not find its revision recorded. `floe cluster apply` (-force) does not retry and
     // has already changed some jobs, so its revision is recorded.
     if !jobs.dry_run && (code == ExitCode::SUCCESS || args.force) {
-        patiently(jobs, async || record(&client, &path, &revision).await).await.context("record the revision of the jobs")?;
+        retry(jobs, async || record(&client, &path, &revision).await).await.context("record the revision of the jobs")?;
     }
     Ok(code)
 }
@@ -76,23 +76,23 @@ async fn read_history(client: &ApiClient, path: &str) -> anyhow::Result<(Vec<Str
 
 async fn record(client: &ApiClient, path: &str, revision: &str) -> anyhow::Result<()> {
     let (revisions, index) = read_history(client, path).await?;
-    let kept = with_newest(revisions, revision);
+    let kept = push_revision(revisions, revision);
     let variable = Variable { path: path.to_owned(), items: StringMap::from([(ITEM.to_owned(), kept.join(" "))]), ..Variable::default() };
     Ok(client.put_variable(&variable, Some(index)).await.map(drop)?)
 }
 
-fn with_newest(mut revisions: Vec<String>, revision: &str) -> Vec<String> {
+fn push_revision(mut revisions: Vec<String>, revision: &str) -> Vec<String> {
     revisions.retain(|known| known != revision);
     revisions.push(revision.to_owned());
     revisions.split_off(revisions.len().saturating_sub(MAX_REVISIONS))
 }
 
 /// Retries for as long as `-wait` allows: a new cluster has no leader or root key at first, and its servers all write at once.
-async fn patiently<T>(jobs: &JobReconcileArgs, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let began = Instant::now();
+async fn retry<T>(jobs: &JobReconcileArgs, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let started = Instant::now();
     loop {
         match attempt().await {
-            Err(_) if began.elapsed() < jobs.wait.to_std() => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(_) if started.elapsed() < jobs.wait.to_std() => tokio::time::sleep(RETRY_INTERVAL).await,
             result => return result,
         }
     }
@@ -103,10 +103,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_revision_is_dropped_at_the_limit() {
+    fn oldest_revision_is_dropped_at_limit() {
         let full: Vec<String> = (0..MAX_REVISIONS).map(|n| n.to_string()).collect();
         let ends = |list: Vec<String>| format!("{} {:?} {:?}", list.len(), list.first(), list.last());
-        assert_eq!(ends(with_newest(full.clone(), "5")), r#"1000 Some("0") Some("5")"#);
-        assert_eq!(ends(with_newest(full, "new")), r#"1000 Some("1") Some("new")"#);
+        assert_eq!(ends(push_revision(full.clone(), "5")), r#"1000 Some("0") Some("5")"#);
+        assert_eq!(ends(push_revision(full, "new")), r#"1000 Some("1") Some("new")"#);
     }
 }

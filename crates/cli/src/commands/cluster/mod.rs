@@ -1,13 +1,13 @@
 //! `floe cluster ...`: inventories and the clusters they declare.
 
 mod apply;
-mod ask;
 mod files;
 mod generations;
 mod init;
 mod jobs;
 mod nix;
 mod project;
+mod query;
 mod remote;
 mod secrets;
 mod show;
@@ -19,26 +19,26 @@ use crate::{
 use anyhow::{Context, bail};
 use files::Inventory;
 use floe_api::ApiError;
-use floe_inventory::{Checked, Declared, Plan};
+use floe_inventory::{DeclaredCluster, Plan, Validation};
 use std::{path::Path, process::ExitCode};
 
 /// Exit code when the cluster differs from its inventory.
-const DIFFERENT: u8 = 2;
+const EXIT_DIFFERENT: u8 = 2;
 
 pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Init(args) => init::command(args),
         ClusterCommand::Apply(args) => apply::command(args),
         ClusterCommand::Secrets(args) => secrets::command(args),
-        ClusterCommand::Jobs(args) => super::wait(jobs::command(super::client(global)?, args)),
+        ClusterCommand::Jobs(args) => super::block_on(jobs::command(super::client(global)?, args)),
         ClusterCommand::Check(args) => check(args),
         ClusterCommand::Diff(args) => {
-            let (file, declared) = one(&args.path)?;
-            super::wait(diff(global, args.json, &file, &declared))
+            let (file, declared) = load_single(&args.path)?;
+            super::block_on(diff(global, args.json, &file, &declared))
         }
         ClusterCommand::Plan { inventory, fresh } => {
-            let (file, declared) = one(&inventory.path)?;
-            super::wait(plan(global, inventory.json, *fresh, &file, &declared))
+            let (file, declared) = load_single(&inventory.path)?;
+            super::block_on(plan(global, inventory.json, *fresh, &file, &declared))
         }
     }
 }
@@ -60,7 +60,7 @@ fn check(args: &InventoryArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Loads the inventory at `path`, which must hold exactly one, and a valid one.
-fn one(path: &Path) -> anyhow::Result<(String, Declared)> {
+fn load_single(path: &Path) -> anyhow::Result<(String, DeclaredCluster)> {
     let mut inventories = files::read(path)?;
     if inventories.len() > 1 {
         let names: Vec<&str> = inventories.iter().map(|i| i.file.as_str()).collect();
@@ -68,28 +68,28 @@ fn one(path: &Path) -> anyhow::Result<(String, Declared)> {
     }
     let Some(Inventory { file, checked }) = inventories.pop() else { bail!("{}: no inventory", path.display()) };
     match checked {
-        Ok(Checked { declared: Some(declared), warnings, .. }) => {
+        Ok(Validation { declared: Some(declared), warnings, .. }) => {
             warnings.iter().for_each(|w| output::warning(&format!("{file}: {w}")));
             Ok((file, declared))
         }
-        Ok(Checked { errors, .. }) => bail!("{}", show::unusable(&file, &errors)),
+        Ok(Validation { errors, .. }) => bail!("{}", show::unusable(&file, &errors)),
         Err(error) => Err(error),
     }
 }
 
 /// Fails if a flag names a host that is not declared.
-fn check_names(declared: &Declared, flag: &str, names: &[String]) -> anyhow::Result<()> {
+fn check_names(declared: &DeclaredCluster, flag: &str, names: &[String]) -> anyhow::Result<()> {
     match names.iter().find(|name| !declared.hosts.contains_key(*name)) {
         Some(name) => bail!("{flag} {name}: the inventory has no such host"),
         None => Ok(()),
     }
 }
 
-async fn diff(global: &Global, json: bool, file: &str, declared: &Declared) -> anyhow::Result<ExitCode> {
+async fn diff(global: &Global, json: bool, file: &str, declared: &DeclaredCluster) -> anyhow::Result<ExitCode> {
     let client = super::client(global)?;
-    let what = || format!("compare {file} with the cluster");
-    let (running, attributes) = ask::running(&client).await.with_context(what)?;
-    let generations = generations::read(&client, &running, attributes).await.with_context(what)?;
+    let context = || format!("compare {file} with the cluster");
+    let (running, attributes) = query::running(&client).await.with_context(context)?;
+    let generations = generations::read(&client, &running, attributes).await.with_context(context)?;
     let differences = floe_inventory::diff(declared, &running);
     match json {
         true => output::json(&show::diff_json(file, client.address(), &differences, &generations))?,
@@ -98,16 +98,16 @@ async fn diff(global: &Global, json: bool, file: &str, declared: &Declared) -> a
             generations::show(&generations);
         }
     }
-    Ok(if differences.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(DIFFERENT) })
+    Ok(if differences.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_DIFFERENT) })
 }
 
-async fn plan(global: &Global, json: bool, fresh: bool, file: &str, declared: &Declared) -> anyhow::Result<ExitCode> {
-    let made = if fresh { None } else { from_running(global, file, declared).await? };
-    let is_first = made.is_none();
-    let plan = made.unwrap_or_else(|| floe_inventory::first_start(declared));
+async fn plan(global: &Global, json: bool, fresh: bool, file: &str, declared: &DeclaredCluster) -> anyhow::Result<ExitCode> {
+    let existing = if fresh { None } else { plan_from_running(global, file, declared).await? };
+    let is_first_start = existing.is_none();
+    let plan = existing.unwrap_or_else(|| floe_inventory::bootstrap_plan(declared));
     match json {
-        true => output::json(&show::plan_json(file, is_first, &plan))?,
-        false => show::plan(file, is_first, &plan),
+        true => output::json(&show::plan_json(file, is_first_start, &plan))?,
+        false => show::plan(file, is_first_start, &plan),
     }
     if !json && declared.cluster.secrets.is_some() && !plan.steps.is_empty() {
         output::note("\nfloe cluster apply makes these changes for you, without join tokens");
@@ -116,9 +116,9 @@ async fn plan(global: &Global, json: bool, fresh: bool, file: &str, declared: &D
 }
 
 /// Plans against the running cluster. Warns and returns `None` if no agent is reachable.
-async fn from_running(global: &Global, file: &str, declared: &Declared) -> anyhow::Result<Option<Plan>> {
+async fn plan_from_running(global: &Global, file: &str, declared: &DeclaredCluster) -> anyhow::Result<Option<Plan>> {
     let client = super::client(global)?;
-    match ask::running(&client).await {
+    match query::running(&client).await {
         Ok((running, _)) => Ok(Some(floe_inventory::plan(declared, &running).with_context(|| format!("plan from the cluster to {file}"))?)),
         Err(error) if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_nobody_there) => {
             output::warning(&format!(

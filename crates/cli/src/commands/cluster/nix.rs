@@ -9,17 +9,17 @@ use std::{
 };
 
 /// Evaluates an inventory to JSON. `reason` explains why the built-in evaluator could not.
-pub(super) fn evaluate(file: &Path, why: &str) -> anyhow::Result<String> {
+pub(super) fn evaluate(file: &Path, reason: &str) -> anyhow::Result<String> {
     let path = file.canonicalize().with_context(|| format!("find {}", file.display()))?;
     let path = path.to_str().with_context(|| format!("{} is not valid UTF-8", path.display()))?;
     let mut nix = Command::new("nix");
     nix.args(["--extra-experimental-features", "nix-command", "eval", "--json", "--impure", "--expr", &expression(path)]);
     // Inherit stderr so that the user sees Nix's progress, such as downloads.
-    let started = nix.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
-    let mut child = match started {
+    let spawned = nix.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
+    let mut child = match spawned {
         Ok(child) => child,
         Err(error) if error.kind() == ErrorKind::NotFound => bail!(
-            "{}: only Nix can evaluate this, and nix is not installed: {why}\nInstall it (https://nixos.org/download), or write the \
+            "{}: only Nix can evaluate this, and nix is not installed: {reason}\nInstall it (https://nixos.org/download), or write the \
              inventory as plain data: no nixpkgs, no arguments except lib, files as strings, everything in its directory",
             file.display()
         ),
@@ -29,17 +29,17 @@ pub(super) fn evaluate(file: &Path, why: &str) -> anyhow::Result<String> {
     let limit = floe_inventory::read::MAX_DATA_BYTES as u64 + 1;
     let read = child.stdout.take().map(|out| out.take(limit).read_to_string(&mut text));
     // Kill Nix if its output exceeds the limit.
-    let is_cut = text.len() as u64 == limit;
-    if is_cut {
+    let is_truncated = text.len() as u64 == limit;
+    if is_truncated {
         let _ = child.kill();
     }
     let status = child.wait().context("wait for nix")?;
     read.transpose().with_context(|| format!("read the nix output for {}", file.display()))?;
-    if is_cut {
+    if is_truncated {
         bail!("{}: the nix output has more than {} bytes", file.display(), floe_inventory::read::MAX_DATA_BYTES);
     }
     if !status.success() {
-        bail!("{}: only Nix can evaluate this ({why}), and nix eval failed: see above ({status})", file.display());
+        bail!("{}: only Nix can evaluate this ({reason}), and nix eval failed: see above ({status})", file.display());
     }
     Ok(text)
 }

@@ -2,7 +2,7 @@
 
 use crate::args::ProjectArgs;
 use anyhow::{Context, bail};
-use floe_inventory::Declared;
+use floe_inventory::DeclaredCluster;
 use floe_pki::{BootstrapSecret, HostSecret, JoinToken};
 use std::{
     fs,
@@ -18,13 +18,13 @@ pub(super) struct Project {
     pub(super) flake: PathBuf,
     /// The directory of the inventory.
     pub(super) root: PathBuf,
-    pub(super) declared: Declared,
+    pub(super) declared: DeclaredCluster,
 }
 
 impl Project {
     pub(super) fn open(args: &ProjectArgs) -> anyhow::Result<Self> {
         let file = if args.path.is_dir() { args.path.join("hosts.nix") } else { args.path.clone() };
-        let (_, declared) = super::one(&file)?;
+        let (_, declared) = super::load_single(&file)?;
         let file = file.canonicalize().with_context(|| format!("find {}", file.display()))?;
         let flake = file.ancestors().skip(1).find(|dir| dir.join("flake.nix").is_file());
         let flake = flake.with_context(|| format!("{} is not in a flake: create one with floe cluster init", file.display()))?;
@@ -35,10 +35,10 @@ impl Project {
     pub(super) fn refuse_secrets(&self, known: &[&str]) -> anyhow::Result<()> {
         let mut directories = vec![self.flake.clone()];
         while let Some(directory) = directories.pop() {
-            let what = || format!("search {} for secrets", directory.display());
-            for entry in fs::read_dir(&directory).with_context(what)? {
-                let entry = entry.with_context(what)?;
-                let (path, kind) = (entry.path(), entry.file_type().with_context(what)?);
+            let context = || format!("search {} for secrets", directory.display());
+            for entry in fs::read_dir(&directory).with_context(context)? {
+                let entry = entry.with_context(context)?;
+                let (path, kind) = (entry.path(), entry.file_type().with_context(context)?);
                 if kind.is_dir() && entry.file_name() != ".git" {
                     directories.push(path);
                 } else if kind.is_file() && has_secret(&path, known) {

@@ -2,7 +2,7 @@
 
 use super::{files::Inventory, generations::Generation};
 use crate::output::{self, columns};
-use floe_inventory::{Declared, Difference, Host, Plan, Step, diff::NONE};
+use floe_inventory::{DeclaredCluster, Difference, Host, Plan, Step, diff::NONE};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ pub(super) fn checked(inventory: &Inventory) {
     }
 }
 
-fn summary(file: &str, declared: &Declared) {
+fn summary(file: &str, declared: &DeclaredCluster) {
     output::line(output::bold(&format!("{file}: cluster {}", declared.cluster.name)));
     let mut rows = vec![["Host", "Role", "Address", "Datacenter", "Pool", "Class"].map(output::bold).to_vec()];
     rows.extend(declared.hosts.values().map(|h| {
@@ -37,18 +37,18 @@ fn summary(file: &str, declared: &Declared) {
 }
 
 /// Describes the server count, the failure tolerance and the client count.
-fn tolerance(declared: &Declared) -> String {
+fn tolerance(declared: &DeclaredCluster) -> String {
     let servers = declared.servers().count();
     let clients = declared.hosts.values().filter(|h| h.role.is_client()).count();
-    let may_fail = match declared.may_fail() {
+    let may_fail = match declared.failure_tolerance() {
         0 => "none may fail".to_owned(),
         n => format!("{n} may fail"),
     };
-    format!("{}, {may_fail}; {}", counted(servers, "server"), counted(clients, "client"))
+    format!("{}, {may_fail}; {}", pluralize(servers, "server"), pluralize(clients, "client"))
 }
 
-fn counted(n: usize, word: &str) -> String {
-    if n == 1 { format!("1 {word}") } else { format!("{n} {word}s") }
+fn pluralize(n: usize, noun: &str) -> String {
+    if n == 1 { format!("1 {noun}") } else { format!("{n} {noun}s") }
 }
 
 #[derive(Serialize)]
@@ -76,7 +76,7 @@ impl<'a> From<&'a Host> for HostJson<'a> {
 }
 
 pub(super) fn checked_json(inventories: &[Inventory]) -> Value {
-    let one = |i: &Inventory| match &i.checked {
+    let to_json = |i: &Inventory| match &i.checked {
         Err(error) => json!({ "File": i.file, "Usable": false, "Errors": [error.to_string()], "Warnings": [], "Hosts": [] }),
         Ok(checked) => {
             let declared = checked.declared.as_ref();
@@ -89,22 +89,22 @@ pub(super) fn checked_json(inventories: &[Inventory]) -> Value {
                 "Cluster": declared.map(|d| &d.cluster.name),
                 "Region": declared.map(|d| &d.cluster.region),
                 "Servers": declared.map(|d| d.servers().count()),
-                "MayFail": declared.map(Declared::may_fail),
+                "MayFail": declared.map(DeclaredCluster::failure_tolerance),
                 "Hosts": hosts,
             })
         }
     };
-    json!({ "Inventories": inventories.iter().map(one).collect::<Vec<_>>() })
+    json!({ "Inventories": inventories.iter().map(to_json).collect::<Vec<_>>() })
 }
 
-pub(super) fn diff(file: &str, address: &str, declared: &Declared, differences: &[Difference]) {
+pub(super) fn diff(file: &str, address: &str, declared: &DeclaredCluster, differences: &[Difference]) {
     if differences.is_empty() {
         return output::line(format!("The cluster at {address} matches {file}: {}", tolerance(declared)));
     }
     let mut rows = vec![["Host", "What", "Declared", "Running"].map(output::bold).to_vec()];
     rows.extend(differences.iter().map(|d| vec![d.host.clone(), d.what.clone(), d.declared.clone(), d.running.clone()]));
     output::line(columns(&rows));
-    let count = counted(differences.len(), "difference");
+    let count = pluralize(differences.len(), "difference");
     output::note(&format!("{count} between {file} and the cluster at {address}; floe cluster plan shows the steps to apply"));
 }
 
@@ -112,21 +112,21 @@ pub(super) fn diff_json(file: &str, address: &str, differences: &[Difference], g
     json!({ "File": file, "Address": address, "Equal": differences.is_empty(), "Differences": differences, "Generations": generations })
 }
 
-pub(super) fn plan(file: &str, is_first: bool, plan: &Plan) {
+pub(super) fn plan(file: &str, is_first_start: bool, plan: &Plan) {
     if plan.steps.is_empty() {
         return output::line(format!("The cluster matches {file}: there is nothing to do"));
     }
-    let from = match (is_first, &plan.leader) {
+    let from = match (is_first_start, &plan.leader) {
         (true, _) => "nothing".to_owned(),
         (false, leader) => format!("{} ({} leads)", plan.voters.join(", "), leader.as_deref().unwrap_or("nobody")),
     };
-    output::line(format!("From {from} to {}, in {}", plan.servers.join(", "), counted(plan.steps.len(), "step")));
+    output::line(format!("From {from} to {}, in {}", plan.servers.join(", "), pluralize(plan.steps.len(), "step")));
     for (n, step) in plan.steps.iter().enumerate() {
-        one_step(n + 1, step);
+        show_step(n + 1, step);
     }
 }
 
-fn one_step(number: usize, step: &Step) {
+fn show_step(number: usize, step: &Step) {
     output::title(&format!("{number}. {}", step.title));
     if !step.why.is_empty() {
         output::line(format!("   {}", step.why));
@@ -144,10 +144,10 @@ fn one_step(number: usize, step: &Step) {
     }
 }
 
-pub(super) fn plan_json(file: &str, is_first: bool, plan: &Plan) -> Value {
+pub(super) fn plan_json(file: &str, is_first_start: bool, plan: &Plan) -> Value {
     json!({
         "File": file,
-        "FirstStart": is_first,
+        "FirstStart": is_first_start,
         "Voters": plan.voters,
         "Leader": plan.leader,
         "Servers": plan.servers,

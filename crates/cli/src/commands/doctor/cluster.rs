@@ -16,7 +16,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
 /// How many nodes are queried at once.
-const AT_A_TIME: usize = 16;
+const CONCURRENCY: usize = 16;
 /// How far a clock may differ from this machine's.
 const MAX_SKEW: Nanos = Nanos::from_secs(2);
 
@@ -24,7 +24,7 @@ const MAX_SKEW: Nanos = Nanos::from_secs(2);
 pub(super) struct Cluster {
     pub(super) members: anyhow::Result<Vec<AgentMember>>,
     /// This machine's clock before and after the members were read.
-    asked: RangeInclusive<i64>,
+    window: RangeInclusive<i64>,
     pub(super) nodes: anyhow::Result<Vec<Node>>,
 }
 
@@ -48,8 +48,8 @@ pub(super) async fn agent(client: &ApiClient) -> Outcome {
 }
 
 pub(super) async fn quorum(client: &ApiClient) -> Outcome {
-    match operator::health_of(client).await.map_err(|error| error.downcast::<ApiError>()) {
-        Ok(health) => Ok(judge_quorum(&health)),
+    match operator::fetch_health(client).await.map_err(|error| error.downcast::<ApiError>()) {
+        Ok(health) => Ok(quorum_findings(&health)),
         Err(Ok(error @ ApiError::Refused { status: 500.., .. })) => Ok(vec![finding(
             format!("the servers have no quorum: {error}"),
             "start the stopped servers; if most are lost for good, run floe operator recover",
@@ -59,27 +59,27 @@ pub(super) async fn quorum(client: &ApiClient) -> Outcome {
     }
 }
 
-fn judge_quorum(health: &OperatorHealthReply) -> Vec<Finding> {
+fn quorum_findings(health: &OperatorHealthReply) -> Vec<Finding> {
     let unhealthy = health.servers.iter().filter(|server| !server.healthy).map(|server| {
         finding(
             format!("server {} is unhealthy; {} more may fail", server.name, health.failure_tolerance),
             format!("start its agent, or remove it: floe operator raft remove-peer -peer-id {}", server.id),
         )
     });
-    let even = floe_control::autopilot::warn_of_even(health.voters.len()).map(|warning| finding(warning, "add or remove a server"));
+    let even = floe_control::autopilot::even_voters_warning(health.voters.len()).map(|warning| finding(warning, "add or remove a server"));
     unhealthy.chain(even).collect()
 }
 
 impl Cluster {
     pub(super) async fn read(client: &ApiClient) -> Self {
         let before = output::now_nanos();
-        let members = client.get::<ServerMembers>("/v1/agent/members", &[]).await.map(|answer| answer.value.members).map_err(explain);
-        let asked = before..=output::now_nanos();
+        let members = client.get::<ServerMembers>("/v1/agent/members", &[]).await.map(|response| response.value.members).map_err(explain);
+        let window = before..=output::now_nanos();
         let nodes = async {
             let stubs = client.nodes(Rows::default()).await?;
-            stream::iter(stubs).map(async |stub| client.node(stub.id.as_str()).await).buffered(AT_A_TIME).try_collect::<Vec<_>>().await
+            stream::iter(stubs).map(async |stub| client.node(stub.id.as_str()).await).buffered(CONCURRENCY).try_collect::<Vec<_>>().await
         };
-        Self { members, asked, nodes: nodes.await.map_err(explain) }
+        Self { members, window, nodes: nodes.await.map_err(explain) }
     }
 
     pub(super) fn ready_nodes(&self) -> anyhow::Result<impl Iterator<Item = &Node>> {
@@ -94,35 +94,35 @@ impl Cluster {
         let unhealthy = unhealthy
             .map(|node| finding(format!("node {} is unhealthy: {}", node.name, node.status_description), "free or repair that disk"));
         let tags = self.members.iter().flatten().filter_map(|member| member.tags.get(INGRESS_WARNINGS_TAG));
-        let of_ingress: BTreeSet<_> = tags.flat_map(|text| text.lines()).filter_map(|line| line.split_once("; ")).collect();
-        let of_ingress = of_ingress.into_iter().map(|(problem, fix)| finding(problem, fix));
-        Ok(absent.chain(unhealthy).chain(self.ready_nodes()?.filter_map(renamed)).chain(of_ingress).collect())
+        let ingress: BTreeSet<_> = tags.flat_map(|text| text.lines()).filter_map(|line| line.split_once("; ")).collect();
+        let ingress = ingress.into_iter().map(|(problem, fix)| finding(problem, fix));
+        Ok(absent.chain(unhealthy).chain(self.ready_nodes()?.filter_map(renamed)).chain(ingress).collect())
     }
 
     pub(super) async fn clocks(&self, client: &ApiClient) -> Outcome {
         let members = shared(&self.members)?;
-        let of_server = |member: &AgentMember| skew(name_of(member), member.tags.get(CLOCK_TAG)?.parse().ok()?, &self.asked);
+        let check_server = |member: &AgentMember| skew(member_name(member), member.tags.get(CLOCK_TAG)?.parse().ok()?, &self.window);
         let is_server = |node: &Node| members.iter().any(|member| member.tags.get("id").is_some_and(|id| id == node.id.as_str()));
-        let of_node = async |node: &Node| {
+        let check_node = async |node: &Node| {
             let before = output::now_nanos();
             // Other checks report unresponsive nodes.
             let stats = client.host_usage(node.id.as_str()).await.ok()?;
             skew(&node.name, stats.timestamp, &(before..=output::now_nanos()))
         };
-        let of_nodes: Vec<_> =
-            stream::iter(self.ready_nodes()?.filter(|node| !is_server(node))).map(of_node).buffered(AT_A_TIME).collect().await;
-        Ok(members.iter().filter_map(of_server).chain(of_nodes.into_iter().flatten()).collect())
+        let node_findings: Vec<_> =
+            stream::iter(self.ready_nodes()?.filter(|node| !is_server(node))).map(check_node).buffered(CONCURRENCY).collect().await;
+        Ok(members.iter().filter_map(check_server).chain(node_findings.into_iter().flatten()).collect())
     }
 
     pub(super) async fn exposed_ports(&self, client: &ApiClient) -> Outcome {
-        let of_node = async |node: &Node| client.node_allocations(node.id.as_str()).await.map(|allocs| exposed(node, &allocs));
-        let found: Vec<_> = stream::iter(self.ready_nodes()?).map(of_node).buffered(AT_A_TIME).try_collect().await.map_err(explain)?;
+        let check_node = async |node: &Node| client.node_allocations(node.id.as_str()).await.map(|allocs| exposed(node, &allocs));
+        let found: Vec<_> = stream::iter(self.ready_nodes()?).map(check_node).buffered(CONCURRENCY).try_collect().await.map_err(explain)?;
         Ok(found.into_iter().flatten().collect())
     }
 
     pub(super) fn snapshots(&self, max_age: Nanos) -> Outcome {
         let newest = shared(&self.members)?.iter().filter_map(|member| member.tags.get(SNAPSHOT_TAG)?.parse::<i64>().ok()).max();
-        let (now, failing) = (*self.asked.end(), "see the leader's journal for the error, or shorten snapshot.interval");
+        let (now, failing) = (*self.window.end(), "see the leader's journal for the error, or shorten snapshot.interval");
         Ok(Vec::from_iter(match newest {
             None => Some(finding("no snapshots are scheduled", "set services.floe.snapshots, or a snapshot block, on the servers")),
             Some(0) => Some(finding("the leader has not saved a snapshot yet", failing)),
@@ -133,7 +133,7 @@ impl Cluster {
     }
 
     pub(super) fn reboots(&self) -> Outcome {
-        let servers = shared(&self.members)?.iter().map(|member| (name_of(member), &member.tags));
+        let servers = shared(&self.members)?.iter().map(|member| (member_name(member), &member.tags));
         let hosts = servers.chain(self.ready_nodes()?.map(|node| (node.name.as_str(), &node.attributes)));
         let names: BTreeSet<&str> = hosts
             .filter(|(_, values)| values.get(nixos::REBOOT_REQUIRED).is_some_and(|value| value == "true"))
@@ -145,13 +145,13 @@ impl Cluster {
 }
 
 /// A member's name without its region.
-pub(super) fn name_of(member: &AgentMember) -> &str {
+pub(super) fn member_name(member: &AgentMember) -> &str {
     member.tags.get("region").and_then(|region| member.name.strip_suffix(region)?.strip_suffix('.')).unwrap_or(&member.name)
 }
 
 /// Reports clock skew if `time`, which a host read during the local time range `window`, is too far outside that range.
-fn skew(host: &str, time: i64, asked: &RangeInclusive<i64>) -> Option<Finding> {
-    let (ahead, behind) = (time.saturating_sub(*asked.end()), asked.start().saturating_sub(time));
+fn skew(host: &str, time: i64, window: &RangeInclusive<i64>) -> Option<Finding> {
+    let (ahead, behind) = (time.saturating_sub(*window.end()), window.start().saturating_sub(time));
     let (nanos, direction) = if ahead > behind { (ahead, "ahead of") } else { (behind, "behind") };
     (nanos > MAX_SKEW.0).then(|| {
         let problem = format!("the clock of {host} is {} s {direction} this machine's", nanos / 1_000_000_000);
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_response_is_not_skew() {
+    fn slow_response_is_not_skew() {
         let second = 1_000_000_000;
         let at = |seconds: i64| skew("a", seconds * second, &(100 * second..=110 * second)).map(|found| found.problem);
         assert_eq!([at(98), at(105), at(112)], [None, None, None]);

@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 /// The share of a file system that may be used, in percent.
 const MAX_USED_PERCENT: u64 = 90;
 /// How long before its expiry a CA should be rotated.
-const CA_NOTICE: Nanos = Nanos::from_hours(90 * 24);
+const CA_EXPIRY_WARNING: Nanos = Nanos::from_hours(90 * 24);
 /// How long a renewal may be overdue.
 const RENEWAL_GRACE: Nanos = Nanos::from_hours(24);
 
 /// The agent on this machine.
 pub(super) struct Local {
-    data: PathBuf,
+    data_dir: PathBuf,
     /// Only servers open connections to nodes.
     pub(super) is_server: bool,
 }
@@ -25,17 +25,17 @@ pub(super) struct Local {
 impl Local {
     /// If the agent is unreachable or reports no data directory, the NixOS module's default is assumed.
     pub(super) async fn find(client: &ApiClient) -> anyhow::Result<Self> {
-        let is_here = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
-        ensure!(is_here, "the agent is on another machine: run floe doctor there");
-        let config = client.agent_self().await.map(|about| about.config).unwrap_or_default();
-        let data = config.get("DataDir").and_then(|dir| dir.as_str()).unwrap_or("/var/lib/floe").into();
-        Ok(Self { data, is_server: config.pointer("/Server/Enabled").is_some_and(|enabled| *enabled == true) })
+        let is_local = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
+        ensure!(is_local, "the agent is on another machine: run floe doctor there");
+        let config = client.agent_self().await.map(|agent| agent.config).unwrap_or_default();
+        let data_dir = config.get("DataDir").and_then(|dir| dir.as_str()).unwrap_or("/var/lib/floe").into();
+        Ok(Self { data_dir, is_server: config.pointer("/Server/Enabled").is_some_and(|enabled| *enabled == true) })
     }
 }
 
 pub(super) fn disk(local: &anyhow::Result<Local>) -> Outcome {
     let places = [
-        (shared(local)?.data.as_path(), "run floe system gc, remove unused volumes, or enlarge the disk"),
+        (shared(local)?.data_dir.as_path(), "run floe system gc, remove unused volumes, or enlarge the disk"),
         (Path::new("/nix/store"), "run nix-collect-garbage --delete-older-than 7d"),
         (Path::new("/boot"), "run nix-collect-garbage --delete-older-than 7d, then /run/current-system/bin/switch-to-configuration boot"),
     ];
@@ -45,8 +45,8 @@ pub(super) fn disk(local: &anyhow::Result<Local>) -> Outcome {
         let percent = |used: u64, available: u64| used.saturating_mul(100).checked_div(used.saturating_add(available)).unwrap_or(0);
         let blocks = percent(stat.blocks().saturating_sub(stat.blocks_free()), stat.blocks_available());
         let inodes = percent(stat.files().saturating_sub(stat.files_free()), stat.files_available());
-        let (percent, what) = if inodes > blocks { (inodes, "inodes") } else { (blocks, "space") };
-        (percent > MAX_USED_PERCENT).then(|| finding(format!("{} has used {percent}% of its {what}", path.display()), fix))
+        let (percent, resource) = if inodes > blocks { (inodes, "inodes") } else { (blocks, "space") };
+        (percent > MAX_USED_PERCENT).then(|| finding(format!("{} has used {percent}% of its {resource}", path.display()), fix))
     };
     let is_nixos = Path::new("/etc/NIXOS").exists();
     Ok(places.into_iter().filter(|(path, _)| is_nixos || *path != Path::new("/boot")).filter_map(check).collect())
@@ -54,17 +54,17 @@ pub(super) fn disk(local: &anyhow::Result<Local>) -> Outcome {
 
 pub(super) async fn certificates(client: &ApiClient, local: &anyhow::Result<Local>) -> Outcome {
     let now = Timestamp(output::now_nanos());
-    let own = floe_agent::certificate_validity(&shared(local)?.data)?.context("this machine has no certificate")?;
-    let mut findings = Vec::from_iter(judge_certificate(own, now));
+    let own = floe_agent::certificate_validity(&shared(local)?.data_dir)?.context("this machine has no certificate")?;
+    let mut findings = Vec::from_iter(certificate_finding(own, now));
     // Errors are ignored: a client may not read the CA, and no agent with an expired certificate can.
     if let Ok(reply) = client.get::<AuthorityReply>("/v1/operator/ca", &[]).await {
-        let ending = reply.value.authorities.iter().filter(|ca| ca.signs && ca.not_after < now.plus(CA_NOTICE));
-        findings.extend(ending.map(|ca| finding(format!("the CA expires at {}", ca.not_after), "run floe operator ca rotate")));
+        let expiring = reply.value.authorities.iter().filter(|ca| ca.signs && ca.not_after < now.plus(CA_EXPIRY_WARNING));
+        findings.extend(expiring.map(|ca| finding(format!("the CA expires at {}", ca.not_after), "run floe operator ca rotate")));
     }
     Ok(findings)
 }
 
-fn judge_certificate(validity: Validity, now: Timestamp) -> Option<Finding> {
+fn certificate_finding(validity: Validity, now: Timestamp) -> Option<Finding> {
     let Validity { not_before, not_after } = validity;
     if now < not_before {
         Some(finding(format!("this machine's certificate is not valid before {not_before}"), "correct this machine's clock"))
@@ -82,9 +82,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_reported_once_its_renewal_is_overdue() {
+    fn overdue_certificate_renewal_is_reported() {
         let day = |n: i64| Timestamp(Nanos::from_hours(24 * n).0);
-        let on = |n| judge_certificate(Validity { not_before: day(10), not_after: day(40) }, day(n)).map(|f| f.problem).unwrap_or_default();
+        let on =
+            |n| certificate_finding(Validity { not_before: day(10), not_after: day(40) }, day(n)).map(|f| f.problem).unwrap_or_default();
         assert_eq!([on(10), on(31)], ["", ""]);
         assert!(on(9).contains("not valid before") && on(32).contains("not renewed") && on(41).contains("expired"));
     }

@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::process::ExitCode;
 
 /// The exit code when there are findings.
-const FOUND: u8 = 2;
+const EXIT_FINDINGS: u8 = 2;
 
 /// A problem found by a check, and its fix.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -75,7 +75,7 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
     } else {
         show(&checks);
     }
-    Ok(if checks.iter().all(|check| check.findings.is_empty()) { ExitCode::SUCCESS } else { ExitCode::from(FOUND) })
+    Ok(if checks.iter().all(|check| check.findings.is_empty()) { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FINDINGS) })
 }
 
 fn show(checks: &[Check]) {

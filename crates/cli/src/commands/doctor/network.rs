@@ -2,7 +2,7 @@
 
 use super::{
     Finding, Outcome,
-    cluster::{Cluster, name_of},
+    cluster::{Cluster, member_name},
     finding,
     machine::Local,
     shared,
@@ -14,7 +14,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::{collections::BTreeMap, io::ErrorKind, net::SocketAddr, process::Stdio, time::Duration};
 use tokio::{net::TcpStream, process::Command};
 
-const AT_A_TIME: usize = 16;
+const CONCURRENCY: usize = 16;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The names of the agents that this agent connects to, by RPC address.
@@ -23,7 +23,7 @@ type Peers = BTreeMap<SocketAddr, String>;
 pub(super) fn peers(cluster: &Cluster, local: &anyhow::Result<Local>) -> anyhow::Result<Peers> {
     let is_server = shared(local)?.is_server;
     let servers =
-        shared(&cluster.members)?.iter().filter_map(|m| Some((SocketAddr::new(m.addr.parse().ok()?, m.port), name_of(m).to_owned())));
+        shared(&cluster.members)?.iter().filter_map(|m| Some((SocketAddr::new(m.addr.parse().ok()?, m.port), member_name(m).to_owned())));
     let nodes = cluster.ready_nodes()?.filter(|_| is_server);
     Ok(nodes
         .filter_map(|node| Some((node.attributes.get(RPC_ADDRESS_ATTRIBUTE)?.parse().ok()?, node.name.clone())))
@@ -34,7 +34,7 @@ pub(super) fn peers(cluster: &Cluster, local: &anyhow::Result<Local>) -> anyhow:
 pub(super) async fn firewall(cluster: &Cluster, peers: &anyhow::Result<Peers>) -> Outcome {
     let connect = async |(address, name): (&SocketAddr, &String)| {
         let blocked = "allow this machine's address there: switch it to the current inventory, or set services.floe.firewallPeers";
-        let (why, fix) = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(*address)).await {
+        let (reason, fix) = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(*address)).await {
             Ok(Ok(_)) => return None,
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
                 (error.to_string(), "start its agent, and check its bind address")
@@ -42,9 +42,9 @@ pub(super) async fn firewall(cluster: &Cluster, peers: &anyhow::Result<Peers>) -
             Ok(Err(error)) => (error.to_string(), blocked),
             Err(_) => ("no response".to_owned(), blocked),
         };
-        Some(finding(format!("the RPC port of {name} ({address}) is unreachable: {why}"), fix))
+        Some(finding(format!("the RPC port of {name} ({address}) is unreachable: {reason}"), fix))
     };
-    let mut findings: Vec<Option<Finding>> = stream::iter(shared(peers)?).map(connect).buffered(AT_A_TIME).collect().await;
+    let mut findings: Vec<Option<Finding>> = stream::iter(shared(peers)?).map(connect).buffered(CONCURRENCY).collect().await;
     for node in cluster.ready_nodes()? {
         let problems = node.attributes.get(NETWORK_PROBLEMS).into_iter().flat_map(|problems| problems.lines());
         findings.extend(
@@ -68,19 +68,19 @@ pub(super) async fn mtu(peers: &anyhow::Result<Peers>) -> Outcome {
             is_dropped.then(|| finding(format!("packets of {mtu} bytes, the MTU of {interface}, do not reach {name}; small ones do"), fix)),
         )
     };
-    let findings: Vec<_> = stream::iter(shared(peers)?).map(check).buffered(AT_A_TIME).try_collect().await?;
+    let findings: Vec<_> = stream::iter(shared(peers)?).map(check).buffered(CONCURRENCY).try_collect().await?;
     Ok(findings.into_iter().flatten().collect())
 }
 
 /// The interface that leads to `ip`, and the MTU of the route.
 async fn route(ip: &str) -> anyhow::Result<(String, u32)> {
-    let ask = async |arguments: &[&str]| {
+    let run_ip = async |arguments: &[&str]| {
         let output = Command::new("ip").arg("-json").args(arguments).output().await.context("run ip")?;
         anyhow::Ok(serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap_or_default())
     };
-    let route = ask(&["route", "get", ip]).await?;
+    let route = run_ip(&["route", "get", ip]).await?;
     let interface = route.pointer("/0/dev").and_then(|name| name.as_str()).with_context(|| format!("there is no route to {ip}"))?;
-    let link = ask(&["link", "show", "dev", interface]).await?;
+    let link = run_ip(&["link", "show", "dev", interface]).await?;
     // The kernel lowers a route's MTU when a router reports a smaller one, and connections then work.
     let mtu = route.pointer("/0/metrics/0/mtu").or(link.pointer("/0/mtu")).and_then(|mtu| u32::try_from(mtu.as_u64()?).ok());
     Ok((interface.to_owned(), mtu.with_context(|| format!("read the MTU of {interface}"))?))

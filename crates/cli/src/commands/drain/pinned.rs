@@ -49,15 +49,15 @@ fn or_warn<T>(result: Result<Vec<T>, ApiError>) -> Vec<T> {
 /// Finds the node's pinned allocations, each with its volume and claim ID.
 async fn find(client: &ApiClient, node: &NodeId) -> Result<Vec<(Allocation, DataVolume, String)>, ApiError> {
     let allocs = client.node_allocations(node.as_str()).await?;
-    let mut wanted = Vec::new();
+    let mut candidates = Vec::new();
     // Include allocations that a forced drain has already stopped.
-    let is_open = |a: &&Allocation| a.next_allocation.is_empty() && (!a.is_terminal() || a.desired_transition.migrate == Some(true));
-    for alloc in allocs.iter().filter(is_open) {
+    let is_unreplaced = |a: &&Allocation| a.next_allocation.is_empty() && (!a.is_terminal() || a.desired_transition.migrate == Some(true));
+    for alloc in allocs.iter().filter(is_unreplaced) {
         let Some((job, group)) = alloc.job.as_deref().zip(group_of(alloc)) else { continue };
         let volumes = DataVolume::all(job, group, &alloc.name).into_iter().filter(|volume| volume.mobility(group) != Mobility::Free);
-        wanted.extend(volumes.map(|volume| (alloc, volume)));
+        candidates.extend(volumes.map(|volume| (alloc, volume)));
     }
-    if wanted.is_empty() {
+    if candidates.is_empty() {
         return Ok(Vec::new());
     }
     let claims = client.volume_claims(Rows::default(), &[("namespace", "*")]).await?;
@@ -65,5 +65,5 @@ async fn find(client: &ApiClient, node: &NodeId) -> Result<Vec<(Allocation, Data
         let claim = claims.iter().find(|claim| claim.alloc_id == alloc.id && volume.matches(claim))?;
         Some((alloc.clone(), volume, claim.id.clone()))
     };
-    Ok(wanted.into_iter().filter_map(with_claim).collect())
+    Ok(candidates.into_iter().filter_map(with_claim).collect())
 }

@@ -48,7 +48,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_nomads_own_constraints_are_removed() {
+    fn only_implicit_constraints_are_removed() {
         let constraint = |target: &str, value: &str| json!({"LTarget": target, "RTarget": value, "Operand": "semver"});
         let own = constraint("${attr.consul.version}", ">= 1.15.0");
         let added = [constraint("${attr.consul.version}", ">= 1.8.0"), constraint("${attr.plugins.cni.version.bridge}", ">= 0.4.0")];
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_job_is_not_run_again() {
+    fn dead_job_is_imported_stopped() {
         let mut job = json!({"Status": "dead", "Stop": false});
         prepare(&mut job, true);
         assert_eq!(job, json!({"Status": "dead", "Stop": true}));

@@ -54,8 +54,8 @@ struct Import<'a> {
 
 /// Exits with 2 if an object could not be copied.
 pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Result<ExitCode> {
-    let about = target.agent_self().await.context("reach floe")?;
-    ensure!(about.stats.contains_key("floe"), "{} is not a floe agent: set -address or FLOE_ADDR to the new cluster", target.address());
+    let agent = target.agent_self().await.context("reach floe")?;
+    ensure!(agent.stats.contains_key("floe"), "{} is not a floe agent: set -address or FLOE_ADDR to the new cluster", target.address());
     let import = Import { source: source(&args.from)?, target, args };
     ensure!(import.source.address() != target.address(), "-from and -address name the same agent");
     let mut failures = 0;
@@ -82,7 +82,7 @@ pub(super) async fn command(target: &ApiClient, args: &ImportArgs) -> anyhow::Re
 fn source(address: &str) -> anyhow::Result<ApiClient> {
     let env = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let ca_cert = env("NOMAD_CACERT").map(PathBuf::from);
-    let tls = address.starts_with("https://").then(|| floe_https::trust(ca_cert.as_deref())).transpose()?;
+    let tls = address.starts_with("https://").then(|| floe_https::client_config(ca_cert.as_deref())).transpose()?;
     ApiClient::with_tls(address, (None, env("NOMAD_TOKEN")), tls).map_err(|error| anyhow!(error))
 }
 
@@ -119,7 +119,7 @@ impl Import<'_> {
             // Nomad sets this on every node pool. floe's nodes have certificates instead of identity tokens.
             fields.remove("NodeIdentityTTL");
         }
-        let object = checked(kind, object)?;
+        let object = validate(kind, object)?;
         if self.args.dry_run {
             return Ok("would be copied".to_owned());
         }
@@ -146,7 +146,7 @@ fn not_found(error: ApiError) -> Result<bool, ApiError> {
 }
 
 /// Applies the server's checks, so that a dry run finds the same problems. Returns the body to write.
-fn checked(kind: Kind, object: Value) -> anyhow::Result<Value> {
+fn validate(kind: Kind, object: Value) -> anyhow::Result<Value> {
     let bytes = object.to_string().into_bytes();
     match kind {
         Kind::NodePool => tenancy::decode::<NodePool>(&bytes).and_then(|pool| pool.check()).map_err(|error| anyhow!(error))?,

@@ -35,14 +35,14 @@ async fn list(client: &ApiClient, json: bool, verbose: bool) -> anyhow::Result<E
 }
 
 fn show(keys: &[RootKeyMeta], verbose: bool) {
-    let mut head = vec!["Key", "State", "Create Time", "Publish Time"];
+    let mut header = vec!["Key", "State", "Create Time", "Publish Time"];
     if verbose {
-        head.extend(["Encrypts", "Key-Encryption Keys"]);
+        header.extend(["Encrypts", "Key-Encryption Keys"]);
     }
-    let mut rows = vec![head.into_iter().map(output::bold).collect::<Vec<_>>()];
+    let mut rows = vec![header.into_iter().map(output::bold).collect::<Vec<_>>()];
     for key in keys {
-        let published = if key.publish_time > 0 { output::moment(key.publish_time) } else { "<none>".to_owned() };
-        let mut row = vec![output::id(&key.key_id, verbose), key.state.clone(), output::moment(key.create_time), published];
+        let published = if key.publish_time > 0 { output::timestamp(key.publish_time) } else { "<none>".to_owned() };
+        let mut row = vec![output::id(&key.key_id, verbose), key.state.clone(), output::timestamp(key.create_time), published];
         if verbose {
             row.extend([key.sealed.to_string(), key.wrapped_by.join(", ")]);
         }
@@ -66,8 +66,8 @@ async fn rotate(client: &ApiClient, args: &KeyringRotateArgs) -> anyhow::Result<
         }
         query.push(("publish_time", output::now_nanos().saturating_add(wait.0).to_string()));
     }
-    let made: KeyringRotateResponse = client.put("/v1/operator/keyring/rotate", &query, &()).await?.value;
-    show(&[made.key], args.verbose);
+    let response: KeyringRotateResponse = client.put("/v1/operator/keyring/rotate", &query, &()).await?.value;
+    show(&[response.key], args.verbose);
     if args.full {
         output::note(
             "re-encrypting data with the new key; older keys show as \"rekeying\" until that is done (floe operator root keyring list)",

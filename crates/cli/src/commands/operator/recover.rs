@@ -11,7 +11,7 @@ use crate::{
     output::{self, columns},
 };
 use anyhow::{Context, bail};
-use floe_consensus::{Clock, DataFolder, Entropy, Member, OsEntropy, Position, ServerId, Survey, SystemClock};
+use floe_consensus::{Clock, DataDir, Entropy, LogSummary, Member, OsEntropy, Position, ServerId, SystemClock};
 use floe_state::Stamp;
 use std::{
     collections::BTreeSet,
@@ -20,11 +20,11 @@ use std::{
 };
 
 /// The subdirectory of the data directory that holds the Raft log and snapshots.
-const SERVER: &str = "server";
+const SERVER_DIR: &str = "server";
 /// The Raft log file in that subdirectory.
-const LOG: &str = "raft.redb";
+const LOG_FILE: &str = "raft.redb";
 /// The name of that subdirectory after it is moved aside.
-const ASIDE: &str = "server.before-recovery";
+const BACKUP_DIR: &str = "server.before-recovery";
 
 pub(in crate::commands) async fn command(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     if let Some(file) = &args.from_snapshot {
@@ -32,35 +32,35 @@ pub(in crate::commands) async fn command(args: &RecoverArgs) -> anyhow::Result<E
     }
     let data_dir = args.data_dir.as_deref().context("-data-dir is missing")?;
     // Check first, because opening a missing log would create it.
-    let log = data_dir.join(SERVER).join(LOG);
+    let log = data_dir.join(SERVER_DIR).join(LOG_FILE);
     let has_log = log.try_exists().with_context(|| format!("look for {} (run this as root, or as the agent's user)", log.display()))?;
-    let is_set_aside = args.rejoin.is_some() && data_dir.join(ASIDE).is_dir();
-    if !has_log && !is_set_aside {
+    let has_backup = args.rejoin.is_some() && data_dir.join(BACKUP_DIR).is_dir();
+    if !has_log && !has_backup {
         bail!("{} is not a server's data directory; -data-dir must be the agent's data_dir", data_dir.display());
     }
-    let folder = DataFolder::open(data_dir)?;
+    let dir = DataDir::open(data_dir)?;
     match &args.rejoin {
-        Some(after) => rejoin(args, data_dir, folder, position(after)?).await,
-        None => recover(args, folder).await,
+        Some(after) => rejoin(args, data_dir, dir, parse_position(after)?).await,
+        None => recover(args, dir).await,
     }
 }
 
-async fn survey(folder: &DataFolder) -> anyhow::Result<Survey> {
-    let folder = folder.clone();
-    Ok(tokio::task::spawn_blocking(move || Survey::of(&folder)).await.context("read the data directory")??)
+async fn survey(dir: &DataDir) -> anyhow::Result<LogSummary> {
+    let dir = dir.clone();
+    Ok(tokio::task::spawn_blocking(move || LogSummary::read(&dir)).await.context("read the data directory")??)
 }
 
-async fn recover(args: &RecoverArgs, folder: DataFolder) -> anyhow::Result<ExitCode> {
-    let survey = survey(&folder).await?;
+async fn recover(args: &RecoverArgs, dir: DataDir) -> anyhow::Result<ExitCode> {
+    let survey = survey(&dir).await?;
     show(&survey);
-    let survivors = args.survivor.iter().map(|named| find(&survey, named)).collect::<anyhow::Result<BTreeSet<ServerId>>>()?;
-    let given_up = survey.given_up(&survivors)?;
-    let names = given_up.iter().map(|m| format!("{} ({})", m.address.name, m.id)).collect::<Vec<_>>().join(", ");
+    let survivors = args.survivor.iter().map(|name| find(&survey, name)).collect::<anyhow::Result<BTreeSet<ServerId>>>()?;
+    let removed = survey.lost_members(&survivors)?;
+    let names = removed.iter().map(|m| format!("{} ({})", m.address.name, m.id)).collect::<Vec<_>>().join(", ");
     let mut text = format!(
         "This server becomes the only voter of a new cluster, with all entries up to {}. Entries that were acknowledged without this server are lost; \
          entries that were in flight may be applied. Recover on the server whose last entry has the highest term, and among those the highest \
          index: run this command without -confirm on each surviving server, and compare.\n",
-        written(survey.last)
+        format_position(survey.last)
     );
     if !names.is_empty() {
         text += &format!(
@@ -77,67 +77,67 @@ async fn recover(args: &RecoverArgs, folder: DataFolder) -> anyhow::Result<ExitC
         return Ok(ExitCode::SUCCESS);
     }
     let stamp = Stamp { now: SystemClock.now(), seed: OsEntropy.seed() };
-    let now = floe_consensus::recover(folder, survivors, stamp).await?;
+    let recovered = floe_consensus::recover(dir, survivors, stamp).await?;
     output::line(format!(
         "This server is a cluster of its own now. Start its agent; then let other servers join, with tokens (floe server token -server).\nOn other survivors: \
          floe operator recover -data-dir DIR -rejoin {}",
-        written(survey.last)
+        format_position(survey.last)
     ));
-    debug_assert!(now.last > survey.last);
+    debug_assert!(recovered.last > survey.last);
     Ok(ExitCode::SUCCESS)
 }
 
-async fn rejoin(args: &RecoverArgs, data_dir: &Path, folder: DataFolder, recovered: Position) -> anyhow::Result<ExitCode> {
-    let server = data_dir.join(SERVER);
+async fn rejoin(args: &RecoverArgs, data_dir: &Path, dir: DataDir, recovered: Position) -> anyhow::Result<ExitCode> {
+    let server = data_dir.join(SERVER_DIR);
     // An earlier run may have stopped right after moving the log aside.
-    if server.join(LOG).is_file() {
-        let survey = survey(&folder).await?;
+    if server.join(LOG_FILE).is_file() {
+        let survey = survey(&dir).await?;
         show(&survey);
         if survey.last > recovered {
             bail!(
                 "the last entry of this server is {}, after {} of the recovered one: it has entries that were lost there. Keep this data directory; recovering \
                  here instead keeps more",
-                written(survey.last),
-                written(recovered)
+                format_position(survey.last),
+                format_position(recovered)
             );
         }
     }
-    let aside = free_name(data_dir)?;
+    let backup = backup_path(data_dir)?;
     output::line(format!(
         "The log and the snapshots of this server are set aside as {}, and it joins the recovered cluster under its id: name the recovered server in \
          retry_join, and start the agent. Its tasks keep running.\n",
-        aside.display()
+        backup.display()
     ));
     if !args.confirm {
         output::line("Nothing was changed. To do it, run the same command with -confirm.");
         return Ok(ExitCode::SUCCESS);
     }
     if server.is_dir() {
-        std::fs::rename(&server, &aside).with_context(|| format!("set {} aside", server.display()))?;
+        std::fs::rename(&server, &backup).with_context(|| format!("set {} aside", server.display()))?;
         std::fs::File::open(data_dir).and_then(|f| f.sync_all()).context("set the log aside")?;
     }
     // This must follow the move: a server that has dropped its membership must not find its old log.
-    crate::agent::forget_membership(data_dir)?;
+    crate::agent::clear_membership(data_dir)?;
     output::line("Done. Start the agent.");
     Ok(ExitCode::SUCCESS)
 }
 
 /// Picks an unused path for the directory that is moved aside.
-fn free_name(data: &Path) -> anyhow::Result<PathBuf> {
-    let names = (0..1000).map(|n| data.join(if n == 0 { ASIDE.to_owned() } else { format!("{ASIDE}.{n}") }));
+fn backup_path(data_dir: &Path) -> anyhow::Result<PathBuf> {
+    let names = (0..1000).map(|n| data_dir.join(if n == 0 { BACKUP_DIR.to_owned() } else { format!("{BACKUP_DIR}.{n}") }));
     names.into_iter().find(|path| !path.exists()).context("a thousand logs were set aside here already: remove some")
 }
 
 /// Prints the Raft state and members found in the data directory.
-fn show(survey: &Survey) {
-    let known = |p: Option<Position>| p.map_or_else(|| "unknown".to_owned(), written);
+fn show(survey: &LogSummary) {
+    let or_unknown = |p: Option<Position>| p.map_or_else(|| "unknown".to_owned(), format_position);
     let snapshot = survey.snapshot.map_or_else(|| "none".to_owned(), |s| format!("{}-{}", s.term, s.index));
     output::line(format!(
         "Server        {}\nCluster       {}\nLast entry    {} (term-index)\nCommitted     {} or later\nVoted in term {}\nSnapshot      {}\n",
         survey.id,
         survey.cluster.as_ref().map_or("none", |c| c.as_str()),
-        written(survey.last),
-        known(survey.committed),
+        format_position(survey.last),
+        or_unknown(survey.committed),
         survey.term,
         snapshot
     ));
@@ -148,20 +148,20 @@ fn show(survey: &Survey) {
 }
 
 /// Finds a member by name or ID.
-fn find(survey: &Survey, named: &str) -> anyhow::Result<ServerId> {
-    let found: Vec<&Member> = survey.members.iter().filter(|m| m.id.as_str() == named || m.address.name == named).collect();
+fn find(survey: &LogSummary, name: &str) -> anyhow::Result<ServerId> {
+    let found: Vec<&Member> = survey.members.iter().filter(|m| m.id.as_str() == name || m.address.name == name).collect();
     match found.as_slice() {
-        [one] => Ok(one.id.clone()),
-        [] => bail!("{named} is not a member of this server's cluster; use a name or ID from the list above"),
-        _ => bail!("{named} is the name of several members; use the ID"),
+        [member] => Ok(member.id.clone()),
+        [] => bail!("{name} is not a member of this server's cluster; use a name or ID from the list above"),
+        _ => bail!("{name} is the name of several members; use the ID"),
     }
 }
 
-fn written(position: Position) -> String {
+fn format_position(position: Position) -> String {
     format!("{}-{}", position.term, position.index)
 }
 
-fn position(text: &str) -> anyhow::Result<Position> {
+fn parse_position(text: &str) -> anyhow::Result<Position> {
     let parsed = text.split_once('-').and_then(|(term, index)| Some(Position { term: term.parse().ok()?, index: index.parse().ok()? }));
     parsed.with_context(|| format!("{text} is not a term and an index, as in 7-1234"))
 }
@@ -172,12 +172,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_is_read_as_it_is_written_and_compares_by_term_first() {
-        let at = |text: &str| position(text).unwrap();
-        assert_eq!(written(at("7-1234")), "7-1234");
+    fn position_round_trips_and_orders_by_term_first() {
+        let at = |text: &str| parse_position(text).unwrap();
+        assert_eq!(format_position(at("7-1234")), "7-1234");
         assert!(at("8-1") > at("7-1234") && at("7-1235") > at("7-1234"));
-        for wrong in ["7", "7-", "-7", "a-b", "7-1-2"] {
-            assert!(position(wrong).is_err(), "{wrong}");
+        for invalid in ["7", "7-", "-7", "a-b", "7-1-2"] {
+            assert!(parse_position(invalid).is_err(), "{invalid}");
         }
     }
 }

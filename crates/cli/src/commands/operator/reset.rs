@@ -9,7 +9,7 @@ use crate::{
 };
 use anyhow::{Context, bail};
 use floe_client::recovery::{STATE_FILE, last_node_id, retire};
-use floe_consensus::DataFolder;
+use floe_consensus::DataDir;
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -20,7 +20,7 @@ use std::{
 const AGENT_STATE: [&str; 3] = [STATE_FILE, "server", "identity"];
 
 /// The machine's identity and roles before the reset.
-struct Former {
+struct PreviousAgent {
     id: Option<String>,
     /// Differs from `id` if the identity file was replaced.
     node_id: Option<String>,
@@ -29,31 +29,31 @@ struct Former {
     has_identity: bool,
 }
 
-impl Former {
-    fn read(data: &Path) -> Self {
-        let (id, ca_keys) = identity_in(data).unzip();
-        let node_id = last_node_id(data).map(|id| id.to_string());
+impl PreviousAgent {
+    fn read(data_dir: &Path) -> Self {
+        let (id, ca_keys) = identity_in(data_dir).unzip();
+        let node_id = last_node_id(data_dir).map(|id| id.to_string());
         Self {
             id: id.or_else(|| node_id.clone()),
             node_id,
-            is_server: ca_keys.is_some_and(|keys| !keys.is_empty()) || data.join("server").exists(),
-            is_client: data.join("client").exists(),
-            has_identity: data.join("identity").exists(),
+            is_server: ca_keys.is_some_and(|keys| !keys.is_empty()) || data_dir.join("server").exists(),
+            is_client: data_dir.join("client").exists(),
+            has_identity: data_dir.join("identity").exists(),
         }
     }
 }
 
 pub(in crate::commands) fn command(args: &ResetArgs) -> anyhow::Result<ExitCode> {
-    let what = || format!("open data directory {} (run this as root, with the agent's data_dir)", args.data_dir.display());
-    let data = args.data_dir.canonicalize().with_context(what)?;
-    fs::read_dir(&data).with_context(what)?;
-    if !["identity", "server/raft.redb", STATE_FILE, REJOIN_MARKER].iter().any(|name| data.join(name).is_file()) {
-        bail!("{} holds no agent state to reset; -data-dir must be the agent's data_dir", data.display());
+    let context = || format!("open data directory {} (run this as root, with the agent's data_dir)", args.data_dir.display());
+    let data_dir = args.data_dir.canonicalize().with_context(context)?;
+    fs::read_dir(&data_dir).with_context(context)?;
+    if !["identity", "server/raft.redb", STATE_FILE, REJOIN_MARKER].iter().any(|name| data_dir.join(name).is_file()) {
+        bail!("{} holds no agent state to reset; -data-dir must be the agent's data_dir", data_dir.display());
     }
-    let lock = DataFolder::open(&data)?;
-    let former = Former::read(&data);
-    let present: Vec<&str> = AGENT_STATE.into_iter().filter(|name| data.join(name).exists()).collect();
-    let backup = backup_directory(&data)?;
+    let lock = DataDir::open(&data_dir)?;
+    let previous = PreviousAgent::read(&data_dir);
+    let present: Vec<&str> = AGENT_STATE.into_iter().filter(|name| data_dir.join(name).exists()).collect();
+    let backup = backup_directory(&data_dir)?;
     if !present.is_empty() {
         output::line(format!(
             "A reset stops this node's tasks and moves {} to {}.\nHost volumes, allocation directories and images stay in place.\n",
@@ -61,38 +61,38 @@ pub(in crate::commands) fn command(args: &ResetArgs) -> anyhow::Result<ExitCode>
             backup.display()
         ));
     }
-    if former.is_client {
+    if previous.is_client {
         output::line(VOLUME_CAUTION);
     }
     if args.confirm {
         let stopped = retire(&lock).map_err(anyhow::Error::msg).context("stop the node's tasks")?;
-        let marker = data.join(REJOIN_MARKER);
+        let marker = data_dir.join(REJOIN_MARKER);
         if args.new_cluster && marker.exists() {
             fs::remove_file(&marker).with_context(|| format!("remove {}", marker.display()))?;
-        } else if former.is_server && !args.new_cluster {
-            files::write_whole(&marker, b"", true)?;
+        } else if previous.is_server && !args.new_cluster {
+            files::write_atomic(&marker, b"", true)?;
         }
-        present.iter().try_for_each(|name| move_into(&backup, &data.join(name)))?;
+        present.iter().try_for_each(|name| move_into(&backup, &data_dir.join(name)))?;
         output::line(format!("Reset done. Tasks stopped: {stopped}.\n"));
     }
-    let former = Former { is_server: former.is_server || data.join(REJOIN_MARKER).exists(), ..former };
-    output::line(if args.new_cluster { NEW_CLUSTER.to_owned() } else { next_steps(&former) });
+    let previous = PreviousAgent { is_server: previous.is_server || data_dir.join(REJOIN_MARKER).exists(), ..previous };
+    output::line(if args.new_cluster { NEW_CLUSTER.to_owned() } else { next_steps(&previous) });
     if !args.confirm {
         output::line("\nNothing was changed. To reset, run the same command with -confirm.");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn backup_directory(data: &Path) -> anyhow::Result<PathBuf> {
-    let mut names = (1..=1000).map(|n| data.join(format!("{BACKUP_PREFIX}{n}")));
+fn backup_directory(data_dir: &Path) -> anyhow::Result<PathBuf> {
+    let mut names = (1..=1000).map(|n| data_dir.join(format!("{BACKUP_PREFIX}{n}")));
     names.find(|path| !path.exists()).with_context(|| format!("too many {BACKUP_PREFIX}* directories: remove some"))
 }
 
 fn move_into(backup: &Path, path: &Path) -> anyhow::Result<()> {
-    let what = || format!("move {} to {}", path.display(), backup.display());
-    files::make_private_folder(backup).with_context(what)?;
-    fs::rename(path, backup.join(path.file_name().unwrap_or_default())).with_context(what)?;
-    [backup].into_iter().chain(path.parent()).try_for_each(|dir| fs::File::open(dir)?.sync_all()).with_context(what)
+    let context = || format!("move {} to {}", path.display(), backup.display());
+    files::create_private_dir(backup).with_context(context)?;
+    fs::rename(path, backup.join(path.file_name().unwrap_or_default())).with_context(context)?;
+    [backup].into_iter().chain(path.parent()).try_for_each(|dir| fs::File::open(dir)?.sync_all()).with_context(context)
 }
 
 const VOLUME_CAUTION: &str = "The node's allocations will be rescheduled. Those that `floe volume claim list` shows wait until this machine rejoins\n\
@@ -102,23 +102,23 @@ const NEW_CLUSTER: &str = "After the reset, start the agent without join_token_f
     Reset the other machines and let them join it. To use the old dynamic host volumes, register their directories with `floe volume register`;\n\
     host_volumes.json in the data directory lists them.";
 
-fn next_steps(former: &Former) -> String {
-    let id = former.id.as_deref().unwrap_or("OLD_ID");
-    let node_id = former.node_id.as_deref().unwrap_or(id);
-    let revoke = former.is_client.then(|| {
+fn next_steps(previous: &PreviousAgent) -> String {
+    let id = previous.id.as_deref().unwrap_or("OLD_ID");
+    let node_id = previous.node_id.as_deref().unwrap_or(id);
+    let revoke = previous.is_client.then(|| {
         format!("On a server, run `floe node revoke {node_id}`. This releases the old node's allocations and dynamic host volumes.")
     });
-    let (flag, servers) = if former.is_server { ("-server", "server.retry_join") } else { ("-client", "client.servers") };
+    let (flag, servers) = if previous.is_server { ("-server", "server.retry_join") } else { ("-client", "client.servers") };
     let remove = format!("On another server, run `floe operator raft remove-peer -peer-id {id}`, unless this one was removed already.");
     let token = format!("On a server, run `floe server token {flag}`. Save the token in this agent's join_token_file.");
     let start = format!("Check that {servers} names a running server, and start the agent.");
     // Revoking reschedules the allocations, so the machine with their data must be back first.
-    let rejoin = [former.is_server.then_some(remove), Some(token), Some(start), revoke.clone()];
+    let rejoin = [previous.is_server.then_some(remove), Some(token), Some(start), revoke.clone()];
     let mut parts = vec![numbered("To rejoin the cluster after the reset:", rejoin)];
-    if former.id.is_none() {
+    if previous.id.is_none() {
         parts.push("`floe operator raft list-peers` or `floe node status -verbose` shows OLD_ID.".to_owned());
     }
-    if former.is_server {
+    if previous.is_server {
         parts.push(
             "If the other servers have no quorum, first stop one of them and run `floe operator recover -data-dir DIR` there.".to_owned(),
         );
@@ -127,7 +127,7 @@ fn next_steps(former: &Former) -> String {
         parts.push(numbered("If no other server is left:", [Some(recover.to_owned()), Some("Start the agent.".to_owned()), revoke]));
         parts.push("With no other server and no backup, run `floe operator reset -data-dir DIR -new-cluster -confirm`.".to_owned());
     }
-    if !former.has_identity {
+    if !previous.has_identity {
         parts.push(
             "An agent without TLS (-dev) only needs to be started. Then `floe operator snapshot restore FILE` loads a backup.".to_owned(),
         );

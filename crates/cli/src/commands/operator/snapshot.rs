@@ -2,7 +2,7 @@
 
 use crate::{
     args::SnapshotSaveArgs,
-    files::{read_bounded, write_whole},
+    files::{read_bounded, write_atomic},
     output::{self, columns, pairs},
 };
 use anyhow::{Context, bail};
@@ -24,16 +24,16 @@ use std::{
 pub(in crate::commands) async fn save(client: &ApiClient, args: &SnapshotSaveArgs) -> anyhow::Result<ExitCode> {
     let path = args.file.clone().unwrap_or_else(default_name);
     refuse_overwriting(&path, args.overwrite)?;
-    let mut pieces = Box::pin(client.save_snapshot().await?);
+    let mut chunks = Box::pin(client.save_snapshot().await?);
     let mut bytes = Vec::new();
-    while let Some(piece) = pieces.try_next().await? {
-        if bytes.len() + piece.len() > MAX_ARCHIVE_BYTES {
+    while let Some(chunk) = chunks.try_next().await? {
+        if bytes.len() + chunk.len() > MAX_ARCHIVE_BYTES {
             bail!("the agent sent more than {MAX_ARCHIVE_BYTES} bytes, which exceeds the snapshot size limit");
         }
-        bytes.extend_from_slice(&piece);
+        bytes.extend_from_slice(&chunk);
     }
-    let archive = whole(&bytes).context("the agent sent an invalid snapshot")?;
-    write_whole(&path, &bytes, args.overwrite)?;
+    let archive = decode_verified(&bytes).context("the agent sent an invalid snapshot")?;
+    write_atomic(&path, &bytes, args.overwrite)?;
     let m = &archive.metadata;
     output::line(format!("Snapshot written to {}: index {}, {} bytes, content {}", path.display(), m.index, bytes.len(), m.digest));
     Ok(ExitCode::SUCCESS)
@@ -53,7 +53,7 @@ fn refuse_overwriting(path: &Path, overwrite: bool) -> anyhow::Result<()> {
 }
 
 /// Decodes a snapshot and verifies its digest.
-pub(super) fn whole(bytes: &[u8]) -> Result<Archive, ArchiveError> {
+pub(super) fn decode_verified(bytes: &[u8]) -> Result<Archive, ArchiveError> {
     let archive = archive::decode(bytes)?;
     archive.check_digest().map(|()| archive)
 }
@@ -61,17 +61,17 @@ pub(super) fn whole(bytes: &[u8]) -> Result<Archive, ArchiveError> {
 /// Reads and verifies a snapshot file. Also returns its size in bytes.
 fn read(path: &Path) -> anyhow::Result<(Archive, usize)> {
     let bytes = read_bounded(path, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", path.display()))?;
-    Ok((whole(&bytes).with_context(|| path.display().to_string())?, bytes.len()))
+    Ok((decode_verified(&bytes).with_context(|| path.display().to_string())?, bytes.len()))
 }
 
 /// Replaces the cluster's state with a snapshot. The file is verified before it is sent.
 pub(in crate::commands) async fn restore(client: &ApiClient, path: &Path, force: bool) -> anyhow::Result<ExitCode> {
     let bytes = read_bounded(path, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", path.display()))?;
-    let metadata = whole(&bytes).with_context(|| path.display().to_string())?.metadata;
+    let metadata = decode_verified(&bytes).with_context(|| path.display().to_string())?.metadata;
     let restored = client.restore_snapshot(bytes, force).await?;
     output::line(format!(
         "Restored the snapshot of {} (cluster {}, index {}): content {}, index {} now",
-        output::moment(metadata.created.0),
+        output::timestamp(metadata.created.0),
         metadata.cluster_id,
         metadata.index,
         restored.content_digest,
@@ -92,9 +92,9 @@ pub(in crate::commands) fn inspect(path: &Path, json: bool) -> anyhow::Result<Ex
         return Ok(ExitCode::SUCCESS);
     }
     let m = &archive.metadata;
-    let shown = [
+    let fields = [
         ("Cluster ID", m.cluster_id.clone()),
-        ("Created", output::moment(m.created.0)),
+        ("Created", output::timestamp(m.created.0)),
         ("Index", m.index.to_string()),
         ("Term", m.term.to_string()),
         ("Version", m.floe_version.clone()),
@@ -105,7 +105,7 @@ pub(in crate::commands) fn inspect(path: &Path, json: bool) -> anyhow::Result<Ex
         ("Content", m.digest.to_string()),
         ("File", archive.file_digest.clone()),
     ];
-    output::line(pairs(&shown));
+    output::line(pairs(&fields));
     let mut rows = vec![["Table", "Rows", "Bytes"].map(output::bold).to_vec()];
     rows.extend(sizes.iter().map(|t| vec![t.name.to_owned(), t.rows.to_string(), t.bytes.to_string()]));
     output::line(format!("\n{}", columns(&rows)));
@@ -118,10 +118,10 @@ fn show_keys(archive: &Archive) {
     let state = &archive.state;
     let mut rows = vec![["Root Key", "State", "Encrypts", "Decryptable with"].map(output::bold).to_vec()];
     rows.extend(state.root_keys().map(|key| {
-        let sealed = state.sealed_authorities().filter(|a| a.key.key == key.id).count();
-        let seals = if sealed > 0 { "the CA key" } else { "nothing" };
+        let ca_count = state.encrypted_cas().filter(|a| a.key.key == key.id).count();
+        let encrypts = if ca_count > 0 { "the CA key" } else { "nothing" };
         let keks = key.wraps.iter().map(|wrap| wrap.kek.as_str()).collect::<Vec<_>>();
-        vec![key.id.to_string(), key.state.name().to_owned(), seals.to_owned(), keks.join(", ")]
+        vec![key.id.to_string(), key.state.name().to_owned(), encrypts.to_owned(), keks.join(", ")]
     }));
     if rows.len() > 1 {
         output::line(format!("\n{}", columns(&rows)));
@@ -146,7 +146,7 @@ fn as_json(archive: &Archive, bytes: usize, sizes: &[TableSize]) -> serde_json::
         "Redacted": m.redacted,
         "Servers": m.servers,
         "RootKeys": archive.state.root_keys().map(|key| root_key(key.as_ref())).collect::<Vec<_>>(),
-        "SealedAuthorities": archive.state.sealed_authorities().map(|a| Fingerprint::of(&a.certificate).to_string()).collect::<Vec<_>>(),
+        "SealedAuthorities": archive.state.encrypted_cas().map(|a| Fingerprint::of(&a.certificate).to_string()).collect::<Vec<_>>(),
         "Bytes": bytes,
         "BodyBytes": m.body_bytes,
         "ContentDigest": m.digest.to_string(),
@@ -181,7 +181,7 @@ pub(in crate::commands) fn redact(path: &Path, copy: &Path, overwrite: bool) -> 
     let (archive, _) = read(path)?;
     let origin = Origin { redacted: true, ..archive.metadata.origin() };
     let bytes = archive::encode(&archive.state.redacted()?, origin)?;
-    write_whole(copy, &bytes, overwrite)?;
+    write_atomic(copy, &bytes, overwrite)?;
     output::line(format!("Redacted copy written to {}: {} bytes", copy.display(), bytes.len()));
     Ok(ExitCode::SUCCESS)
 }

@@ -1,8 +1,8 @@
 //! `floe deployment`.
 
-use super::{NOT_UP, follow, json, table};
+use super::{EXIT_NOT_STARTED, follow, json, table};
 use crate::{
-    args::rollout::{DeploymentCommand, DeploymentTarget, Follow, Show},
+    args::rollout::{DeploymentCommand, DeploymentTarget, FollowArgs, OutputArgs},
     commands::resolve,
     output::{self, columns, pairs},
 };
@@ -41,21 +41,26 @@ pub(crate) async fn command(client: &ApiClient, command: &DeploymentCommand) -> 
 async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Deployment> {
     anyhow::ensure!(!prefix.is_empty(), "the deployment ID is empty");
     let found = client.call(endpoint::Deployments, &[("prefix", prefix.to_owned())], &()).await?.value;
-    let id = resolve::one("deployment", prefix, found.iter().map(|d| d.id.to_string()).collect())?;
+    let id = resolve::unique_id("deployment", prefix, found.iter().map(|d| d.id.to_string()).collect())?;
     let deployment = client.call(endpoint::Deployment(id), &[], &()).await?.value;
     client.narrow_namespace(deployment.namespace.as_str());
     Ok(deployment)
 }
 
-fn report(deployment: &Deployment, what: &str, verbose: bool) {
-    output::line(format!("Deployment {} {what}", output::id(deployment.id.as_str(), verbose)));
+fn report(deployment: &Deployment, action: &str, verbose: bool) {
+    output::line(format!("Deployment {} {action}", output::id(deployment.id.as_str(), verbose)));
 }
 
-pub(super) async fn promote(client: &ApiClient, deployment: &Deployment, groups: &[String], how: Follow) -> anyhow::Result<ExitCode> {
+pub(super) async fn promote(
+    client: &ApiClient,
+    deployment: &Deployment,
+    groups: &[String],
+    options: FollowArgs,
+) -> anyhow::Result<ExitCode> {
     let request = DeploymentPromoteRequest { deployment_id: deployment.id.clone(), all: groups.is_empty(), groups: groups.to_vec() };
     let response = client.call(endpoint::PromoteDeployment(deployment.id.to_string()), &[], &request).await?.value;
-    report(deployment, "promoted", how.verbose);
-    follow(client, deployment.job_id.as_str(), &response.eval_id, how).await
+    report(deployment, "promoted", options.verbose);
+    follow(client, deployment.job_id.as_str(), &response.eval_id, options).await
 }
 
 async fn fail(client: &ApiClient, target: &DeploymentTarget) -> anyhow::Result<ExitCode> {
@@ -84,10 +89,10 @@ async fn set_health(client: &ApiClient, prefix: &str, healthy: &[String], unheal
         }
     }
     client.call(endpoint::SetAllocationHealth(deployment.id.to_string()), &[], &request).await?;
-    status(&find(client, deployment.id.as_str()).await?, Show { json: false, verbose: false })
+    status(&find(client, deployment.id.as_str()).await?, OutputArgs { json: false, verbose: false })
 }
 
-async fn monitor(client: &ApiClient, prefix: &str, wait: Nanos, show: Show) -> anyhow::Result<ExitCode> {
+async fn monitor(client: &ApiClient, prefix: &str, wait: Nanos, show: OutputArgs) -> anyhow::Result<ExitCode> {
     let mut deployment = find(client, prefix).await?;
     status(&deployment, show)?;
     while deployment.is_active() {
@@ -99,15 +104,15 @@ async fn monitor(client: &ApiClient, prefix: &str, wait: Nanos, show: Show) -> a
         }
         deployment = latest;
     }
-    Ok(if deployment.status == DeploymentStatus::Successful { ExitCode::SUCCESS } else { ExitCode::from(NOT_UP) })
+    Ok(if deployment.status == DeploymentStatus::Successful { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
 }
 
-async fn list_all(client: &ApiClient, filter: Option<String>, show: Show) -> anyhow::Result<ExitCode> {
+async fn list_all(client: &ApiClient, filter: Option<String>, show: OutputArgs) -> anyhow::Result<ExitCode> {
     let query = [("filter", filter.unwrap_or_default()), ("reverse", "true".to_owned())];
     list(&client.call(endpoint::Deployments, &query, &()).await?.value, show)
 }
 
-pub(super) fn list(deployments: &[Deployment], show: Show) -> anyhow::Result<ExitCode> {
+pub(super) fn list(deployments: &[Deployment], show: OutputArgs) -> anyhow::Result<ExitCode> {
     if show.json {
         return json(&deployments);
     }
@@ -123,7 +128,7 @@ pub(super) fn list(deployments: &[Deployment], show: Show) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn status(deployment: &Deployment, show: Show) -> anyhow::Result<ExitCode> {
+pub(super) fn status(deployment: &Deployment, show: OutputArgs) -> anyhow::Result<ExitCode> {
     if show.json {
         return json(deployment);
     }
@@ -143,7 +148,7 @@ pub(crate) fn show_groups(deployment: &Deployment) {
     let groups = &deployment.task_groups;
     let (reverts, canaries) = (groups.values().any(|g| g.auto_revert), groups.values().any(|g| g.desired_canaries > 0));
     let cells = |name: &str, g: &DeploymentState| {
-        let deadline = if g.require_progress_by.is_never() { "-".to_owned() } else { output::moment(g.require_progress_by.0) };
+        let deadline = if g.require_progress_by.is_never() { "-".to_owned() } else { output::timestamp(g.require_progress_by.0) };
         let all = [
             Some(("Task Group", name.to_owned())),
             reverts.then(|| ("Auto Revert", g.auto_revert.to_string())),

@@ -2,7 +2,7 @@
 
 use super::{confirm, follow, json, table};
 use crate::{
-    args::rollout::{EvalCommand, EvalListArgs, Follow, Show},
+    args::rollout::{EvalCommand, EvalListArgs, FollowArgs, OutputArgs},
     commands::resolve,
     output::{self, pairs},
 };
@@ -16,7 +16,7 @@ pub(crate) async fn command(client: &ApiClient, command: &EvalCommand) -> anyhow
         EvalCommand::Status { eval, monitor: false, show } => status(client, &find(client, eval).await?, *show).await,
         EvalCommand::Status { eval, show, .. } => {
             let eval = find(client, eval).await?;
-            follow(client, eval.job_id.as_str(), &eval.id, Follow { detach: false, verbose: show.verbose }).await
+            follow(client, eval.job_id.as_str(), &eval.id, FollowArgs { detach: false, verbose: show.verbose }).await
         }
         EvalCommand::Delete { eval, filter, yes } => delete(client, eval.as_deref(), filter.clone().unwrap_or_default(), *yes).await,
     }
@@ -25,7 +25,7 @@ pub(crate) async fn command(client: &ApiClient, command: &EvalCommand) -> anyhow
 async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Evaluation> {
     anyhow::ensure!(!prefix.is_empty(), "the evaluation ID is empty");
     let found = client.call(endpoint::Evaluations, &[("prefix", prefix.to_owned())], &()).await?.value;
-    let id = resolve::one("evaluation", prefix, found.iter().map(|eval| eval.id.to_string()).collect())?;
+    let id = resolve::unique_id("evaluation", prefix, found.iter().map(|eval| eval.id.to_string()).collect())?;
     let eval = client.call(endpoint::Evaluation(id), &[], &()).await?.value;
     client.narrow_namespace(eval.namespace.as_str());
     Ok(eval)
@@ -62,14 +62,14 @@ async fn list(client: &ApiClient, args: &EvalListArgs) -> anyhow::Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-async fn status(client: &ApiClient, eval: &Evaluation, show: Show) -> anyhow::Result<ExitCode> {
+async fn status(client: &ApiClient, eval: &Evaluation, show: OutputArgs) -> anyhow::Result<ExitCode> {
     if show.json {
         return json(eval);
     }
     let id = |id: &str| output::id(id, show.verbose);
     let mut rows = vec![
         ("ID", id(eval.id.as_str())),
-        ("Create Time", output::moment(eval.create_time)),
+        ("Create Time", output::timestamp(eval.create_time)),
         ("Status", output::status(eval.status.as_str())),
         ("Description", eval.status_description.clone()),
         ("Type", eval.job_type.to_string()),
@@ -83,7 +83,7 @@ async fn status(client: &ApiClient, eval: &Evaluation, show: Show) -> anyhow::Re
         ("Next Eval", id(eval.next_eval.as_str())),
         ("Blocked Eval", id(eval.blocked_eval.as_str())),
     ];
-    rows.extend((!eval.wait_until.is_never()).then(|| ("Wait Until", output::moment(eval.wait_until.0))));
+    rows.extend((!eval.wait_until.is_never()).then(|| ("Wait Until", output::timestamp(eval.wait_until.0))));
     rows.retain(|(_, value)| !value.is_empty());
     output::line(pairs(&rows));
     for (group, metric) in &eval.failed_tg_allocs {
@@ -92,7 +92,7 @@ async fn status(client: &ApiClient, eval: &Evaluation, show: Show) -> anyhow::Re
     }
     output::title("Allocations");
     let allocs = client.call(endpoint::EvaluationAllocations(eval.id.to_string()), &[], &()).await?.value;
-    crate::commands::job::allocations(allocs, show.verbose);
+    crate::commands::job::show_allocations(allocs, show.verbose);
     Ok(ExitCode::SUCCESS)
 }
 

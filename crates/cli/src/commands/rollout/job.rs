@@ -66,7 +66,7 @@ async fn start(client: &ApiClient, target: &JobTarget) -> anyhow::Result<ExitCod
     // Stopping created a version without a submission, and a job submitted through the API may have none at all.
     let path = format!("/v1/job/{}/submission", floe_api::client::escape(&id));
     let query = [("version", job.version.saturating_sub(1).to_string())];
-    let submission: Option<JobSubmission> = client.get(&path, &query).await.ok().map(|answer| answer.value);
+    let submission: Option<JobSubmission> = client.get(&path, &query).await.ok().map(|reply| reply.value);
     let request = JobRegisterRequest {
         enforce_index: true,
         job_modify_index: job.job_modify_index,
@@ -102,7 +102,7 @@ async fn allocs(client: &ApiClient, args: &JobListing) -> anyhow::Result<ExitCod
     if args.show.json {
         return json(&allocs);
     }
-    crate::commands::job::allocations(allocs, args.show.verbose);
+    crate::commands::job::show_allocations(allocs, args.show.verbose);
     Ok(ExitCode::SUCCESS)
 }
 

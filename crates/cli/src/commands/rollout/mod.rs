@@ -5,9 +5,9 @@ pub(super) mod eval;
 pub(super) mod job;
 mod restart;
 
-use super::monitor::{Came, Monitor};
+use super::monitor::{Monitor, Outcome};
 use crate::{
-    args::rollout::Follow,
+    args::rollout::FollowArgs,
     output::{self, Progress, columns},
 };
 use floe_api::ApiClient;
@@ -15,23 +15,23 @@ use floe_model::EvalId;
 use std::process::ExitCode;
 
 /// Exit code when a change was accepted but the job failed to start.
-const NOT_UP: u8 = 2;
+const EXIT_NOT_STARTED: u8 = 2;
 
 /// Monitors the evaluation that a command created.
-async fn follow(client: &ApiClient, job: &str, eval: &EvalId, how: Follow) -> anyhow::Result<ExitCode> {
+async fn follow(client: &ApiClient, job: &str, eval: &EvalId, options: FollowArgs) -> anyhow::Result<ExitCode> {
     if eval.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    if how.detach {
+    if options.detach {
         output::line(format!("Evaluation ID: {eval}"));
         return Ok(ExitCode::SUCCESS);
     }
-    let came = Monitor::new(client, job, how.verbose, &mut Progress::new()).follow(eval.as_str()).await?;
-    Ok(if came == Came::Up { ExitCode::SUCCESS } else { ExitCode::from(NOT_UP) })
+    let outcome = Monitor::new(client, job, options.verbose, &mut Progress::new()).follow(eval.as_str()).await?;
+    Ok(if outcome == Outcome::Success { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_STARTED) })
 }
 
-fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) {
-    output::line(columns(&std::iter::once(head.map(output::bold)).chain(rows).map(Vec::from).collect::<Vec<_>>()));
+fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) {
+    output::line(columns(&std::iter::once(header.map(output::bold)).chain(rows).map(Vec::from).collect::<Vec<_>>()));
 }
 
 fn json(value: &impl serde::Serialize) -> anyhow::Result<ExitCode> {

@@ -16,14 +16,14 @@ use std::{process::ExitCode, time::Duration};
 
 /// How long an allocation may take to run again, beyond the time that its tasks have to stop.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
-const POLL: Nanos = Nanos::from_secs(2);
+const QUERY_WAIT: Nanos = Nanos::from_secs(2);
 
 pub(super) async fn command(client: &ApiClient, args: &RestartArgs) -> anyhow::Result<ExitCode> {
     let pause = (args.batch_wait != "ask").then(|| Nanos::parse(&args.batch_wait)).transpose().context("-batch-wait")?;
     ensure!(pause.is_some() || args.yes || output::is_terminal(), "-batch-wait=ask needs a terminal or -yes");
     let id = resolve::job(client, &args.job).await?;
     let job = client.job(&id).await?;
-    let allocs = select(&job, client.job_allocations(&id, 0, POLL).await?.value, args)?;
+    let allocs = select(&job, client.job_allocations(&id, 0, QUERY_WAIT).await?.value, args)?;
     let size = batch_size(&args.batch_size, allocs.len())?;
     ensure!(id == args.job || args.yes || confirm(&format!("Restart job {id:?}?"))?, "cancelled");
     let (mut batches, mut failures) = (allocs.chunks(size).peekable(), 0);
@@ -33,8 +33,8 @@ pub(super) async fn command(client: &ApiClient, args: &RestartArgs) -> anyhow::R
         if batches.peek().is_none() {
             break;
         }
-        let asks = (failed > 0 || pause.is_none()) && !args.yes;
-        if (failed > 0 && args.on_error == OnError::Fail) || (asks && !confirm("Continue with the next batch?")?) {
+        let should_prompt = (failed > 0 || pause.is_none()) && !args.yes;
+        if (failed > 0 && args.on_error == OnError::Fail) || (should_prompt && !confirm("Continue with the next batch?")?) {
             bail!("the restart of job {id:?} stopped; allocations left alone: {}", batches.flatten().count());
         }
         tokio::time::sleep(pause.unwrap_or_default().to_std()).await;
@@ -70,10 +70,10 @@ fn select(job: &Job, mut allocs: Vec<AllocationListStub>, args: &RestartArgs) ->
 
 /// Restarts the allocations and waits until they run again. Returns the number that failed.
 async fn restart_batch(client: &ApiClient, job: &Job, batch: &[AllocationListStub], args: &RestartArgs) -> usize {
-    let patience = START_TIMEOUT + job.longest_stop().to_std();
+    let timeout = START_TIMEOUT + job.max_stop_duration().to_std();
     let restarts = batch.iter().map(|alloc| async move {
         let restart = async { if args.reschedule { reschedule(client, alloc, args).await } else { restart(client, alloc, args).await } };
-        let result = tokio::time::timeout(patience, restart).await.context("it is not running again").and_then(|result| result);
+        let result = tokio::time::timeout(timeout, restart).await.context("it is not running again").and_then(|result| result);
         let name = format!("allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name);
         match &result {
             Ok(()) => output::line(format!("{} {name}", if args.reschedule { "Rescheduled" } else { "Restarted" })),
@@ -93,11 +93,11 @@ async fn restart(client: &ApiClient, alloc: &AllocationListStub, args: &RestartA
         client.restart_tasks(id, AllocRestartRequest { task_name, all_tasks: args.all_tasks }).await?;
     }
     wait_until(client, alloc, |all| {
-        let now = all.iter().find(|other| other.id == alloc.id).context("it no longer exists")?;
+        let current = all.iter().find(|other| other.id == alloc.id).context("it no longer exists")?;
         let has_restarted = before.iter().all(|(name, old)| {
-            now.task_states.get(name).is_some_and(|new| new.restarts > old.restarts && new.pending_restart().is_none() && !new.failed)
+            current.task_states.get(name).is_some_and(|new| new.restarts > old.restarts && new.pending_restart().is_none() && !new.failed)
         });
-        ensure!(has_restarted || !now.client_status.is_terminal(), "it is {}", now.client_status);
+        ensure!(has_restarted || !current.client_status.is_terminal(), "it is {}", current.client_status);
         Ok(has_restarted)
     })
     .await
@@ -105,9 +105,9 @@ async fn restart(client: &ApiClient, alloc: &AllocationListStub, args: &RestartA
 
 async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &RestartArgs) -> anyhow::Result<()> {
     let eval_id = client.stop_allocation(alloc.id.as_str(), args.no_shutdown_delay).await?.eval_id;
-    let mut eval = client.evaluation(eval_id.as_str(), 0, POLL).await?;
+    let mut eval = client.evaluation(eval_id.as_str(), 0, QUERY_WAIT).await?;
     while !eval.value.is_terminal() {
-        eval = client.evaluation(eval_id.as_str(), eval.index, POLL).await?;
+        eval = client.evaluation(eval_id.as_str(), eval.index, QUERY_WAIT).await?;
     }
     let unplaced = eval.value.failed_tg_allocs.contains_key(&alloc.task_group);
     wait_until(client, alloc, |all| {
@@ -130,9 +130,9 @@ async fn wait_until(
     alloc: &AllocationListStub,
     is_done: impl Fn(&[AllocationListStub]) -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    let mut answer = client.job_allocations(alloc.job_id.as_str(), 0, POLL).await?;
-    while !is_done(&answer.value)? {
-        answer = client.job_allocations(alloc.job_id.as_str(), answer.index, POLL).await?;
+    let mut response = client.job_allocations(alloc.job_id.as_str(), 0, QUERY_WAIT).await?;
+    while !is_done(&response.value)? {
+        response = client.job_allocations(alloc.job_id.as_str(), response.index, QUERY_WAIT).await?;
     }
     Ok(())
 }

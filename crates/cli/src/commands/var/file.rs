@@ -12,15 +12,15 @@ pub(in crate::commands) fn specification(argument: &str) -> anyhow::Result<Varia
         Some(file) => read_text(file.as_ref(), MAX_SPEC_BYTES).with_context(|| format!("read the specification {file}"))?,
         None => read_stdin(MAX_SPEC_BYTES)?,
     };
-    let what = if argument == "-" { "the specification on standard input" } else { argument };
+    let origin = if argument == "-" { "the specification on standard input" } else { argument };
     if text.trim_start().starts_with('{') {
-        return from_document(serde_json::from_str(&text).with_context(|| format!("{what} is not valid JSON"))?, what, true);
+        return from_document(serde_json::from_str(&text).with_context(|| format!("{origin} is not valid JSON"))?, origin, true);
     }
-    let parsed = from_hcl(&text, what).and_then(|document| from_document(document, what, false));
+    let parsed = from_hcl(&text, origin).and_then(|document| from_document(document, origin, false));
     if is_env_file_name(argument) && parsed.as_ref().map_or(true, |variable| variable.items.is_empty()) {
-        return from_env(&text).with_context(|| what.to_owned());
+        return from_env(&text).with_context(|| origin.to_owned());
     }
-    parsed.or_else(|error| if starts_like_env(&text) { from_env(&text).with_context(|| what.to_owned()) } else { Err(error) })
+    parsed.or_else(|error| if starts_like_env(&text) { from_env(&text).with_context(|| origin.to_owned()) } else { Err(error) })
 }
 
 /// Matches names such as `.env`, `prod.env` or `.env.production`.
@@ -42,15 +42,15 @@ fn from_env(text: &str) -> anyhow::Result<Variable> {
         ensure!(!line.trim_end().contains('\r'), "line {}: the lines end with CR alone; save the file with LF line endings", index + 1);
         ensure!(!is_unclosed, "line {}: the quote is not closed; pass a value of several lines as KEY=@FILE", index + 1);
     }
-    let items = floe_template::parse_env_file(text).map_err(|why| anyhow!(why))?;
+    let items = floe_template::parse_env_file(text).map_err(|reason| anyhow!(reason))?;
     Ok(Variable { items: items.into_iter().collect(), ..Variable::default() })
 }
 
 /// Parses an HCL specification into the shape of a JSON one.
-fn from_hcl(text: &str, what: &str) -> anyhow::Result<Value> {
+fn from_hcl(text: &str, origin: &str) -> anyhow::Result<Value> {
     // The error omits the source line, which may hold a secret.
     let first_line = |error: floe_jobspec::ParseErrors| anyhow!("{}", error.to_string().lines().next().unwrap_or_default());
-    let Value::Object(fields) = floe_jobspec::parse_hcl1(text, what).map_err(first_line)? else { bail!("{what} is not an HCL body") };
+    let Value::Object(fields) = floe_jobspec::parse_hcl1(text, origin).map_err(first_line)? else { bail!("{origin} is not an HCL body") };
     let field = |(name, value): (String, Value)| match value {
         Value::Array(mut blocks) if blocks.len() == 1 => (name, blocks.remove(0)),
         value if matches!(name.to_ascii_lowercase().split_once('_'), Some(("create" | "modify", _))) => (name.replace('_', ""), value),
@@ -60,25 +60,25 @@ fn from_hcl(text: &str, what: &str) -> anyhow::Result<Value> {
 }
 
 /// With `may_be_flat`, an object of scalars that is not a specification holds the items themselves.
-fn from_document(mut document: Value, what: &str, may_be_flat: bool) -> anyhow::Result<Variable> {
-    let invalid = |error| anyhow!("{what} is not a variable specification (see floe var init): {error}");
-    let Value::Object(fields) = &mut document else { bail!("{what} is not an object") };
+fn from_document(mut document: Value, origin: &str, may_be_flat: bool) -> anyhow::Result<Variable> {
+    let invalid = |error| anyhow!("{origin} is not a variable specification (see floe var init): {error}");
+    let Value::Object(fields) = &mut document else { bail!("{origin} is not an object") };
     let is_flat = may_be_flat && fields.values().all(|value| !value.is_object() && !value.is_array());
     for items in fields.iter_mut().filter(|(name, _)| name.eq_ignore_ascii_case("items")).filter_map(|(_, items)| items.as_object_mut()) {
-        items.iter_mut().try_for_each(|(key, value)| stringify(key, value, what))?;
+        items.iter_mut().try_for_each(|(key, value)| stringify(key, value, origin))?;
     }
     let decoded = wire::from_value::<Variable>(document.clone()).map_err(invalid)?;
     match decoded.unknown.first() {
         None => Ok(decoded.value),
-        Some(_) if is_flat && decoded.value.path.is_empty() => from_document(serde_json::json!({ "Items": document }), what, false),
-        Some(unknown) => bail!("{what} has an unknown key: {unknown}"),
+        Some(_) if is_flat && decoded.value.path.is_empty() => from_document(serde_json::json!({ "Items": document }), origin, false),
+        Some(unknown) => bail!("{origin} has an unknown key: {unknown}"),
     }
 }
 
 /// Turns an integer or a boolean into a string. Other numbers are rejected, because parsing has lost their written form, such as the
 /// trailing zero of 1.10.
-fn stringify(key: &str, value: &mut Value, what: &str) -> anyhow::Result<()> {
-    ensure!(!value.is_f64(), "{what}: put the value of {key:?} in quotes, so that its digits are stored as written");
+fn stringify(key: &str, value: &mut Value, origin: &str) -> anyhow::Result<()> {
+    ensure!(!value.is_f64(), "{origin}: put the value of {key:?} in quotes, so that its digits are stored as written");
     if value.is_number() || value.is_boolean() {
         *value = value.to_string().into();
     }

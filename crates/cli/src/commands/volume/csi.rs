@@ -31,15 +31,15 @@ pub(super) async fn put(client: &ApiClient, verb: &str, mut volume: CsiVolume, a
     }
     let query: Vec<_> = (!volume.namespace.is_empty()).then(|| ("namespace", volume.namespace.to_string())).into_iter().collect();
     let (id, request) = (volume.id.clone(), CsiVolumes { volumes: vec![volume], ..CsiVolumes::default() });
-    let (answer, done) = match verb {
+    let (response, action) = match verb {
         "create" => (client.call(endpoint::CreateCsiVolume(id), &query, &request).await?, "created"),
         _ => (client.call(endpoint::RegisterCsiVolume(id), &query, &request).await?, "registered"),
     };
-    let volume = answer.value.volumes.first().context("the response has no volume")?;
+    let volume = response.value.volumes.first().context("the response has no volume")?;
     if args.json {
         return output::json(volume);
     }
-    output::line(format!("Volume {:?} is {done}", volume.id));
+    output::line(format!("Volume {:?} is {action}", volume.id));
     output::line(pairs(&[("External ID", volume.external_id.clone()), ("Capacity", size(volume.capacity_bytes))]));
     Ok(())
 }
@@ -51,7 +51,7 @@ pub(super) async fn list(client: &ApiClient, query: &[(&str, String)]) -> anyhow
 /// Resolves a volume ID prefix, and narrows a wildcard namespace to the volume's.
 pub(super) async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
     let found = list(client, &[("prefix", prefix.to_owned())]).await?;
-    let id = resolve::one("CSI volume", prefix, found.iter().map(|found| found.volume.id.clone()).collect())?;
+    let id = resolve::unique_id("CSI volume", prefix, found.iter().map(|found| found.volume.id.clone()).collect())?;
     match found.iter().filter(|found| found.volume.id == id).collect::<Vec<_>>().as_slice() {
         [only] => client.narrow_namespace(only.volume.namespace.as_str()),
         _ => bail!("volume {id:?} exists in several namespaces: choose one with -namespace"),
@@ -108,9 +108,9 @@ pub(super) async fn status(client: &ApiClient, prefix: &str, args: &VolumeStatus
     ]));
     output::title("Attachments");
     let mut rows = header(["Node ID", "State", "Allocations", "Error"]);
-    for (node, held) in &v.attachments {
-        let allocs: Vec<String> = held.claims.keys().map(|id| output::id(id.as_str(), args.verbose)).collect();
-        rows.push(vec![output::id(node.as_str(), args.verbose), held.state.to_string(), allocs.join(","), held.error.clone()]);
+    for (node, attachment) in &v.attachments {
+        let allocs: Vec<String> = attachment.claims.keys().map(|id| output::id(id.as_str(), args.verbose)).collect();
+        rows.push(vec![output::id(node.as_str(), args.verbose), attachment.state.to_string(), allocs.join(","), attachment.error.clone()]);
     }
     output::line(if v.attachments.is_empty() { "No node has this volume".to_owned() } else { columns(&rows) });
     Ok(())
@@ -140,14 +140,14 @@ fn key_values(flag: &str, all: &[String]) -> anyhow::Result<floe_model::StringMa
 pub(super) async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand) -> anyhow::Result<()> {
     let (snapshots, json) = match command {
         VolumeSnapshotCommand::Create { volume, name, parameter, secret, json } => {
-            let wanted = CsiSnapshot {
+            let spec = CsiSnapshot {
                 source_volume_id: find(client, volume).await?,
                 name: name.clone().unwrap_or_default(),
                 parameters: key_values("parameter", parameter)?,
                 secrets: key_values("secret", secret)?,
                 ..CsiSnapshot::default()
             };
-            let request = CsiSnapshots { snapshots: vec![wanted], ..CsiSnapshots::default() };
+            let request = CsiSnapshots { snapshots: vec![spec], ..CsiSnapshots::default() };
             (client.call(endpoint::CreateCsiSnapshot, &[], &request).await?.value.snapshots, json)
         }
         VolumeSnapshotCommand::List { plugin, json } => {
@@ -173,7 +173,7 @@ pub(super) async fn snapshot(client: &ApiClient, command: &VolumeSnapshotCommand
     }
     let mut rows = header(["Snapshot ID", "External Volume ID", "Size", "Created", "Ready"]);
     for s in snapshots {
-        let created = output::moment(s.create_time.saturating_mul(1_000_000_000));
+        let created = output::timestamp(s.create_time.saturating_mul(1_000_000_000));
         rows.push(vec![s.id, s.external_source_volume_id, size(s.size_bytes), created, s.is_ready.to_string()]);
     }
     output::line(columns(&rows));
@@ -184,12 +184,12 @@ pub(crate) async fn plugin_command(client: &ApiClient, command: &PluginCommand) 
     let PluginCommand::Status { plugin, kind: _, verbose, json } = command;
     let mut all = client.call(endpoint::CsiPlugins, &[("prefix", plugin.clone().unwrap_or_default())], &()).await?.value;
     if let Some(prefix) = plugin {
-        let id = resolve::one("plugin", prefix, all.into_iter().map(|plugin| plugin.id).collect())?;
+        let id = resolve::unique_id("plugin", prefix, all.into_iter().map(|plugin| plugin.id).collect())?;
         all = vec![client.call(endpoint::CsiPlugin(id), &[], &()).await?.value];
     }
-    let one = all.first().filter(|_| plugin.is_some());
+    let selected = all.first().filter(|_| plugin.is_some());
     if *json {
-        one.map_or_else(|| output::json(&all), output::json)?;
+        selected.map_or_else(|| output::json(&all), output::json)?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut rows = header(["ID", "Provider", "Version", "Controllers Healthy", "Nodes Healthy"]);
@@ -199,7 +199,7 @@ pub(crate) async fn plugin_command(client: &ApiClient, command: &PluginCommand) 
         rows.push(vec![p.id.clone(), p.provider.clone(), p.version.clone(), controllers, nodes]);
     }
     output::line(if all.is_empty() { "No CSI plugins are running".to_owned() } else { columns(&rows) });
-    if let Some(plugin) = one {
+    if let Some(plugin) = selected {
         output::title("Tasks");
         let mut rows = header(["Node ID", "Alloc ID", "Role", "Health"]);
         for (role, tasks) in [("controller", &plugin.controllers), ("node", &plugin.nodes)] {

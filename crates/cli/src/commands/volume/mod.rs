@@ -6,11 +6,11 @@ pub(super) use csi::plugin_command;
 
 use super::{
     resolve,
-    source::{file, standard_input},
+    source::{file, read_stdin_source},
 };
 use crate::{
     args::{ClaimCommand, VolumeCommand, VolumeFileArgs, VolumeStatusArgs},
-    files::write_whole,
+    files::write_atomic,
     output::{self, columns, pairs},
 };
 use anyhow::{anyhow, bail};
@@ -68,14 +68,14 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
             }
         }
         VolumeCommand::Claim { command: ClaimCommand::List { job, group, volume_name, verbose, json } } => {
-            let wanted = [("job_id", job), ("task_group", group), ("volume_name", volume_name)];
-            let wanted: Vec<(&str, &str)> = wanted.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-            let found = client.volume_claims(Rows::default(), &wanted).await?;
-            if *json { output::json(&found)? } else { claims(&found, *verbose) }
+            let filters = [("job_id", job), ("task_group", group), ("volume_name", volume_name)];
+            let filters: Vec<(&str, &str)> = filters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
+            let found = client.volume_claims(Rows::default(), &filters).await?;
+            if *json { output::json(&found)? } else { show_claims(&found, *verbose) }
         }
         VolumeCommand::Claim { command: ClaimCommand::Delete { claim, yes: _ } } => {
             let found = client.volume_claims(Rows::with_prefix(claim), &[]).await?;
-            let id = resolve::one("volume claim", claim, found.into_iter().map(|c| c.id).collect())?;
+            let id = resolve::unique_id("volume claim", claim, found.into_iter().map(|c| c.id).collect())?;
             client.delete_volume_claim(&id).await?;
             output::line(format!("Volume claim {id} is deleted"));
             output::note(
@@ -91,22 +91,22 @@ fn check_type(kind: &str) -> anyhow::Result<()> {
 }
 
 /// Whether `query` refers to a CSI volume. Without a type, a full ID or name takes precedence over a prefix.
-async fn is_csi(client: &ApiClient, kind: Option<&str>, named: &str) -> anyhow::Result<bool> {
+async fn is_csi(client: &ApiClient, kind: Option<&str>, query: &str) -> anyhow::Result<bool> {
     if let Some(kind) = kind {
         return check_type(kind).map(|()| kind == CSI);
     }
     // The token may allow only one type, and an older server has no CSI.
-    let found = csi::list(client, &[("prefix", named.to_owned())]).await.unwrap_or_default();
+    let found = csi::list(client, &[("prefix", query.to_owned())]).await.unwrap_or_default();
     if found.is_empty() {
         return Ok(false);
     }
     let hosts = client.host_volumes(Rows::default(), &[]).await.unwrap_or_default();
-    let is_host = hosts.iter().any(|v| v.name == named || v.id == *named);
-    match (found.iter().any(|v| v.volume.id == named), is_host) {
+    let is_host = hosts.iter().any(|v| v.name == query || v.id == *query);
+    match (found.iter().any(|v| v.volume.id == query), is_host) {
         (false, true) => Ok(false),
         (true, false) => Ok(true),
-        (false, false) if hosts.iter().all(|v| !v.id.as_str().starts_with(named)) => Ok(true),
-        _ => bail!("{named:?} matches a host volume and a CSI volume: choose with -type"),
+        (false, false) if hosts.iter().all(|v| !v.id.as_str().starts_with(query)) => Ok(true),
+        _ => bail!("{query:?} matches a host volume and a CSI volume: choose with -type"),
     }
 }
 
@@ -122,7 +122,7 @@ fn init(file: Option<&Path>, kind: &str, json: bool) -> anyhow::Result<()> {
     if file.exists() {
         bail!("{} already exists: choose another file, or remove it", file.display());
     }
-    write_whole(file, text.as_bytes(), false)?;
+    write_atomic(file, text.as_bytes(), false)?;
     output::line(format!("Example written to {}", file.display()));
     Ok(())
 }
@@ -133,32 +133,32 @@ pub(super) fn specification(path: &Path) -> anyhow::Result<HostVolume> {
 
 fn read<T>(path: &Path, parse: fn(&ParseInput<'_>) -> Result<T, floe_jobspec::ParseErrors>) -> anyhow::Result<T> {
     let name = path.to_string_lossy().into_owned();
-    let text = if name == "-" { standard_input()? } else { file(path)? };
+    let text = if name == "-" { read_stdin_source()? } else { file(path)? };
     let format = if name == "-" { Format::sniff(&text) } else { Format::from_path(&name) };
     parse(&ParseInput::text(&text, &name, format)).map_err(|e| anyhow!("{e}"))
 }
 
 async fn put(client: &ApiClient, verb: &str, args: &VolumeFileArgs) -> anyhow::Result<()> {
-    let mut wish = match read(&args.file, parse_any_volume)? {
+    let mut spec = match read(&args.file, parse_any_volume)? {
         VolumeSpec::Host(volume) => *volume,
         VolumeSpec::Csi(volume) => return csi::put(client, verb, *volume, args).await,
     };
     if let Some(id) = &args.id {
-        wish.id = resolve::volume(client, id).await?.into();
+        spec.id = resolve::volume(client, id).await?.into();
     }
-    if !wish.node_id.is_empty() {
-        wish.node_id = resolve::node(client, wish.node_id.as_str()).await?.id;
+    if !spec.node_id.is_empty() {
+        spec.node_id = resolve::node(client, spec.node_id.as_str()).await?.id;
     }
-    let answer = client.put_host_volume(verb, wish).await?;
-    if !answer.warnings.is_empty() {
-        output::warning(&answer.warnings);
+    let response = client.put_host_volume(verb, spec).await?;
+    if !response.warnings.is_empty() {
+        output::warning(&response.warnings);
     }
-    let volume = answer.volume;
+    let volume = response.volume;
     if args.json {
         return output::json(&volume);
     }
-    let done = if verb == "create" { "made" } else { "registered" };
-    output::line(format!("Volume {:?} is {done} on node {}: {}", volume.name, volume.node_id, volume.host_path));
+    let action = if verb == "create" { "made" } else { "registered" };
+    output::line(format!("Volume {:?} is {action} on node {}: {}", volume.name, volume.node_id, volume.host_path));
     output::line(pairs(&[("ID", volume.id.to_string()), ("State", volume.state.to_string())]));
     Ok(())
 }
@@ -174,7 +174,7 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<(
         if args.json {
             return output::json(&found);
         }
-        one(&found, args.verbose);
+        show_volume(&found, args.verbose);
         return Ok(());
     }
     let node = match &args.node {
@@ -195,19 +195,19 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<(
         }
         return Ok(());
     }
-    let wanted = [("node_id", node.as_str()), ("node_pool", args.node_pool.as_deref().unwrap_or_default())];
-    let found = client.host_volumes(Rows::default(), &wanted).await?;
+    let filters = [("node_id", node.as_str()), ("node_pool", args.node_pool.as_deref().unwrap_or_default())];
+    let found = client.host_volumes(Rows::default(), &filters).await?;
     if args.json {
         return output::json(&found);
     }
-    let others =
+    let csi_volumes =
         if kind.is_none() && args.node_pool.is_none() { csi::list(client, &on_node).await.unwrap_or_default() } else { Vec::new() };
-    if others.is_empty() || !found.is_empty() {
+    if csi_volumes.is_empty() || !found.is_empty() {
         list(client, &found, args.verbose);
     }
-    if !others.is_empty() {
+    if !csi_volumes.is_empty() {
         output::title("CSI Volumes");
-        csi::print_list(client, &others);
+        csi::print_list(client, &csi_volumes);
     }
     Ok(())
 }
@@ -233,7 +233,7 @@ fn plugin(id: &str) -> String {
     if id.is_empty() { "-".to_owned() } else { id.to_owned() }
 }
 
-fn one(found: &HostVolumeDetails, verbose: bool) {
+fn show_volume(found: &HostVolumeDetails, verbose: bool) {
     let v = &found.volume;
     let size = |bytes: i64| u64::try_from(bytes).ok().filter(|b| *b > 0).map_or_else(|| "-".to_owned(), output::bytes);
     output::line(pairs(&[
@@ -263,7 +263,7 @@ fn one(found: &HostVolumeDetails, verbose: bool) {
     output::line(columns(&rows));
 }
 
-fn claims(found: &[VolumeClaim], verbose: bool) {
+fn show_claims(found: &[VolumeClaim], verbose: bool) {
     if found.is_empty() {
         return output::line("No volume claims found");
     }
@@ -284,21 +284,21 @@ fn claims(found: &[VolumeClaim], verbose: bool) {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use floe_model::host_volume::Wish;
+    use floe_model::host_volume::VolumeOperation;
 
     #[test]
-    fn the_examples_say_the_same_and_make_sense() {
+    fn host_examples_are_equal_and_valid() {
         let [hcl, json] = [(HCL, Format::Hcl2), (JSON, Format::Json)].map(|(text, format)| {
             let mut volume = parse_volume(&ParseInput::text(text, "example", format)).unwrap();
-            volume.complete(Wish::Create);
-            volume.check(Wish::Create).unwrap();
+            volume.canonicalize(VolumeOperation::Create);
+            volume.check(VolumeOperation::Create).unwrap();
             volume
         });
         assert_eq!(hcl, json);
     }
 
     #[test]
-    fn the_csi_examples_are_equal_and_valid() {
+    fn csi_examples_are_equal_and_valid() {
         let parse = |text, format| parse_any_volume(&ParseInput::text(text, "example", format)).unwrap();
         let hcl = parse(CSI_HCL, Format::Hcl2);
         assert_eq!(hcl, parse(CSI_JSON, Format::Json));

@@ -151,8 +151,8 @@ fn writer(id: &str) -> Job {
         .task(|t| t["Env"] = json!({ "NODE": "${node.unique.name}" }))
 }
 
-fn wait_event(server: &Agent, alloc: &str, words: &str) {
-    server.api().wait_alloc(alloc, words, |alloc| alloc["TaskStates"].to_string().contains(words));
+fn wait_event(server: &Agent, alloc: &str, expected: &str) {
+    server.api().wait_alloc(alloc, expected, |alloc| alloc["TaskStates"].to_string().contains(expected));
 }
 
 fn successor(server: &Agent, alloc: &str) -> String {

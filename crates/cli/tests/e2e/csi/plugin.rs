@@ -53,14 +53,14 @@ impl Plugin {
         file.write_all(format!("{line}\n").as_bytes()).unwrap();
     }
 
-    fn require(&self, holds: bool, rule: &str) -> Result<(), (u8, String)> {
-        if !holds {
+    fn require(&self, condition: bool, rule: &str) -> Result<(), (u8, String)> {
+        if !condition {
             self.log("violations", rule);
         }
-        holds.then_some(()).ok_or((FAILED_PRECONDITION, rule.to_owned()))
+        condition.then_some(()).ok_or((FAILED_PRECONDITION, rule.to_owned()))
     }
 
-    fn has(&self, volume: &str, prefix: &str) -> bool {
+    fn has_marker(&self, volume: &str, prefix: &str) -> bool {
         fs::read_dir(self.storage.join(volume))
             .into_iter()
             .flatten()
@@ -101,7 +101,7 @@ impl Plugin {
             "ControllerUnpublishVolume" => {
                 let node = decode::<proto::ControllerUnpublish>(body).node_id;
                 let is_fenced = self.storage.join(format!("unreachable.{node}")).exists();
-                self.require(is_fenced || !self.has(&volume, &format!("staged.{node}")), "detached while staged")?;
+                self.require(is_fenced || !self.has_marker(&volume, &format!("staged.{node}")), "detached while staged")?;
                 holder.filter(|holder| *holder == node).iter().for_each(|_| fs::remove_file(&attached).unwrap());
             }
             "ControllerExpandVolume" => {
@@ -125,14 +125,14 @@ impl Plugin {
         let (dir, node) = (self.storage.join(&volume), &self.node);
         let staged = dir.join(format!("staged.{node}"));
         let published = |target: &str| dir.join(format!("published.{node}.{}", target.rsplit('/').next().unwrap()));
-        let bind = |from: &std::path::Path, to: &str, mark: PathBuf| {
-            if !mark.exists() {
+        let bind = |from: &std::path::Path, to: &str, marker: PathBuf| {
+            if !marker.exists() {
                 fs::create_dir_all(to).unwrap();
                 mount(Some(from), to, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
-                fs::write(mark, "").unwrap();
+                fs::write(marker, "").unwrap();
             }
         };
-        let unbind = |path: &str, mark: PathBuf| fs::remove_file(mark).iter().for_each(|()| umount(path).unwrap());
+        let unbind = |path: &str, marker: PathBuf| fs::remove_file(marker).iter().for_each(|()| umount(path).unwrap());
         match method {
             "NodeStageVolume" => {
                 let request: proto::NodeStage = decode(body);
@@ -151,7 +151,7 @@ impl Plugin {
                 unbind(&path, published(&path));
             }
             "NodeUnstageVolume" => {
-                self.require(!self.has(&volume, &format!("published.{node}")), "unstaged while published")?;
+                self.require(!self.has_marker(&volume, &format!("published.{node}")), "unstaged while published")?;
                 unbind(&decode::<proto::NodeUnmount>(body).path, staged);
             }
             "NodeExpandVolume" => {
@@ -226,10 +226,10 @@ async fn enforces_the_order_of_calls() {
     let storage = tempfile::tempdir().unwrap();
     let plugin = Plugin { storage: storage.path().to_owned(), node: "a".to_owned() };
     fs::create_dir(storage.path().join("v")).unwrap();
-    let to =
+    let publish_to =
         |node: &str| proto::ControllerPublish { volume_id: "v".to_owned(), node_id: node.to_owned(), ..Default::default() }.encode_to_vec();
     let stage = proto::NodeStage { volume_id: "v".to_owned(), ..Default::default() }.encode_to_vec();
     assert_eq!(plugin.node("NodeStageVolume", &stage).unwrap_err().1, "staged before attached");
-    plugin.controller("ControllerPublishVolume", &to("a")).unwrap();
-    assert_eq!(plugin.controller("ControllerPublishVolume", &to("b")).unwrap_err().1, "attached to two nodes");
+    plugin.controller("ControllerPublishVolume", &publish_to("a")).unwrap();
+    assert_eq!(plugin.controller("ControllerPublishVolume", &publish_to("b")).unwrap_err().1, "attached to two nodes");
 }

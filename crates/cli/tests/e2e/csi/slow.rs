@@ -5,7 +5,7 @@ use crate::{
     job::{seconds, service},
     world::{
         eventually,
-        hosts::{cut, heal},
+        hosts::{heal, partition},
         world,
     },
 };
@@ -21,7 +21,7 @@ wait";
 
 #[test]
 fn postgresql_keeps_its_rows_through_a_drain() {
-    crate::stack::slow::prepared();
+    crate::stack::slow::prepare_example();
     world(|world| {
         // A new volume belongs to root.
         let job = with_volume(service("db", "chown 999 /data")).group(|g| {
@@ -63,7 +63,7 @@ fn a_partitioned_node_loses_the_volume_before_another_gets_it() {
             &json!({ "Volumes": [{ "ID": "data", "PluginID": "disks", "RequestedCapabilities": capabilities }] }),
         );
         let node = api.get("/v1/nodes").as_array().unwrap().iter().find(|node| node["Name"] == "n1").map(crate::api::id).unwrap();
-        let eligibility = |word: &str| api.put(&format!("/v1/node/{node}/eligibility"), &json!({ "Eligibility": word }));
+        let eligibility = |value: &str| api.put(&format!("/v1/node/{node}/eligibility"), &json!({ "Eligibility": value }));
         eligibility("ineligible");
         let first = api.run_one(&job);
         api.wait_output(&first, "t", "n2");
@@ -71,7 +71,7 @@ fn a_partitioned_node_loses_the_volume_before_another_gets_it() {
 
         fs::write(provider.storage.join("unreachable.n2"), "").unwrap();
         provider.fault("ControllerUnpublishVolume", "fail");
-        cut(&hosts, &[(hosts[0], hosts[1])]);
+        partition(&hosts, &[(hosts[0], hosts[1])]);
         let second = successor(&n1, &first);
         wait_event(&n1, &second, "is being detached from node n2: ControllerUnpublishVolume failed");
         assert_eq!(fs::read_to_string(provider.storage.join("data/attached")).unwrap(), "n2");

@@ -28,7 +28,7 @@ fn schedules_and_locks_follow_a_corrected_clock() {
         let keyring = json!({ "file": { "path": kek(world, "a.kek") } });
         let server = world.agent("s").server_only().set(|c| c["keyring"] = keyring).env(&env).start();
         let api = server.api();
-        let acquires = |path: &str| {
+        let try_acquire = |path: &str| {
             let lock = json!({ "Lock": { "TTL": "10s", "LockDelay": "1s" } });
             api.send(Request::new("PUT", &format!("/v1/var/{path}?lock-acquire")).body(lock.to_string())).status() == 200
         };
@@ -37,7 +37,7 @@ fn schedules_and_locks_follow_a_corrected_clock() {
             let time = |child: &Value| text(&child["ID"]).strip_prefix("cron/periodic-")?.parse().ok();
             api.wait(what, "/v1/jobs", |all| all.as_array()?.iter().filter_map(time).find(|time: &u64| (from..from + 600).contains(time)));
         };
-        let shows_next_launch_from = |from: u64| {
+        let assert_next_launch_from = |from: u64| {
             let next: floe_model::Timestamp = serde_json::from_value(api.get(&job.path("/periodic/next"))["NextLaunch"].clone()).unwrap();
             assert!((from..from + 600).contains(&(next.0.unsigned_abs() / 1_000_000_000)), "{next}");
             let status = world.floe(&["job", "status", "cron"]).ok();
@@ -46,20 +46,20 @@ fn schedules_and_locks_follow_a_corrected_clock() {
             assert!([next, next.plus(floe_model::Nanos::from_mins(1))].iter().any(|time| status.contains(&hour(*time))), "{status}");
         };
         api.submit(&job);
-        eventually("the keyring is ready", || acquires("before").then_some(()));
+        eventually("the keyring is ready", || try_acquire("before").then_some(()));
 
         fs::write(&flag, "").unwrap();
         wait_launch("a launch by the wrong clock", now_secs() + 3590);
-        shows_next_launch_from(now_secs() + 3590);
-        assert!(acquires("during"));
+        assert_next_launch_from(now_secs() + 3590);
+        assert!(try_acquire("during"));
         fs::remove_file(&flag).unwrap();
-        assert!(acquires("after"));
+        assert!(try_acquire("after"));
 
         wait_launch("a launch by the corrected clock", now_secs() + 1);
-        shows_next_launch_from(now_secs());
+        assert_next_launch_from(now_secs());
         api.delete(&job.path(""));
         for path in ["before", "during", "after"] {
-            eventually(&format!("the lock {path} expires"), || acquires(path).then_some(()));
+            eventually(&format!("the lock {path} expires"), || try_acquire(path).then_some(()));
         }
         assert!(server.log().contains("the leader's clock stepped"), "{}", server.log());
     });

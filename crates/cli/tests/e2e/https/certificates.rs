@@ -28,7 +28,7 @@ mod slow {
     }
 
     /// Pebble, and a DNS server that resolves every name to one node.
-    struct Authority<'a> {
+    struct Ca<'a> {
         world: &'a World,
         host: Host,
         pebble: Running,
@@ -36,7 +36,7 @@ mod slow {
         root: PathBuf,
     }
 
-    impl<'a> Authority<'a> {
+    impl<'a> Ca<'a> {
         fn start(world: &'a World, lifetime_seconds: u32) -> Self {
             let host = world.host();
             let [certificate, key] = self_signed(world, "acme", &format!("IP:{}", host.ip()));
@@ -49,9 +49,9 @@ mod slow {
             pebble.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0"), ("PEBBLE_AUTHZREUSE", "0")]);
             let dns = world.program("pebble-challtestsrv", &["-defaultIPv6", "", "-http01", "", "-https01", "", "-tlsalpn01", ""]);
             let [dns, pebble] = [dns, pebble].map(|command| host.run(|| Running::start(command)));
-            let authority = Self { world, host, pebble, _dns: dns, root: world.dir().join("root.pem") };
-            authority.call(&["--insecure", "--output", authority.root.to_str().unwrap(), "https://127.0.0.1:15000/roots/0"]);
-            authority
+            let ca = Self { world, host, pebble, _dns: dns, root: world.dir().join("root.pem") };
+            ca.call(&["--insecure", "--output", ca.root.to_str().unwrap(), "https://127.0.0.1:15000/roots/0"]);
+            ca
         }
 
         fn call(&self, arguments: &[&str]) {
@@ -88,15 +88,15 @@ mod slow {
             eventually(&format!("{} serves {name}", node.agent.name()), || self.visit(node, name).ok());
         }
 
-        fn count(&self, words: &str) -> usize {
-            self.pebble.stdout().matches(words).count()
+        fn count(&self, pattern: &str) -> usize {
+            self.pebble.stdout().matches(pattern).count()
         }
     }
 
     #[test]
     fn two_nodes_share_one_order_for_each_name_and_survive_losing_the_issuer() {
         world(|world| {
-            let ca = Authority::start(world, 86_400);
+            let ca = Ca::start(world, 86_400);
             let [issuer, other] = ca.nodes();
             ca.resolve_to(&other);
             let (first, _second) = (issuer.caddy(), other.caddy());
@@ -154,7 +154,7 @@ mod slow {
     #[test]
     fn certificates_are_renewed_across_restarts_and_a_change_of_issuer_and_expiry_is_reported() {
         world(|world| {
-            let ca = Authority::start(world, 60);
+            let ca = Ca::start(world, 60);
             let nodes = ca.nodes();
             let [low, high] = &nodes;
             ca.resolve_to(high);

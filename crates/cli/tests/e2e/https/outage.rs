@@ -4,7 +4,7 @@ mod slow {
     use super::super::{IngressNode, echo};
     use crate::{
         command::Running,
-        world::{eventually, hosts::cut, world},
+        world::{eventually, hosts::partition, world},
     };
     use serde_json::json;
 
@@ -21,19 +21,19 @@ mod slow {
             n1.api.submit(&site.script("exec busybox nc -ll -p 8080 -e /bin/sh /local/site ${node.unique.name}"));
             let on_n2 = json!([{ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n2" }]);
             n1.api.run_one(&echo("chat", "chat", json!({ "Hostnames": ["chat.internal"] })).set(|j| j["Constraints"] = on_n2));
-            let ask = || n1.curl(n1.host, &["--insecure", "--parallel", "--max-time", "20", "https://site.internal/[1-20]"]).stdout;
-            eventually("both instances respond", || Some(ask()).filter(|all| all.contains("n1;") && all.contains("n2;")));
+            let fetch_all = || n1.curl(n1.host, &["--insecure", "--parallel", "--max-time", "20", "https://site.internal/[1-20]"]).stdout;
+            eventually("both instances respond", || Some(fetch_all()).filter(|all| all.contains("n1;") && all.contains("n2;")));
             n1.wait_for("https://chat.internal/", "from chat");
             let upgrade = ["-kN", "--http1.1", "-HConnection: Upgrade", "-HUpgrade: websocket", "https://chat.internal/"];
             let socket = n1.host.run(|| Running::start(n1.request(&upgrade)));
             // By then n2 has answered a ping.
             socket.wait_for("tick 10\n");
-            assert!(ask().contains("n2;"));
+            assert!(fetch_all().contains("n2;"));
 
-            cut(&[n1.host, n2.host], &[(n1.host, n2.host)]);
-            assert_eq!(ask(), "n1;".repeat(20));
+            partition(&[n1.host, n2.host], &[(n1.host, n2.host)]);
+            assert_eq!(fetch_all(), "n1;".repeat(20));
             socket.wait();
-            cut(&[n1.host, n2.host], &[]);
+            partition(&[n1.host, n2.host], &[]);
         });
     }
 }

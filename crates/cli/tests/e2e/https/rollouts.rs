@@ -15,8 +15,8 @@ fn with_canary(job: Job) -> Job {
 fn deploy(api: &Api, job: &Job, is_reached: impl Fn(&Value) -> bool) -> String {
     api.evaluate(job);
     let version = api.get(&job.path(""))["Version"].clone();
-    let look = |found: &Value| (found["JobVersion"] == version && is_reached(found)).then(|| crate::api::id(found));
-    api.wait("the deployment gets far enough", &job.path("/deployment"), look)
+    let check = |found: &Value| (found["JobVersion"] == version && is_reached(found)).then(|| crate::api::id(found));
+    api.wait("the deployment reaches the expected state", &job.path("/deployment"), check)
 }
 
 fn is_successful(deployment: &Value) -> bool {
@@ -41,14 +41,14 @@ fn a_host_name_stays_claimed_while_it_is_served_or_may_be_reverted_to() {
         let old = crate::api::id(&api.allocs(&app("v0", "app.localhost"))[0]);
         let deployment = deploy(&api, &app("v1", "typo.localhost"), has_healthy_canary);
         let served: Vec<_> =
-            api.get("/v1/service/app").as_array().unwrap().iter().filter_map(|one| one.get("Hostnames").cloned()).collect();
+            api.get("/v1/service/app").as_array().unwrap().iter().filter_map(|instance| instance.get("Hostnames").cloned()).collect();
         assert_eq!(served, [json!(["app.localhost"])], "the canary has no host name");
         assert!(rival().text().contains("version 0 of job \"app\" in namespace \"default\", which still runs"), "{}", rival().text());
 
         // With a paused deployment and no allocations, only the rollback needs the name.
         api.put(&format!("/v1/deployment/pause/{deployment}"), &json!({ "DeploymentID": deployment, "Pause": true }));
         let node = crate::api::id(&api.get("/v1/nodes")[0]);
-        let eligibility = |word: &str| api.put(&format!("/v1/node/{node}/eligibility"), &json!({ "NodeID": node, "Eligibility": word }));
+        let eligibility = |value: &str| api.put(&format!("/v1/node/{node}/eligibility"), &json!({ "NodeID": node, "Eligibility": value }));
         eligibility("ineligible");
         api.put(&format!("/v1/allocation/{old}/stop"), &json!({}));
         api.wait_status(&old, "complete");

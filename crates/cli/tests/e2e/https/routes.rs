@@ -112,7 +112,7 @@ mod slow {
     }
 
     #[test]
-    fn a_name_leads_to_the_instances_that_declare_it_by_their_weights_and_protocol() {
+    fn host_name_routes_to_its_instances_by_weight_and_protocol() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({}));
             let _caddy = node.caddy();
@@ -126,12 +126,12 @@ mod slow {
             // 160 are expected, and the standard deviation is below 6.
             assert!(heavy + light == 200 && (130..=190).contains(&heavy), "{heavy} and {light}");
 
-            let job = service("rpc", "exec sleep 600").network("host").dynamic_port("http", 0).announced("rpc", &[]);
+            let job = service("rpc", "exec sleep 600").network("host").dynamic_port("http", 0).with_service("rpc", &[]);
             node.api.run_one(&job.group(|g| {
                 g["Services"][0]["Hostnames"] = json!(["rpc.internal"]);
                 g["Services"][0]["Ingress"] = json!({ "Protocol": "grpc" });
             }));
-            let port = node.api.wait("it is registered", "/v1/service/rpc", |all| u16::try_from(all[0]["Port"].as_u64()?).ok());
+            let port = node.api.wait("the service is registered", "/v1/service/rpc", |all| u16::try_from(all[0]["Port"].as_u64()?).ok());
             let _server = grpc_server(node.host.run(|| TcpListener::bind((node.host.ip(), port)).unwrap()));
             node.wait_for("https://rpc.internal/", "HTTP/2 200");
             let call = ["-HContent-Type: application/grpc", "-HTE: trailers", "--data", "message"];
@@ -144,7 +144,7 @@ mod slow {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({ "dns_provider": { "name": "absent", "api_token": "x" } }));
             let _caddy = node.caddy();
-            crate::keyring::settled(&node.agent);
+            crate::keyring::wait_keys_settled(&node.agent);
             let ([certificate, key], [_, other_key]) = (self_signed(world, "a", "DNS:*.a.test"), self_signed(world, "b", "DNS:b.test"));
             store_certificate(&node.api, "_~a~test", &certificate, &key);
             store_certificate(&node.api, "_~name~test", &certificate, &key);

@@ -3,9 +3,9 @@
 mod slow {
     use super::super::programs::{isolated, retry, serve, shell};
     use crate::{
-        following::following,
+        dynamic_templates::live_template,
         job::service,
-        services::{checked, page},
+        services::{checked_web, page_path},
         world::eventually,
     };
     use serde_json::json;
@@ -17,7 +17,7 @@ mod slow {
             let agent = world.start_agent("n1");
             let api = agent.api();
             let alloc =
-                api.run_one(&checked("web").group(|g| g["Services"][0]["Tags"] = json!(["traefik.http.routers.web.rule=Path(`/`)"])));
+                api.run_one(&checked_web("web").group(|g| g["Services"][0]["Tags"] = json!(["traefik.http.routers.web.rule=Path(`/`)"])));
             api.put("/v1/acl/policy/read", &json!({ "Rules": "namespace \"default\" { policy = \"read\" }" }));
             let token = api.put("/v1/acl/token", &json!({ "Type": "client", "Policies": ["read"] }))["SecretID"].clone();
             let catalog = json!({ "watch": true, "endpoint": { "address": agent.http(), "token": token } });
@@ -32,7 +32,7 @@ mod slow {
             let _servers = (serve(world, 8000, "traefik --configFile=traefik.yml"), serve(world, 9090, "prometheus"));
             retry(world, &format!("curl -s 127.0.0.1:8000 | grep -q {alloc}"));
             retry(world, r#"curl -s 127.0.0.1:9090/api/v1/targets | grep -q '"__meta_consul_service_metadata_job":"web"'"#);
-            fs::remove_file(page(&agent, &alloc)).unwrap();
+            fs::remove_file(page_path(&agent, &alloc)).unwrap();
             retry(world, "curl -s 127.0.0.1:8000 | grep -q '404 page not found'");
         });
     }
@@ -42,9 +42,11 @@ mod slow {
         isolated(|world| {
             let agent = world.agent("n1").set(|c| c["consul"] = json!({ "poll_interval": "1s" })).start();
             let api = agent.api();
-            let job = checked("web").group(|g| g["Services"][0]["Provider"] = json!("consul"));
+            let job = checked_web("web").group(|g| g["Services"][0]["Provider"] = json!("consul"));
             let alloc = api.run_one(&job);
-            api.wait_alloc(&alloc, "reports that Consul is away", |a| a["TaskStates"].to_string().contains("Failed to register service"));
+            api.wait_alloc(&alloc, "reports that Consul is unreachable", |a| {
+                a["TaskStates"].to_string().contains("Failed to register service")
+            });
 
             world.file("consul.json", json!({ "disable_update_check": true }).to_string());
             let _consul = serve(world, 8500, "consul agent -dev -config-file consul.json");
@@ -52,7 +54,7 @@ mod slow {
                 let text = shell(world, &format!("curl -s '127.0.0.1:8500/v1/health/service/web{query}'"));
                 serde_json::from_str::<serde_json::Value>(&text).unwrap_or_default()
             };
-            let entry = eventually("Consul has it", || listed("?passing").get(0).cloned())["Service"].clone();
+            let entry = eventually("Consul lists the service", || listed("?passing").get(0).cloned())["Service"].clone();
             assert_eq!(
                 json!([entry["Address"], entry["Tags"], entry["Meta"]["job"], entry["Weights"]["Passing"]]),
                 json!([api.get("/v1/service/web")[0]["Address"], ["blue"], "web", 7])
@@ -61,15 +63,15 @@ mod slow {
             retry(world, "consul services register -name=vm -address=10.1.2.3 -port=1");
             let source = "{{ len (service `web`) }} {{ range service `vm` }}{{ .Address }}{{ end }}";
             let script = "until getent hosts vm.service.consul; do sleep 0.2; done; exec sleep 10000";
-            let reader = api.run_one(&following(service("reader", script), source, "local/out", |t| t["ChangeMode"] = json!("noop")));
+            let reader = api.run_one(&live_template(service("reader", script), source, "local/out", |t| t["ChangeMode"] = json!("noop")));
             api.wait_output(&reader, "t", "10.1.2.3");
             let rendered = || fs::read_to_string(agent.data().join(format!("alloc/{reader}/t/local/out"))).unwrap();
             eventually("the template has both", || (rendered() == "1 10.1.2.3").then_some(()));
 
-            fs::remove_file(page(&agent, &alloc)).unwrap();
-            eventually("it is critical", || (listed("?passing") == json!([]) && listed("") != json!([])).then_some(()));
+            fs::remove_file(page_path(&agent, &alloc)).unwrap();
+            eventually("the service is critical", || (listed("?passing") == json!([]) && listed("") != json!([])).then_some(()));
             api.stop(&job);
-            eventually("it is deregistered", || (listed("") == json!([])).then_some(()));
+            eventually("the service is deregistered", || (listed("") == json!([])).then_some(()));
             assert_eq!(shell(world, "consul catalog services"), "consul\nvm\n");
         });
     }

@@ -1,7 +1,7 @@
 //! Consumers of the event stream and of search.
 
 use crate::{
-    cluster::{three, written},
+    cluster::{three_servers, write_retrying},
     command::Running,
     files::floe,
     job::service,
@@ -11,8 +11,8 @@ use crate::{
 #[test]
 fn every_server_streams_the_same_events() {
     world(|world| {
-        let servers = three(world);
-        ["a", "b"].iter().for_each(|job| written(&servers[0], job));
+        let servers = three_servers(world);
+        ["a", "b"].iter().for_each(|job| write_retrying(&servers[0], job));
         let index = servers[0].api().get("/v1/job/b")["CreateIndex"].to_string();
         let arguments = ["events", "-json", "-count", "2", "-topic", "Job", "-topic", "Evaluation", "-index", &index];
         let outputs: Vec<_> = servers.iter().map(|server| floe(world, server, &arguments).ok()).collect();
@@ -51,7 +51,7 @@ fn a_client_agent_forwards_the_stream_without_acl_events() {
         let server = world.agent("s").server_only().start();
         let client = world.agent("c").client_of(&server).start();
         let token = server.api().put("/v1/acl/token", &serde_json::json!({"Type": "management"}));
-        written(&server, "a");
+        write_retrying(&server, "a");
         let (secret, index) = (token["SecretID"].as_str().unwrap(), token["CreateIndex"].to_string());
         let first = |agent, topic| floe(world, agent, &["events", "-token", secret, "-index", &index, "-count", "1", "-topic", topic]);
         assert!(first(&server, "*").ok().contains("ACLToken") && !first(&client, "*").ok().contains("ACLToken"));
@@ -78,16 +78,16 @@ mod slow {
                 token["SecretID"],
             );
             let _traefik = serve(world, 8000, &line);
-            let responds = |status| {
+            let wait_status = |status| {
                 let send = || Request::get("/").send(([127, 0, 0, 1], 8000).into()).ok();
                 eventually(&format!("Traefik returns {status}"), || send().filter(|response| response.status() == status));
             };
-            responds(404);
-            let job = web("web").announced("www", &["traefik.http.routers.www.rule=PathPrefix(`/`)"]);
+            wait_status(404);
+            let job = web("web").with_service("www", &["traefik.http.routers.www.rule=PathPrefix(`/`)"]);
             api.run_one(&job);
-            responds(200);
+            wait_status(200);
             api.stop(&job);
-            responds(404);
+            wait_status(404);
         });
     }
 }

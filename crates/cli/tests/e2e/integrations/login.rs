@@ -4,8 +4,8 @@ use super::programs::{isolated, shell};
 use crate::world::World;
 use serde_json::json;
 
-fn floe(world: &World, line: &str, more: &[&str]) -> crate::command::Outcome {
-    world.floe(&line.split(' ').chain(more.iter().copied()).collect::<Vec<_>>())
+fn floe(world: &World, line: &str, extra_args: &[&str]) -> crate::command::Outcome {
+    world.floe(&line.split(' ').chain(extra_args.iter().copied()).collect::<Vec<_>>())
 }
 
 /// Grants the role `deploy` to logins through the auth method `idp` that match `selector`.
@@ -50,7 +50,7 @@ mod slow {
     use floe_api::Query;
     use serde_json::Value;
 
-    const SET_UP: &str = r#"export VAULT_ADDR=http://127.0.0.1:8200; exec 3>&1 >&2
+    const VAULT_SETUP: &str = r#"export VAULT_ADDR=http://127.0.0.1:8200; exec 3>&1 >&2
         vault auth enable userpass; vault write auth/userpass/users/user password=password
         vault write identity/oidc/scope/team template='{"team": "ops"}'
         vault write identity/oidc/client/floe redirect_uris=http://localhost:4649/oidc/callback assignments=allow_all
@@ -63,7 +63,7 @@ mod slow {
         isolated(|world| {
             let vault = serve(world, 8200, "vault server -dev");
             vault.wait_for("Root Token");
-            let client = &serde_json::from_str::<Value>(&shell(world, SET_UP)).unwrap()["data"];
+            let client = &serde_json::from_str::<Value>(&shell(world, VAULT_SETUP)).unwrap()["data"];
             let keyring = json!({"file": {"path": kek(world, "a.kek")}});
             world.agent("a").set(|c| c["keyring"] = keyring).start();
             let (provider, redirect) = ("http://127.0.0.1:8200/v1/identity/oidc/provider/default", "http://localhost:4649/oidc/callback");

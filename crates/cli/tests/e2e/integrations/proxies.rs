@@ -2,8 +2,8 @@
 
 use super::programs::{isolated, serve, shell};
 use crate::{
-    images::{failure, image, job},
-    outsider::Outsider,
+    images::{driver_failure, image, job},
+    stub_server::StubServer,
     world::HOST,
 };
 use serde_json::json;
@@ -23,7 +23,7 @@ fn images_and_artifacts_use_the_proxy_except_on_loopback() {
         let _files = serve(world, 8080, "busybox httpd -f -p 8080");
         let http = serve(world, 3128, "tinyproxy -d -c tinyproxy.conf");
         let socks = serve(world, 1080, "microsocks -u floe -P hunter2");
-        let local = Outsider::start(|_, _| (200, "local".to_owned()));
+        let local = StubServer::start(|_, _| (200, "local".to_owned()));
         image(world, "web").write_layout(&world.dir().join("layout"), "v1");
         shell(world, &format!("skopeo --insecure-policy copy --dest-tls-verify=false oci:layout:v1 docker://{HOST}:5000/web"));
         // skopeo's cache, in the world's own /var/lib.
@@ -50,7 +50,7 @@ fn images_and_artifacts_use_the_proxy_except_on_loopback() {
         socks.wait_for(&format!("{HOST}:8080"));
         let requests = registry.wait_for("HEAD /v2/web/manifests/latest");
         assert_eq!(requests.matches("GET /v2/web/manifests/").count(), 2, "one counted pull for each node:\n{requests}");
-        let message = failure(&start("c", "http://floe:hunter3@127.0.0.1:3128"), &web("denied").restarts(0, 0));
+        let message = driver_failure(&start("c", "http://floe:hunter3@127.0.0.1:3128"), &web("denied").restarts(0, 0));
         assert!(message.contains("proxy http://127.0.0.1:3128") && !message.contains("hunter"), "{message}");
     });
 }

@@ -2,7 +2,7 @@
 
 use super::programs::{isolated, mutual_tls, retry, secret, serve, shell};
 use crate::{
-    following::following,
+    dynamic_templates::live_template,
     job::service,
     world::{HOST, eventually},
 };
@@ -46,7 +46,7 @@ fn vault_secrets_render_as_with_vault_agent() {
                 json!({ "transit": mutual_tls(world, "8300", json!({ "ca_cert": ca, "token_file": token, "key_name": "floe" })) });
         });
         let api = agent.start().api();
-        let alloc = api.run_one(&following(service("s", PRINT), SECRETS, "local/out", |t| t["ChangeMode"] = json!("restart")));
+        let alloc = api.run_one(&live_template(service("s", PRINT), SECRETS, "local/out", |t| t["ChangeMode"] = json!("restart")));
         assert_eq!(api.wait_output(&alloc, "t", " end"), fs::read_to_string(world.dir().join("expected")).unwrap());
         vault("kv put team/kv/db password=rotated");
         api.wait_output(&alloc, "t", "rotated end");
@@ -129,24 +129,24 @@ fn minio_takes_encrypted_uploads_under_object_lock_and_lists_abandoned_ones() {
                 path_style: true,
                 key_prefix: "floe/".into(),
                 ca_cert: Some(ca.clone()),
-                credentials: CredentialFiles::One(keys.clone()),
+                credentials: CredentialFiles::Combined(keys.clone()),
                 sse_customer_key_file: sse.map(|name| world.dir().join(name)),
-                tuning: Tuning { in_parts_above: 5 << 20, part_bytes: 5 << 20, ..Tuning::default() },
+                tuning: Tuning { multipart_threshold: 5 << 20, part_bytes: 5 << 20, ..Tuning::default() },
             })
         };
         assert!(open(Some("keys")).unwrap_err().to_string().contains("must hold 32 bytes"));
         let [store, rotated, plain] = [Some("sse"), Some("other"), None].map(|sse| open(sse).unwrap());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let abandoned = store.open_uploads("a-").await.unwrap();
+            let abandoned = store.incomplete_uploads("a-").await.unwrap();
             assert_eq!(abandoned.iter().map(|upload| upload.name.as_str()).collect::<Vec<_>>(), ["a-1"]);
-            store.take_back(&abandoned[0]).await.unwrap();
-            assert_eq!(store.open_uploads("a-").await.unwrap(), []);
+            store.abort_upload(&abandoned[0]).await.unwrap();
+            assert_eq!(store.incomplete_uploads("a-").await.unwrap(), []);
             store.put("large", vec![7; 6 << 20].into()).await.unwrap();
             plain.put("plain", vec![7].into()).await.unwrap();
             // Adding, changing or removing the key leaves older objects alone.
             for (store, name) in [(&store, "plain"), (&rotated, "large"), (&plain, "large")] {
-                assert!(!store.remove_if_torn(name).await.unwrap());
+                assert!(!store.remove_if_partial(name).await.unwrap());
             }
         });
         let bucket = json!({

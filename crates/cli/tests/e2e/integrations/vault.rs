@@ -5,10 +5,10 @@ mod slow {
         agent::Agent,
         api::{events, id},
         command::Running,
-        following::following,
+        dynamic_templates::live_template,
         integrations::programs::{isolated, retry, serve, shell},
         job::{Job, service},
-        workload_identity::{file, signing},
+        workload_identity::{file, signing_agent},
         world::{World, eventually},
     };
     use serde_json::{Value, json};
@@ -30,7 +30,7 @@ mod slow {
         let server = serve(world, 8200, "vault server -dev -dev-root-token-id=test-token");
         server.wait_for("Root Token");
         let block = json!({ "address": "http://127.0.0.1:8200", "create_from_role": "web", "poll_interval": "1s" });
-        let agent = signing(world, "n1").set(|c| c["vault"] = block).start();
+        let agent = signing_agent(world, "n1").set(|c| c["vault"] = block).start();
         world.file("policy.hcl", POLICY);
         retry(world, "VAULT_ADDR=http://127.0.0.1:8200 vault kv put secret/db password=one");
         vault(world, "policy write tasks policy.hcl");
@@ -50,15 +50,15 @@ mod slow {
         service(name, SCRIPT).task(|t| t["Vault"] = block)
     }
 
-    fn rendering(job: Job, source: &str, path: &str) -> Job {
-        following(job, source, path, |t| t["ChangeMode"] = json!("noop"))
+    fn with_template(job: Job, source: &str, path: &str) -> Job {
+        live_template(job, source, path, |t| t["ChangeMode"] = json!("noop"))
     }
 
     /// Waits until the expiry time that `lookup` reports changes, which shows a renewal.
     fn wait_renewed(world: &World, lookup: &str) {
         let expiry = || serde_json::from_str::<Value>(&vault(world, lookup)).unwrap()["data"]["expire_time"].clone();
         let before = expiry();
-        eventually("it is renewed", || (expiry() != before).then_some(()));
+        eventually("the expiry time changes", || (expiry() != before).then_some(()));
     }
 
     #[test]
@@ -68,7 +68,7 @@ mod slow {
             let api = agent.api();
             let source = "{{ (secret `secret/db`).Data.data.password }} {{ (secret `secret/data/db?version=1`).Data.data.password }} {{ secrets `secret` }}";
             let secret = json!([{ "Name": "db", "Provider": "vault", "Path": "secret/data/db", "Config": { "engine": "kv_v2" } }]);
-            let web = rendering(job("web", json!({})), source, "local/out")
+            let web = with_template(job("web", json!({})), source, "local/out")
                 .task(|t| t["Secrets"] = secret)
                 .task(|t| t["Env"] = json!({ "PASSWORD": "${secret.db.password}" }));
             let alloc = api.run_one(&web);
@@ -79,7 +79,7 @@ mod slow {
             agent.kill();
             agent.start();
             vault(world, "kv put secret/db password=two");
-            eventually("the template follows", || (file(&agent, &alloc, "local/out") == "two one [db]").then_some(()));
+            eventually("the template is re-rendered", || (file(&agent, &alloc, "local/out") == "two one [db]").then_some(()));
             wait_renewed(world, &format!("token lookup -format=json {token}"));
             assert_eq!(file(&agent, &alloc, "secrets/vault_token"), token);
 
@@ -120,8 +120,8 @@ mod slow {
                 vault(world, line);
             }
             let hidden = job("web", json!({ "Role": "web", "Env": false, "DisableFile": true }));
-            let web = rendering(hidden, "{{ (secret `nomad/creds/app`).LeaseID }}", "local/lease");
-            let web = rendering(
+            let web = with_template(hidden, "{{ (secret `nomad/creds/app`).LeaseID }}", "local/lease");
+            let web = with_template(
                 web,
                 "{{ with pkiCert `pki/issue/web` `common_name=a.test` `ttl=6s` }}{{ .Cert }}{{ .Key }}{{ end }}",
                 "local/pem",
@@ -156,7 +156,7 @@ mod slow {
             let first = file(&agent, &expiring, "secrets/vault_token");
             let alloc = api.run_one(&job("noop", json!({ "Role": "short", "ChangeMode": "noop" })));
             let token = file(&agent, &alloc, "secrets/vault_token");
-            let new = eventually("it is replaced", || Some(file(&agent, &alloc, "secrets/vault_token")).filter(|new| *new != token));
+            let new = eventually("the token is replaced", || Some(file(&agent, &alloc, "secrets/vault_token")).filter(|new| *new != token));
             vault(world, &format!("token lookup {new}"));
             assert_eq!(api.logs(&alloc, "t", "stdout").lines().count(), 1);
             assert_eq!(file(&agent, &expiring, "secrets/vault_token"), first);
@@ -164,7 +164,7 @@ mod slow {
             let wrong = job("wrong", json!({ "Role": "none" }));
             api.submit(&wrong);
             let failed = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "failed").map(id);
-            let failed = api.alloc(&api.wait("it fails", &wrong.path("/allocations"), failed)).to_string();
+            let failed = api.alloc(&api.wait("an allocation fails", &wrong.path("/allocations"), failed)).to_string();
             assert!(failed.contains("log in at auth/jwt-nomad/login") && failed.contains("could not be found"), "{failed}");
         });
     }

@@ -2,8 +2,8 @@
 
 use crate::{
     api::event,
+    dynamic_templates::live_template,
     files::floe,
-    following::following,
     job::{seconds, web},
     world::{eventually, world},
 };
@@ -18,7 +18,7 @@ fn a_task_that_lists_its_own_service_stays_registered_while_a_template_restarts_
             t["KillTimeout"] = json!(seconds(30));
             t["Services"] = json!([{ "Name": "peer", "PortLabel": "http" }]);
         });
-        let peer = following(peer, "{{ len (nomadService \"peer\") }}", "local/peers", |t| {
+        let peer = live_template(peer, "{{ len (nomadService \"peer\") }}", "local/peers", |t| {
             t["ChangeMode"] = json!("restart");
             t["Wait"] = json!({ "Min": seconds(1), "Max": seconds(1) });
         });
@@ -36,7 +36,7 @@ fn a_restart_deregisters_then_delays_and_returns_after_the_exit() {
         let agent = world.start_agent("n1");
         let script = "trap 'echo signaled $(date +%s%N); until [ -e /local/go ]; do sleep 0.1; done; exit 0' INT
                       echo ready; while :; do sleep 0.1; done";
-        let job = web("slow").script(script).announced("of-group", &[]).group(|g| g["ShutdownDelay"] = json!(seconds(1))).task(|t| {
+        let job = web("slow").script(script).with_service("of-group", &[]).group(|g| g["ShutdownDelay"] = json!(seconds(1))).task(|t| {
             t["ShutdownDelay"] = json!(seconds(1));
             t["KillTimeout"] = json!(seconds(30));
             t["Services"] = json!([{ "Name": "of-task", "PortLabel": "http" }]);

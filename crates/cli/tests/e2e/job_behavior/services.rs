@@ -2,8 +2,8 @@
 
 use crate::{
     api::{id, text},
+    dynamic_templates::{live_template, restarts},
     files::floe,
-    following::{following, restarts},
     job::{seconds, service, web},
     world::{HOST, eventually, world},
 };
@@ -14,7 +14,7 @@ fn services_and_checks_are_interpolated_and_follow_the_node() {
     world(|world| {
         let agent = world.start_agent("n1");
         let check = |path| json!([{ "Type": "http", "Path": path, "Interval": seconds(1), "Timeout": seconds(5) }]);
-        let job = following(web("shop"), "PAGE=index.html", "secrets/env", |t| t["Envvars"] = json!(true))
+        let job = live_template(web("shop"), "PAGE=index.html", "secrets/env", |t| t["Envvars"] = json!(true))
             .task(|t| t["Services"] = json!([{ "Name": "page", "PortLabel": "http", "Tags": ["${PAGE}"], "Checks": check("/${PAGE}") }]))
             .group(|g| {
                 g["Meta"] = json!({ "page": "index.html", "port": "http" });
@@ -57,7 +57,7 @@ fn services_and_checks_are_interpolated_and_follow_the_node() {
 }
 
 #[test]
-fn a_reload_does_not_wait_for_a_turn_even_behind_a_restart() {
+fn reload_needs_no_slot_even_when_a_restart_is_pending() {
     world(|world| {
         let agent = world.start_agent("n1");
         let source = "backends={{ len (nomadService \"backend\") }}\n";
@@ -65,19 +65,19 @@ fn a_reload_does_not_wait_for_a_turn_even_behind_a_restart() {
         let update = json!({ "MaxParallel": 1, "MinHealthyTime": seconds(280) });
         let proxy = service("proxy", "trap 'cat /local/upstreams' HUP; echo ready; while :; do sleep 0.1; done");
         let proxy =
-            following(proxy.copies(3).set(|j| j["Update"] = update), source, "local/static", |t| t["ChangeMode"] = json!("restart"));
-        let proxy = following(proxy, source, "local/upstreams", |t| {
+            live_template(proxy.copies(3).set(|j| j["Update"] = update), source, "local/static", |t| t["ChangeMode"] = json!("restart"));
+        let proxy = live_template(proxy, source, "local/upstreams", |t| {
             t["ChangeMode"] = json!("signal");
             t["ChangeSignal"] = json!("SIGHUP");
         });
         let allocs: Vec<String> = agent.api().run(&proxy).iter().map(id).collect();
-        let all_print = |words| allocs.iter().for_each(|alloc| drop(agent.api().wait_output(alloc, "t", words)));
-        all_print("ready");
-        let backend = web("backend").announced("backend", &[]);
+        let wait_all_print = |expected| allocs.iter().for_each(|alloc| drop(agent.api().wait_output(alloc, "t", expected)));
+        wait_all_print("ready");
+        let backend = web("backend").with_service("backend", &[]);
         agent.api().run(&backend);
-        all_print("backends=1");
+        wait_all_print("backends=1");
         agent.api().stop(&backend);
-        all_print("backends=0");
+        wait_all_print("backends=0");
         assert!(allocs.iter().all(|alloc| restarts(&agent, alloc) == 0));
     });
 }

@@ -20,7 +20,7 @@ fn a_broken_system_update_stops_at_one_node_and_a_good_one_recovers() {
     world(|world| {
         let agent = world.start_agent("n1");
         let _clients = ["n2", "n3"].map(|name| world.agent(name).client_of(&agent).start());
-        let good = web("sys").kind("system").announced("sys", &[]).group(|g| {
+        let good = web("sys").kind("system").with_service("sys", &[]).group(|g| {
             g["Services"][0]["Checks"] = json!([{ "Type": "http", "Path": "/", "Interval": seconds(1), "Timeout": seconds(5) }]);
             g["Update"] = json!({ "MaxParallel": 1, "MinHealthyTime": 100_000_000, "HealthyDeadline": seconds(60) });
         });
@@ -35,8 +35,8 @@ fn a_broken_system_update_stops_at_one_node_and_a_good_one_recovers() {
         run(world, &agent, &good).ok();
         let old = running(0);
         assert_eq!(old.len(), 3);
-        let deaf = good.clone().script("exec sleep 999").group(|g| g["Update"]["HealthyDeadline"] = json!(seconds(2)));
-        for bad in [deaf, good.clone().script("exit 1")] {
+        let not_listening = good.clone().script("exec sleep 999").group(|g| g["Update"]["HealthyDeadline"] = json!(seconds(2)));
+        for bad in [not_listening, good.clone().script("exit 1")] {
             let out = run(world, &agent, &bad);
             assert_eq!((out.code, running(0).len()), (Some(2), 2), "{out:?}");
             assert!(out.stdout.contains("unhealthy") && old.iter().all(|alloc| !out.stdout.contains(&alloc[..8])), "{out:?}");

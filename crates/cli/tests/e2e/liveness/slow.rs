@@ -2,7 +2,7 @@
 
 use super::{Task, sleeper, stall, wait_node};
 use crate::{
-    cluster::{leader, three},
+    cluster::{leader, three_servers},
     world::world,
 };
 use serde_json::json;
@@ -24,7 +24,7 @@ fn a_combined_agent_stalls_for_12_and_25_seconds() {
 #[test]
 fn each_of_three_servers_stalls_and_then_the_quorum() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let clients: Vec<_> = servers.iter().map(|s| world.agent(&format!("c-{}", s.name())).client_of(s).start()).collect();
         let pinned = |name: &str| sleeper(name).set(|j| j["Constraints"] = json!([{ "LTarget": "${node.unique.name}", "RTarget": name }]));
         let tasks: Vec<Task> = clients.iter().map(|c| Task::run(&servers[0], c, pinned(c.name()))).collect();
@@ -44,7 +44,7 @@ fn each_of_three_servers_stalls_and_then_the_quorum() {
 #[test]
 fn the_restart_grace_and_lost_after_outlive_the_leader() {
     world(|world| {
-        let servers = three(world);
+        let servers = three_servers(world);
         let restarted = world.agent("c1").client_of(&servers[0]).start();
         let kept = Task::run(&servers[0], &restarted, sleeper("kept"));
         let killed = world.agent("c2").client_of(&servers[0]).start();
@@ -60,6 +60,6 @@ fn the_restart_grace_and_lost_after_outlive_the_leader() {
         server.api().wait_status(&expires.alloc, "lost");
         [old, &restarted, &killed].iter().for_each(|agent| agent.start());
         kept.assert_never_missed(server);
-        expires.assert_runs_on(server, 1);
+        expires.assert_still_running(server, 1);
     });
 }

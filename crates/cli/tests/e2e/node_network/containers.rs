@@ -20,7 +20,7 @@ fn set_up(world: &World, script: &str) -> (Arc<Agent>, Job) {
 }
 
 #[test]
-fn a_container_has_its_own_network_unless_it_asks_for_the_nodes() {
+fn container_has_its_own_network_unless_host_mode_is_set() {
     world(|world| {
         let (agent, alone) = set_up(world, "busybox httpd -p 80 && echo bound");
         let alloc = agent.api().run_one(&alone);
@@ -40,7 +40,7 @@ fn a_container_has_its_own_network_unless_it_asks_for_the_nodes() {
 }
 
 #[test]
-fn in_the_nodes_network_a_container_binds_only_its_own_low_ports() {
+fn host_mode_container_binds_only_its_own_low_ports() {
     world(|world| {
         let (agent, job) = set_up(world, "for p in 80 80 81 127.0.0.1:443 8081; do busybox httpd -p $p 2>&1 && echo $p; done");
         let job =

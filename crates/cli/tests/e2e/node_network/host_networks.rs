@@ -10,16 +10,16 @@ use std::net::Ipv4Addr;
 
 const PUBLIC: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 130);
 
-fn on(network: &str, id: &str, port: u16) -> Job {
+fn job_on(network: &str, id: &str, port: u16) -> Job {
     web(id).static_port("fixed", port, 8080).group(|g| g["Networks"][0]["ReservedPorts"][0]["HostNetwork"] = json!(network))
 }
 
 #[test]
-fn ports_listen_where_the_status_says() {
+fn ports_listen_on_the_address_in_alloc_status() {
     world(|world| {
         shell(world, "ip address add 192.0.2.130/32 dev up0");
         let agent = world.start_agent("n1");
-        let private = agent.api().run_one(&on("", "private", 8400));
+        let private = agent.api().run_one(&job_on("", "private", 8400));
         let pid = agent.task_pid(&private, "t");
         let expect = |alloc: &str, port, reachable: [bool; 2], listens: &str| {
             eventually(listens, || ([HOST, PUBLIC].map(|ip| responds(world, ip, port)) == reachable).then_some(()));
@@ -42,9 +42,9 @@ fn ports_listen_where_the_status_says() {
         restart_with("host_network", json!({ "public": public, "vpn": { "interface": "wg0" } }));
         expect(&private, 8400, [true, false], "192.0.2.1:8400");
 
-        let edge = agent.api().run_one(&on("public", "edge", 8443));
+        let edge = agent.api().run_one(&job_on("public", "edge", 8443));
         expect(&edge, 8443, [false, true], "192.0.2.130:8443");
-        let same_number = agent.api().run_one(&on("public", "same", 8400));
+        let same_number = agent.api().run_one(&job_on("public", "same", 8400));
         expect(&same_number, 8400, [true, true], "192.0.2.130:8400");
         assert!(world.floe(&["node", "status", "-self"]).ok().contains("<no matching address>"));
         assert_eq!(agent.task_pid(&private, "t"), pid);
@@ -57,13 +57,13 @@ fn placement_waits_for_an_address_and_ports_follow_a_new_one() {
         shell(world, "ip address add 192.0.2.131/32 dev up0");
         let networks = json!({ "public": { "cidr": "192.0.2.128/25", "reserved_ports": "22" }, "late": { "cidr": "192.0.2.130/32" } });
         let agent = world.agent("n1").set(|c| c["client"]["host_network"] = networks).start();
-        agent.api().run_one(&on("public", "edge", 8443));
-        for (job, why) in [
-            (on("late", "late", 8400), "missing host network \"late\" for port \"fixed\""),
-            (on("public", "ssh", 22), "22 (fixed) reserved in host network \"public\""),
+        agent.api().run_one(&job_on("public", "edge", 8443));
+        for (job, reason) in [
+            (job_on("late", "late", 8400), "missing host network \"late\" for port \"fixed\""),
+            (job_on("public", "ssh", 22), "22 (fixed) reserved in host network \"public\""),
         ] {
             let outcome = job_run(world, &job.kind("batch"));
-            assert!(outcome.code == Some(2) && format!("{}{}", outcome.stdout, outcome.stderr).contains(why), "{outcome:?}");
+            assert!(outcome.code == Some(2) && format!("{}{}", outcome.stdout, outcome.stderr).contains(reason), "{outcome:?}");
         }
         shell(world, "ip address del 192.0.2.131/32 dev up0; ip address add 192.0.2.130/32 dev up0");
         for port in [8400, 8443] {
@@ -75,7 +75,7 @@ fn placement_waits_for_an_address_and_ports_follow_a_new_one() {
 #[test]
 fn invalid_host_networks_are_refused_by_name() {
     world(|world| {
-        for (body, why) in [
+        for (body, reason) in [
             ("", "set cidr, interface or both"),
             ("cidr = \"10.0.0.0/33\"", "is not a network"),
             ("cidr = \"fd00::/129\"", "is not a network"),
@@ -84,7 +84,7 @@ fn invalid_host_networks_are_refused_by_name() {
         ] {
             let client = format!("client {{\nenabled = true\nhost_network \"lan\" {{\n{body}\n}}\n}}");
             let file = world.file("agent.hcl", format!("data_dir = \"/var/lib/floe\"\nserver {{ enabled = true }}\n{client}\n"));
-            world.floe(&["config", "validate", file.to_str().unwrap()]).fails(1, &["client.host_network \"lan\"", why]);
+            world.floe(&["config", "validate", file.to_str().unwrap()]).fails(1, &["client.host_network \"lan\"", reason]);
         }
     });
 }

@@ -37,7 +37,7 @@ pub(super) struct Project {
     /// When each create request arrived.
     pub(super) arrivals: Vec<Instant>,
     pub(super) deleted: Vec<u64>,
-    pub(super) most_servers: usize,
+    pub(super) peak_servers: usize,
     pub(super) sold_out: Vec<&'static str>,
     /// Server types that are refused, each with the status, code and message.
     pub(super) refused: Vec<(&'static str, u16, &'static str, &'static str)>,
@@ -51,7 +51,7 @@ pub(super) struct Project {
     pub(super) stalls: bool,
     actions: Vec<Value>,
     last_id: u64,
-    is_over: bool,
+    is_shut_down: bool,
 }
 
 pub(super) struct Cloud {
@@ -70,7 +70,7 @@ impl Project {
         let id = self.last_id;
         let server = json!({ "id": id, "name": name, "status": "running", "created": "2026-01-01T00:00:00+00:00", "labels": labels });
         self.servers.insert(id, server);
-        self.most_servers = self.most_servers.max(self.servers.len());
+        self.peak_servers = self.peak_servers.max(self.servers.len());
         id
     }
 
@@ -185,7 +185,7 @@ fn serve(mut stream: TcpStream, project: &Mutex<Project>) -> io::Result<()> {
         Some((_, value)) if value.strip_prefix("Bearer ") == Some(TOKEN) => project.lock().unwrap().respond(method, target, &body),
         _ => Some(error(401, "unauthorized", "unable to authenticate")),
     };
-    while method == "POST" && project.lock().is_ok_and(|project| project.stalls && !project.is_over) {
+    while method == "POST" && project.lock().is_ok_and(|project| project.stalls && !project.is_shut_down) {
         thread::sleep(Duration::from_millis(10));
     }
     let Some((status, body)) = response.map(|(status, body)| (status, body.to_string())) else { return Ok(()) };
@@ -203,7 +203,7 @@ impl Cloud {
         let (url, shared) = (format!("http://{}/v1", listener.local_addr().unwrap()), project.clone());
         listener.set_nonblocking(true).unwrap();
         thread::spawn(move || {
-            while !shared.lock().unwrap().is_over {
+            while !shared.lock().unwrap().is_shut_down {
                 let project = shared.clone();
                 match listener.accept() {
                     Ok((stream, _)) => drop(thread::spawn(move || serve(stream, &project))),
@@ -229,7 +229,7 @@ impl Cloud {
                     let data = serde_json::from_str(request["user_data"].as_str().unwrap()).unwrap();
                     machines.insert(id, boot(world, &format!("m{id}"), &data));
                 }
-                Some(agent) if !exists && agent.is_running() && agent.ended().is_none() => drop(agent.terminate()),
+                Some(agent) if !exists && agent.is_running() && agent.exit_status().is_none() => drop(agent.terminate()),
                 _ => {}
             }
         }
@@ -251,7 +251,7 @@ pub(super) fn boot(world: &World, name: &str, data: &Value) -> Arc<Agent> {
 impl Drop for Cloud {
     fn drop(&mut self) {
         if let Ok(mut project) = self.project.lock() {
-            project.is_over = true;
+            project.is_shut_down = true;
         }
     }
 }

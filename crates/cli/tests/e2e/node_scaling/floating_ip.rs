@@ -18,9 +18,9 @@ fn block(world: &World, cloud: &Cloud) -> Value {
     json!({ "id": FLOATING_ID, "address": FLOATING_ADDRESS, "servers": servers, "hcloud": hcloud })
 }
 
-fn wait_reported(world: &World, server: &Agent, words: &str) {
-    eventually(&format!("a log line with {words:?}"), || server.log().contains(words).then_some(()));
-    eventually("the doctor names it", || crate::files::floe(world, server, &["doctor"]).stdout.contains(words).then_some(()));
+fn wait_reported(world: &World, server: &Agent, message: &str) {
+    eventually(&format!("a log line with {message:?}"), || server.log().contains(message).then_some(()));
+    eventually("the doctor names it", || crate::files::floe(world, server, &["doctor"]).stdout.contains(message).then_some(()));
 }
 
 #[test]
@@ -34,12 +34,12 @@ fn a_floating_ip_that_cannot_be_placed_is_reported_and_left_alone() {
         wait_reported(world, &server, "check floating_ip.hcloud.token_file");
         private_file(world, "hcloud.token", cloud::TOKEN);
         wait_reported(world, &server, "correct floating_ip.id or floating_ip.address");
-        for (holder, words) in [(Some(9), "assigned to server 9, which is not in"), (None, "no node in floating_ip.servers is a ready")] {
+        for (holder, message) in [(Some(9), "assigned to server 9, which is not in"), (None, "no node in floating_ip.servers is a ready")] {
             server.terminate();
             server.reconfigure(|c| c["floating_ip"]["address"] = json!(FLOATING_ADDRESS));
             cloud.project().floating_holder = holder;
             server.start();
-            wait_reported(world, &server, words);
+            wait_reported(world, &server, message);
         }
         assert_eq!(cloud.project().assignments, [0_u64; 0]);
     });

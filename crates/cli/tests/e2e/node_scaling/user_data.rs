@@ -36,7 +36,7 @@ fn user_data_becomes_configuration_and_its_faults_are_named() {
             data[field] = value;
             data.to_string()
         };
-        for (content, why) in [
+        for (content, reason) in [
             (String::new(), "it is empty"),
             (format!("#cloud-config\ntoken: {token}"), "invalid JSON at line 1"),
             (json!(token).to_string(), "expected a JSON object"),
@@ -48,8 +48,8 @@ fn user_data_becomes_configuration_and_its_faults_are_named() {
             (" ".repeat((32 << 10) + 1), "32768"),
         ] {
             let file = world.file("data", content);
-            let said = run(file.to_str().unwrap()).fails(1, &[file.to_str().unwrap(), why]);
-            assert!(!said.contains(&token[..token.len() - 1]) && !out.exists(), "{said}");
+            let output = run(file.to_str().unwrap()).fails(1, &[file.to_str().unwrap(), reason]);
+            assert!(!output.contains(&token[..token.len() - 1]) && !out.exists(), "{output}");
         }
         run(&serve_once(204, String::new())).fails(1, &["it is empty"]);
         run(&serve_once(503, String::new())).fails(1, &["status 503"]);

@@ -3,7 +3,7 @@
 use crate::{
     agent::Agent,
     api::{id, text},
-    cluster::{jobs, quick, wait_voters, written},
+    cluster::{fast_autopilot, job_ids, wait_voters, write_retrying},
     command::{Outcome, run},
     job::service,
     world::{World, eventually, world},
@@ -21,21 +21,21 @@ struct Operator<'a> {
 
 impl Operator<'_> {
     /// Runs the first quoted command in `message` that contains `needle`, with its placeholders filled in.
-    fn run(&self, message: &str, naming: &str, more: &[&str]) -> Outcome {
-        let quoted = message.split('`').skip(1).step_by(2).find(|command| command.contains(naming));
+    fn run(&self, message: &str, needle: &str, extra_args: &[&str]) -> Outcome {
+        let quoted = message.split('`').skip(1).step_by(2).find(|command| command.contains(needle));
         let backup = self.world.dir().join("backup.snap");
-        let words = quoted.unwrap_or_else(|| panic!("no {naming} command in: {message}")).split(' ').skip(1).map(|word| match word {
+        let args = quoted.unwrap_or_else(|| panic!("no {needle} command in: {message}")).split(' ').skip(1).map(|arg| match arg {
             "DIR" => self.agent.data().to_str().unwrap(),
             "CONFIG" => self.agent.config().to_str().unwrap(),
             "FILE" => backup.to_str().unwrap(),
-            word => word,
+            arg => arg,
         });
-        self.world.floe(&words.chain(more.iter().copied()).collect::<Vec<_>>())
+        self.world.floe(&args.chain(extra_args.iter().copied()).collect::<Vec<_>>())
     }
 
     /// The error with which the agent refuses to start.
     fn refusal(&self, cause: &str) -> String {
-        run(self.agent.command_for_reading()).fails(1, &[cause])
+        run(self.agent.base_command()).fails(1, &[cause])
     }
 
     /// Runs the reset that a message advises, and returns the next steps.
@@ -128,9 +128,9 @@ fn a_client_recovers_from_damaged_state_a_damaged_identity_and_revocation() {
 #[test]
 fn a_server_rejoins_after_a_damaged_log_and_after_its_removal() {
     world(|world| {
-        let first = quick(world.agent("s1").server_only()).start();
-        quick(world.agent("s2")).joins(&first).start();
-        let third = quick(world.agent("s3")).joins(&first).set(|c| c["client"]["enabled"] = json!(true)).start();
+        let first = fast_autopilot(world.agent("s1").server_only()).start();
+        fast_autopilot(world.agent("s2")).joins(&first).start();
+        let third = fast_autopilot(world.agent("s3")).joins(&first).set(|c| c["client"]["enabled"] = json!(true)).start();
         wait_voters(&first, &["s1", "s2", "s3"]);
         let (operator, mut database) = (Operator { world, agent: &third }, Database::start(world, &first));
 
@@ -176,10 +176,10 @@ fn the_only_server_recovers_from_a_backup_and_lists_the_tokens_that_return() {
 #[test]
 fn a_lost_log_without_quorum_and_a_damaged_snapshot_without_backup() {
     world(|world| {
-        let first = quick(world.agent("s1").server_only()).start();
-        let second = quick(world.agent("s2")).joins(&first).start();
+        let first = fast_autopilot(world.agent("s1").server_only()).start();
+        let second = fast_autopilot(world.agent("s2")).joins(&first).start();
         wait_voters(&first, &["s1", "s2"]);
-        written(&first, "before");
+        write_retrying(&first, "before");
         let (on_first, on_second) = (Operator { world, agent: &first }, Operator { world, agent: &second });
         second.kill();
         fs::remove_file(second.data().join("server/raft.redb")).unwrap();
@@ -189,7 +189,7 @@ fn a_lost_log_without_quorum_and_a_damaged_snapshot_without_backup() {
         first.start();
         on_second.follow(&steps, "To rejoin");
         wait_voters(&first, &["s1", "s2"]);
-        assert_eq!(jobs(&second), ["before"]);
+        assert_eq!(job_ids(&second), ["before"]);
 
         // The recovery has compacted the log, so the server depends on its snapshot.
         first.kill();
@@ -200,7 +200,7 @@ fn a_lost_log_without_quorum_and_a_damaged_snapshot_without_backup() {
         let steps = on_first.reset(&on_first.refusal("newest intact snapshot"));
         on_first.run(&steps, "-new-cluster", &[]).ok();
         first.start();
-        written(&first, "after");
+        write_retrying(&first, "after");
     });
 }
 

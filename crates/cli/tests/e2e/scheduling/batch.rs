@@ -26,7 +26,7 @@ fn child_alloc(agent: &Agent, parent: &str, status: &str) -> Value {
 }
 
 #[test]
-fn drained_work_runs_again_and_is_not_called_complete_meanwhile() {
+fn drained_batch_job_reruns_and_is_not_reported_complete_meanwhile() {
     world(|world| {
         let agent = agent_with_keyring(world);
         let script = "trap 'exit 0' TERM; echo started; until grep -q 1 /local/go; do sleep 0.1; done; echo finished";
@@ -51,7 +51,7 @@ fn drained_work_runs_again_and_is_not_called_complete_meanwhile() {
 }
 
 #[test]
-fn work_that_exceeds_max_run_duration_ends_once_and_is_no_success() {
+fn exceeding_max_run_duration_fails_the_dispatch_without_a_retry() {
     world(|world| {
         let agent = world.start_agent("n1");
         let policy = json!({"Attempts": 1, "Interval": seconds(3600), "Delay": seconds(5), "DelayFunction": "constant"});

@@ -15,7 +15,7 @@ fn target(prepare: &str) -> Job {
     let check = json!([{"Type": "http", "Path": "/", "Interval": "1s", "Timeout": "1s"}]);
     let job = service("store", &format!("{prepare}; exec busybox httpd -f -p 8080 -h /local")).network("bridge").dynamic_port("http", 8080);
     // The ID of a check has the interpolated name of its service.
-    job.announced("store-${NOMAD_ALLOC_INDEX}", &[]).group(|g| g["Services"][0]["Checks"] = check)
+    job.with_service("store-${NOMAD_ALLOC_INDEX}", &[]).group(|g| g["Services"][0]["Checks"] = check)
 }
 
 /// Submits a dependent job, which must wait until the target's check passes.

@@ -42,7 +42,7 @@ fn an_update_that_cannot_be_placed_fails_at_its_deadline_and_reverts() {
 }
 
 #[test]
-fn a_survivor_of_a_failed_update_comes_back_in_its_own_version() {
+fn survivor_of_a_failed_update_is_rescheduled_at_its_own_version() {
     world(|world| {
         let agent = world.start_agent("n1");
         let policy = json!({"Unlimited": true, "Delay": seconds(5), "DelayFunction": "constant"});

@@ -1,6 +1,6 @@
 //! Service addresses across nodes.
 
-use super::{checked, dns::lookup, on, two_nodes};
+use super::{checked_web, dns::lookup, on_node, two_nodes};
 use crate::{
     api::id,
     command::run,
@@ -21,9 +21,10 @@ fn no_request_from_another_node_fails_during_an_update_and_a_restart() {
     world(|world| {
         let [(_, server), (host, _)] = two_nodes(world, |_, _| {});
         let api = server.api();
-        let shop = |count, version: &str| on("n1", checked("shop").copies(count)).task(|t| t["Env"] = json!({ "VERSION": version }));
+        let shop =
+            |count, version: &str| on_node("n1", checked_web("shop").copies(count)).task(|t| t["Env"] = json!({ "VERSION": version }));
         let passing = |count: usize, version: u64| {
-            api.wait("the update is over", "/v1/job/shop/allocations", |all| {
+            api.wait("the update is complete", "/v1/job/shop/allocations", |all| {
                 let live: Vec<_> = all.as_array()?.iter().filter(|a| a["ClientStatus"] != "complete").collect();
                 let is_done = live.iter().all(|a| a["JobVersion"] == version && a["DeploymentStatus"]["Healthy"] == true);
                 (is_done && live.len() == count).then(|| id(live[0]))
@@ -61,11 +62,11 @@ fn a_node_that_does_not_acknowledge_delays_the_signal_but_not_the_kill_timeout()
         let [(_, server), (host, other)] = two_nodes(world, |_, _| {});
         let api = server.api();
         let script = "trap 'sleep 1; echo graceful; exit' INT TERM; echo ready; while :; do sleep 0.1; done";
-        let job = on("n1", crate::job::web("shop").script(script).announced("shop", &[])).task(|t| t["KillTimeout"] = json!("4s"));
+        let job = on_node("n1", crate::job::web("shop").script(script).with_service("shop", &[])).task(|t| t["KillTimeout"] = json!("4s"));
         let alloc = api.run_one(&job);
         api.wait_output(&alloc, "t", "ready");
         // The other node must have seen a catalog that differs from the one after the stop.
-        api.run_one(&on("n1", checked("later")));
+        api.run_one(&on_node("n1", checked_web("later")));
         eventually("the name resolves", || host.run(|| lookup("172.26.64.1:53", "later.service.consul").ok()));
         other.signal(nix::sys::signal::Signal::SIGSTOP);
         api.stop(&job);
@@ -76,7 +77,7 @@ fn a_node_that_does_not_acknowledge_delays_the_signal_but_not_the_kill_timeout()
 }
 
 #[test]
-fn a_node_avoids_a_dead_peer_but_not_a_frozen_agent_while_the_servers_are_away() {
+fn node_avoids_a_dead_peer_but_not_a_frozen_agent_during_a_server_outage() {
     world(|world| {
         let hosts = [world.host(), world.host(), world.host()];
         let server = world.agent("s1").on(hosts[0]).server_only().start();
@@ -88,7 +89,7 @@ fn a_node_avoids_a_dead_peer_but_not_a_frozen_agent_while_the_servers_are_away()
             world.agent(name).on(host).set(settings).client_of(&server).start()
         });
         for node in ["near", "far"] {
-            server.api().run_one(&on(node, crate::job::web(node).announced("shop", &[])));
+            server.api().run_one(&on_node(node, crate::job::web(node).with_service("shop", &[])));
         }
         let address = eventually("the name resolves", || hosts[1].run(|| lookup("172.26.64.1:53", "shop.service.floe").ok()));
         // How many instances 30 requests reach; `None` if one fails.

@@ -1,6 +1,6 @@
 //! `connect`: upstreams within a node and between nodes, and everything else kept out.
 
-use super::{check, on, two_nodes, wait_health};
+use super::{check, on_node, two_nodes, wait_health};
 use crate::{
     api::text,
     job::{Job, service},
@@ -47,7 +47,7 @@ fn only_declared_upstreams_reach_a_service() {
             Value::Null,
         );
         let echo = api.run_one(
-            &on("n2", echo).group(|g| g["Services"][0]["Checks"] = json!([check("up", json!({ "Type": "tcp", "Expose": true }))])),
+            &on_node("n2", echo).group(|g| g["Services"][0]["Checks"] = json!([check("up", json!({ "Type": "tcp", "Expose": true }))])),
         );
         let registration = wait_health(&server, "echo-api", "passing");
 
@@ -59,9 +59,9 @@ fn only_declared_upstreams_reach_a_service() {
                 "",
                 upstreams.clone(),
             );
-            let caller = api.run_one(&on(node, caller));
+            let caller = api.run_one(&on_node(node, caller));
             let address: SocketAddr = api.wait_output(&caller, "t", ":").trim().parse().unwrap();
-            let dial = || World::inside_of(format!("/run/{node}/netns/{caller}").as_ref(), || TcpStream::connect(address).unwrap());
+            let dial = || World::in_netns(format!("/run/{node}/netns/{caller}").as_ref(), || TcpStream::connect(address).unwrap());
             // A connection whose response is never read must not hold up others.
             let mut stalled = dial();
             stalled.set_write_timeout(Some(Duration::from_millis(500))).unwrap();

@@ -1,8 +1,8 @@
 //! Jobs written for Consul, on a cluster without one.
 
-use super::{checked, page, wait_health};
+use super::{checked_web, page_path, wait_health};
 use crate::{
-    following::following,
+    dynamic_templates::live_template,
     http::Request,
     job::service,
     world::{HOST, eventually, world},
@@ -15,12 +15,12 @@ fn templates_and_consuls_routes_follow_the_health_of_an_instance() {
     world(|world| {
         let agent = world.agent("n1").set(|c| c["datacenter"] = json!("fsn1")).start();
         let api = agent.api();
-        let alloc = api.run_one(&checked("web").group(|g| g["Services"][0]["Provider"] = json!("consul")));
+        let alloc = api.run_one(&checked_web("web").group(|g| g["Services"][0]["Provider"] = json!("consul")));
         let port = wait_health(&agent, "web", "passing")["Port"].clone();
         let source =
             "{{ range services }}{{ .Name }}{{ end }}:{{ range service `blue.web` }} {{ .Node }} {{ .Address }}:{{ .Port }}{{ end }}";
         let reader =
-            api.run_one(&following(service("reader", "exec sleep 10000"), source, "local/out", |t| t["ChangeMode"] = json!("noop")));
+            api.run_one(&live_template(service("reader", "exec sleep 10000"), source, "local/out", |t| t["ChangeMode"] = json!("noop")));
         let rendered = || fs::read_to_string(agent.data().join(format!("alloc/{reader}/t/local/out"))).unwrap();
         assert_eq!(rendered(), format!("web: n1 {HOST}:{port}"));
 
@@ -36,7 +36,7 @@ fn templates_and_consuls_routes_follow_the_health_of_an_instance() {
         let passing = api.send(Request::get("/v1/health/service/web?passing"));
         assert_eq!(passing.json()[0]["Service"]["Meta"], json!({ "job": "web" }));
 
-        fs::remove_file(page(&agent, &alloc)).unwrap();
+        fs::remove_file(page_path(&agent, &alloc)).unwrap();
         let index = passing.header("x-consul-index").unwrap();
         assert_eq!(api.get(&format!("/v1/health/service/web?passing=1&index={index}&wait=60000ms")), json!([]));
         assert_eq!(api.get("/v1/health/state/any")[0]["Status"], "critical");

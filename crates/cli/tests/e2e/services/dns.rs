@@ -1,11 +1,11 @@
 //! The node's DNS server, as tasks and the host see it.
 
-use super::{checked, page, wait_health};
+use super::{checked_web, page_path, wait_health};
 use crate::{
     agent::Agent,
     command::run,
     job::{Job, service},
-    world::{HOST, Shown, eventually, world},
+    world::{BindMount, HOST, eventually, world},
 };
 use serde_json::json;
 use std::{
@@ -53,7 +53,7 @@ fn tasks_resolve_passing_instances_of_their_namespace() {
     world(|world| {
         let agent = world.start_agent("n1");
         let api = agent.api();
-        let alloc = api.run_one(&checked("web"));
+        let alloc = api.run_one(&checked_web("web"));
         let port = wait_health(&agent, "web", "passing")["Port"].clone();
         eventually("the name resolves", || lookup(GATEWAY, "web.service.consul").ok());
         for mode in ["bridge", "host"] {
@@ -86,7 +86,7 @@ fn tasks_resolve_passing_instances_of_their_namespace() {
             world.floe(&["job", "stop", "-namespace", "team", job]).ok();
         }
 
-        fs::remove_file(page(&agent, &alloc)).unwrap();
+        fs::remove_file(page_path(&agent, &alloc)).unwrap();
         eventually("the instance is withdrawn", || (lookup(GATEWAY, "web.service.consul") == Err(NXDOMAIN)).then_some(()));
         assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(address));
         assert_eq!(TcpStream::connect((address, 8080)).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
@@ -114,25 +114,25 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
         let firewall =
             "table ip host { chain input { type filter hook input priority 0; iifname e2e-n1 th dport != 53 ct state new drop; }; }";
         run(world.program("nft", &[firewall])).ok();
-        let (own, of_job) = (Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 9, 8, 7));
+        let (node_answer, job_answer) = (Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 9, 8, 7));
         let both_respond = || {
-            let asked = || world.outside(|| exchange(&format!("{HOST}:53"), &query("a.test"), 1));
-            assert_eq!(outcome(&eventually("the job responds", asked)), Ok(of_job));
-            assert_eq!([GATEWAY, "127.0.0.153:53"].map(|server| lookup(server, "0a000001.addr.floe")), [Ok(own); 2]);
+            let query_host = || world.outside(|| exchange(&format!("{HOST}:53"), &query("a.test"), 1));
+            assert_eq!(outcome(&eventually("the job responds", query_host)), Ok(job_answer));
+            assert_eq!([GATEWAY, "127.0.0.153:53"].map(|server| lookup(server, "0a000001.addr.floe")), [Ok(node_answer); 2]);
         };
         // Like systemd-resolved.
         let stub = UdpSocket::bind("127.0.0.53:53").unwrap();
-        let mapped = dnsmasq("bridge", 5353, of_job);
+        let mapped = dnsmasq("bridge", 5353, job_answer);
         agent.api().run_one(&mapped);
         both_respond();
-        assert_eq!(resolved(&agent, "a", "bridge", "0a000001.addr.floe"), own.to_string());
+        assert_eq!(resolved(&agent, "a", "bridge", "0a000001.addr.floe"), node_answer.to_string());
         stub.send_to(b"?", "127.0.0.53:53").unwrap();
         stub.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         assert_eq!(stub.recv(&mut [0; 8]).unwrap(), 1);
         drop(stub);
         agent.api().stop(&mapped);
 
-        agent.api().run_one(&dnsmasq("host", 0, of_job));
+        agent.api().run_one(&dnsmasq("host", 0, job_answer));
         both_respond();
         let script = "getent hosts 0a000001.addr.floe; RES_OPTIONS=use-vc getent hosts 0a000001.addr.floe; echo end; exec sleep 10000";
         let caller = agent.api().run_one(&service("b", script).network("bridge"));
@@ -142,7 +142,9 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
         agent.start();
         both_respond();
         run(world.program("nft", &["flush ruleset"])).ok();
-        eventually("the rules are restored", || exchange(GATEWAY, &query("0a000001.addr.floe"), 1).filter(|r| outcome(r) == Ok(own)));
+        eventually("the rules are restored", || {
+            exchange(GATEWAY, &query("0a000001.addr.floe"), 1).filter(|r| outcome(r) == Ok(node_answer))
+        });
 
         // The standby would serve the host for another minute.
         agent.api().stop_all_jobs();
@@ -153,16 +155,16 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
 }
 
 #[test]
-fn plain_ports_aliases_and_reverse_names_resolve_and_task_names_are_no_domains() {
+fn plain_ports_aliases_and_reverse_names_resolve_and_task_names_are_not_domains() {
     world(|world| {
-        let _shown = Shown::new(&world.file("resolv.conf", "nameserver 192.0.2.9\n"), "/etc/resolv.conf");
+        let _resolv_conf = BindMount::new(&world.file("resolv.conf", "nameserver 192.0.2.9\n"), "/etc/resolv.conf");
         let agent = world.agent("n1").set(|c| c["client"]["dns"] = json!({ "upstreams": ["127.0.0.1:5353"] })).start();
         let upstream = "exec dnsmasq --no-daemon --conf-file=/dev/null --no-resolv -p 5353 --local=/#/ \
                         --host-record=pg.corp.test,10.1.2.3 --host-record=redis.t,10.6.6.6";
         let alias = |name: &str, address: &str| json!({ "Name": name, "PortLabel": "5432", "Address": address });
         let aliases = json!([alias("pg", "pg.corp.test"), alias("db", "pg.service.floe"), alias("loop", "loop.service.floe")]);
         agent.api().run_one(&service("upstream", upstream).group(|g| g["Services"] = aliases));
-        let shop = agent.api().run_one(&checked("shop").group(|g| g["Networks"][0]["DynamicPorts"][0]["To"] = json!(0)));
+        let shop = agent.api().run_one(&checked_web("shop").group(|g| g["Networks"][0]["DynamicPorts"][0]["To"] = json!(0)));
         let address = eventually("the name resolves", || lookup(GATEWAY, "shop.service.floe").ok());
         assert_eq!(crate::traffic::wait_page(address, 80).trim(), shop);
         eventually("the upstream responds", || lookup(GATEWAY, "redis.t").ok());
@@ -183,10 +185,10 @@ fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
         let mock = thread::spawn(move || {
             let mut buffer = [0; 512];
             let (length, from) = upstream.recv_from(&mut buffer).unwrap();
-            let asked = buffer[..length].to_vec();
+            let received = buffer[..length].to_vec();
             (buffer[2], buffer[7]) = (0x81, 1);
             upstream.send_to(&[&buffer[..length], b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04\x0a\x01\x02\x03"].concat(), from).unwrap();
-            asked
+            received
         });
         world.outside(|| run(world.program("ip", &["route", "replace", "172.26.64.0/20", "via", &HOST.to_string()])).ok());
         assert_eq!(world.outside(|| exchange(GATEWAY, &query("outsider.test"), 1)), None);
@@ -216,11 +218,11 @@ fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
 }
 
 #[test]
-fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_away() {
+fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_down() {
     world(|world| {
         let server = world.agent("s1").server_only().start();
         let client = world.agent("c1").client_of(&server).set(|c| c["client"]["bridge_network_subnet"] = json!("172.26.64.0/20")).start();
-        server.api().run_one(&checked("web"));
+        server.api().run_one(&checked_web("web"));
         eventually("the instance passes", || lookup(GATEWAY, "web.service.consul").ok());
         let address = lookup(GATEWAY, "web.service.floe").unwrap();
         // The journal is written just after the update.

@@ -1,6 +1,6 @@
 //! Check results in the catalog and in the CLI.
 
-use super::{check, checked, page, wait_health};
+use super::{check, checked_web, page_path, wait_health};
 use crate::{
     api::{id, text},
     job::{seconds, service},
@@ -13,7 +13,7 @@ use std::{fs, net::TcpListener};
 fn a_failing_instance_stays_listed_and_the_cli_shows_why() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let file = world.file("web.json", json!({ "Job": checked("web").json() }).to_string());
+        let file = world.file("web.json", json!({ "Job": checked_web("web").json() }).to_string());
         let printed = world.floe(&["job", "run", file.to_str().unwrap()]).ok();
         assert!(printed.contains("passing: check \"page\" of service \"web\""), "{printed}");
         let instance = wait_health(&agent, "web", "passing");
@@ -23,11 +23,11 @@ fn a_failing_instance_stays_listed_and_the_cli_shows_why() {
         // Neither an agent restart nor an update in place takes the instance out of service.
         assert!(agent.terminate().success());
         agent.start();
-        agent.api().run(&checked("web").group(|g| g["Update"] = json!({ "MinHealthyTime": seconds(1) })));
+        agent.api().run(&checked_web("web").group(|g| g["Update"] = json!({ "MinHealthyTime": seconds(1) })));
         agent.api().wait_alloc(alloc, "is healthy again", |a| a["DeploymentStatus"]["Healthy"] == true);
         assert_eq!(wait_health(&agent, "web", "passing")["ModifyIndex"], instance["ModifyIndex"]);
 
-        fs::remove_file(page(&agent, alloc)).unwrap();
+        fs::remove_file(page_path(&agent, alloc)).unwrap();
         wait_health(&agent, "web", "critical");
         let status = world.floe(&["alloc", "status", alloc]).ok();
         assert!(status.lines().any(|line| line.contains("critical") && line.contains("HTTP 404")), "{status}");
@@ -38,7 +38,7 @@ fn a_failing_instance_stays_listed_and_the_cli_shows_why() {
             json!([result["Check"], result["Status"], result["StatusCode"], result["Mode"]]),
             json!(["page", "failure", 404, "healthiness"])
         );
-        fs::write(page(&agent, alloc), "").unwrap();
+        fs::write(page_path(&agent, alloc), "").unwrap();
         wait_health(&agent, "web", "passing");
     });
 }

@@ -1,6 +1,6 @@
 //! Claims to host names, paths and ports. The tests with Caddy are in `https`.
 
-use super::checked;
+use super::checked_web;
 use crate::{
     http::Request,
     job::{Job, web},
@@ -9,7 +9,7 @@ use crate::{
 use serde_json::{Value, json};
 
 fn hosted(name: &str, host: &str) -> Job {
-    checked(name).group(|g| g["Services"][0]["Hostnames"] = json!([host]))
+    checked_web(name).group(|g| g["Services"][0]["Hostnames"] = json!([host]))
 }
 
 #[test]

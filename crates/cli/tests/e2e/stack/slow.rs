@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, path::Path, process::Command, thread, time::Dur
 const OUTAGE: Duration = Duration::from_secs(25);
 
 /// Builds the images, which needs the machine's own network, and returns the example's directory.
-pub(crate) fn prepared() -> &'static str {
+pub(crate) fn prepare_example() -> &'static str {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/stack");
     let output = Command::new(format!("{directory}/prepare")).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -41,7 +41,7 @@ fn visit(world: &World, greeting: &str, visits: &mut u64) {
 
 #[test]
 fn up_starts_the_directory_and_keeps_its_rows_in_the_data_dir() {
-    let directory = prepared();
+    let directory = prepare_example();
     world_with_defaults(|world| {
         let data = world.dir().join("kept");
         let mut visits = 0;
@@ -58,7 +58,7 @@ fn up_starts_the_directory_and_keeps_its_rows_in_the_data_dir() {
 
 #[test]
 fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_stop() {
-    let directory = prepared();
+    let directory = prepare_example();
     world(|world| {
         let key = crate::keyring::kek(world, "a.kek");
         let server = world.agent("s").server_only().set(|c| c["keyring"] = json!({ "file": { "path": key } }));
@@ -77,7 +77,7 @@ fn the_stack_survives_an_update_a_firewall_flush_a_server_stall_and_an_agent_sto
             command.current_dir(directory);
             run(command).ok()
         };
-        crate::keyring::settled(&server);
+        crate::keyring::wait_keys_settled(&server);
         floe(&["var", "put", "@password.nv.json"]);
         floe(&["volume", "create", "db.volume.hcl"]);
         for job in ["0-ingress.hcl", "1-db.hcl", "2-app.hcl"] {

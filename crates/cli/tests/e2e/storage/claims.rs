@@ -6,7 +6,7 @@ use crate::{
     containers::docker,
     images::registry::Registry,
     job::{Job, service},
-    world::{eventually, open_folder, world},
+    world::{create_public_dir, eventually, world},
 };
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ fn rows_survive_an_update_a_drain_a_reboot_and_garbage_collection() {
         let (registry, server) = (Registry::start(), world.agent("s").server_only().start());
         let [home, ..] = ["a", "b", "c"].map(|name| {
             let path = world.dir().join(format!("{name}.static"));
-            open_folder(&path);
+            create_public_dir(&path);
             world.agent(name).client_of(&server).set(|c| c["client"]["host_volume"] = json!({ "static": { "path": path } })).start()
         });
         let api = server.api();
@@ -49,7 +49,7 @@ fn rows_survive_an_update_a_drain_a_reboot_and_garbage_collection() {
         assert_has(&created[1], &["a volume named \"dynamic\" already exists on node", "floe volume delete"]);
 
         let base = database(&docker(world, &registry, "db", json!({}), "").json()["TaskGroups"][0]["Tasks"][0]["Config"]["image"]);
-        let on = |node: &str| json!([{ "LTarget": "${node.unique.name}", "RTarget": node, "Operand": "=", "Weight": -100 }]);
+        let avoid = |node: &str| json!([{ "LTarget": "${node.unique.name}", "RTarget": node, "Operand": "=", "Weight": -100 }]);
         let only_on = |node: &str| {
             base.clone().set(|j| j["Constraints"] = json!([{ "LTarget": "${node.unique.name}", "RTarget": node, "Operand": "=" }]))
         };
@@ -68,7 +68,7 @@ fn rows_survive_an_update_a_drain_a_reboot_and_garbage_collection() {
         expect("a", 1);
 
         // A negative affinity now scores against the node that has the data.
-        let updated = base.clone().set(|j| (j["Affinities"], j["Meta"]) = (on("a"), json!({ "v": "2" })));
+        let updated = base.clone().set(|j| (j["Affinities"], j["Meta"]) = (avoid("a"), json!({ "v": "2" })));
         api.run(&updated);
         expect("a", 2);
 
@@ -111,10 +111,10 @@ fn rows_survive_an_update_a_drain_a_reboot_and_garbage_collection() {
 }
 
 #[test]
-fn a_job_that_waits_for_a_dead_node_names_it_and_the_way_out() {
+fn job_waiting_for_a_dead_node_names_the_node_and_the_remedy() {
     world(|world| {
-        let impatient = |c: &mut Value| (c["server"]["min_heartbeat_ttl"], c["server"]["heartbeat_grace"]) = (json!("1s"), json!("3s"));
-        let server = world.agent("s").server_only().set(impatient).start();
+        let short_ttl = |c: &mut Value| (c["server"]["min_heartbeat_ttl"], c["server"]["heartbeat_grace"]) = (json!("1s"), json!("3s"));
+        let server = world.agent("s").server_only().set(short_ttl).start();
         let [home, _other] = ["a", "b"].map(|name| world.agent(name).client_of(&server).start());
         let (api, spec) = (server.api(), world.file("data.hcl", "name = \"data\"\ntype = \"host\"\n"));
         let create = || world.floe(&["volume", "create", spec.to_str().unwrap()]).ok();
@@ -128,13 +128,15 @@ fn a_job_that_waits_for_a_dead_node_names_it_and_the_way_out() {
         assert_eq!(api.alloc(&alloc)["NodeName"], "a");
         let claim = text(&api.get("/v1/volumes/claims")[0]["ID"])[..8].to_owned();
         power_off(&home, &[(alloc.as_str(), "t")]);
-        api.wait("the node is missed", &format!("/v1/allocation/{alloc}"), |found| (found["ClientStatus"] == "unknown").then_some(()));
+        api.wait("the node is disconnected", &format!("/v1/allocation/{alloc}"), |found| {
+            (found["ClientStatus"] == "unknown").then_some(())
+        });
 
         let file = world.file("db.json", json!({ "Job": job.json() }).to_string());
         let file = file.to_str().unwrap();
         for command in [["job", "status", "db"], ["job", "plan", file], ["job", "run", file]] {
-            let way_out = format!("`floe volume claim delete {claim}` and `floe alloc stop {}`", &alloc[..8]);
-            assert_has(&printed(world, &command), &["waits for node a, which is unreachable", &way_out]);
+            let remedy = format!("`floe volume claim delete {claim}` and `floe alloc stop {}`", &alloc[..8]);
+            assert_has(&printed(world, &command), &["waits for node a, which is unreachable", &remedy]);
         }
         world.floe(&["volume", "claim", "delete", &claim]).ok();
         world.floe(&["alloc", "stop", "-detach", &alloc]).ok();

@@ -3,9 +3,9 @@
 use super::{assert_has, printed};
 use crate::{
     containers::{docker, output},
-    images::{failure, registry::Registry},
+    images::{driver_failure, registry::Registry},
     job::{Job, batch},
-    world::{World, open_folder, world},
+    world::{World, create_public_dir, world},
 };
 use nix::mount::{MsFlags, mount, umount};
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ fn a_host_volume_may_be_a_file_or_a_socket_and_only_local_data_is_claimed() {
     world(|world| {
         let (file, socket, dir) = (world.file("note", "one\n"), world.dir().join("socket"), world.dir().join("synced"));
         let _listener = UnixListener::bind(&socket).unwrap();
-        open_folder(&dir);
+        create_public_dir(&dir);
         fs::set_permissions(&file, fs::Permissions::from_mode(0o666)).unwrap();
         let volumes = json!({ "file": { "path": file }, "socket": { "path": socket }, "synced": { "path": dir, "shared": true } });
         let agent = world.agent("n1").set(|c| c["client"]["host_volume"] = volumes).start();
@@ -78,7 +78,7 @@ pub(super) fn check_owners_on_share(mount_share: fn(&World, &Path)) {
         let as_user = |job: Job| job.task(|t| t["User"] = json!("1000"));
 
         for refused in [as_user(bind(job("bind", "touch /data/f"), &share)), with_volume(job("volume", "touch /data/it/f"), "share")] {
-            assert_has(&failure(&agent, &refused), &[share.to_str().unwrap(), "client.host_namespaces", "userns_mode = \"host\""]);
+            assert_has(&driver_failure(&agent, &refused), &[share.to_str().unwrap(), "client.host_namespaces", "userns_mode = \"host\""]);
         }
         let script = "busybox stat -c %u /data /data/disk; touch /data/f /data/disk/f; touch /data/share/f || echo refused";
         assert_eq!(output(&agent, &bind(job("below", script), &local)), "0\n0\nrefused\n");
@@ -104,7 +104,7 @@ pub(super) fn check_owners_on_share(mount_share: fn(&World, &Path)) {
 }
 
 #[test]
-fn compose_syntax_is_answered_with_the_working_form() {
+fn compose_syntax_gets_a_hint_with_the_supported_form() {
     world(|world| {
         let file = |config: Value| {
             let job = crate::images::job("web", "web:1").template("x", "conf/app.conf").network("bridge").dynamic_port("http", 80);

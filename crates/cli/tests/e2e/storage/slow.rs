@@ -20,14 +20,14 @@ fn files_on_fuse_get_their_owner_or_the_task_fails_with_the_remedy() {
 
 #[test]
 fn postgres_keeps_its_rows_through_updates_a_drain_and_a_reboot() {
-    let directory = crate::stack::slow::prepared();
+    let directory = crate::stack::slow::prepare_example();
     world(|world| {
         let key = crate::keyring::kek(world, "a.kek");
         let server = world.agent("s").server_only().set(|c| c["keyring"] = json!({ "file": { "path": key } })).start();
         let nodes = ["a", "b", "c"].map(|name| {
             world.agent(name).client_of(&server).set(|c| c["client"]["images"] = json!({ "sources": ["/var/cache/floe-stack"] })).start()
         });
-        crate::keyring::settled(&server);
+        crate::keyring::wait_keys_settled(&server);
         world.floe(&["var", "put", &format!("@{directory}/password.nv.json")]).ok();
         for _ in &nodes {
             world.floe(&["volume", "create", &format!("{directory}/db.volume.hcl")]).ok();
@@ -66,7 +66,9 @@ fn postgres_keeps_its_rows_through_updates_a_drain_and_a_reboot() {
         let alloc = add_row();
 
         power_off(home, &[(&id(&alloc), "postgres")]);
-        api.wait("the node is missed", &format!("/v1/node/{}", text(&alloc["NodeID"])), |node| (node["Status"] != "ready").then_some(()));
+        api.wait("the node is no longer ready", &format!("/v1/node/{}", text(&alloc["NodeID"])), |node| {
+            (node["Status"] != "ready").then_some(())
+        });
         home.start();
         assert_eq!(add_row()["NodeID"], first["NodeID"]);
     });

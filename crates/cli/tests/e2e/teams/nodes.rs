@@ -13,7 +13,7 @@ fn a_client_needs_the_servers_to_become_an_ingress_node_or_change_its_name() {
         let server = world.agent("s1").server_only().start();
         let ingress = json!({ "directory": world.dir().join("caddy") });
         let client = world.agent("n1").client_of(&server).set(|c| c["client"]["ingress"] = ingress).start();
-        let job = web("shop").announced("shop", &[]).group(|g| g["Services"][0]["Hostnames"] = json!(["shop.example.com"]));
+        let job = web("shop").with_service("shop", &[]).group(|g| g["Services"][0]["Hostnames"] = json!(["shop.example.com"]));
         let plan = || {
             let outcome = world.floe(&["job", "plan", &job_file(world, &job)]);
             outcome.stdout + &outcome.stderr

@@ -4,7 +4,7 @@ use crate::{
     api::text,
     command::Running,
     job::service,
-    workload_identity::{file, signing},
+    workload_identity::{file, signing_agent},
     world::{eventually, world},
 };
 use serde_json::json;
@@ -15,7 +15,7 @@ const RULES: &str = r#"namespace "default" { capabilities = ["read-job", "read-l
 #[test]
 fn sessions_and_streams_end_with_their_permission() {
     world(|world| {
-        let server = signing(world, "s1").server_only().start();
+        let server = signing_agent(world, "s1").server_only().start();
         let (node, api) = (world.agent("n1").client_of(&server).start(), server.api());
         api.put("/v1/acl/policy/dev", &json!({ "Rules": RULES }));
         api.put("/v1/acl/policy/task", &json!({ "Rules": RULES, "JobACL": { "Namespace": "default", "JobID": "s" } }));
@@ -43,23 +43,23 @@ fn sessions_and_streams_end_with_their_permission() {
         );
         let mut curl = world.program("curl", &["-sSN", "--unix-socket", "api.sock", "-H", &bearer, &url]);
         curl.current_dir(node.data().join(format!("alloc/{alloc}/t/secrets")));
-        let of_task = Running::start(curl);
-        of_task.wait_for("tick");
+        let task_stream = Running::start(curl);
+        task_stream.wait_for("tick");
         let is_shell = |entry: fs::DirEntry| fs::read(entry.path().join("cmdline")).is_ok_and(|line| line == b"sleep\x0010007\0");
         let shell_runs = || fs::read_dir("/proc").unwrap().flatten().any(is_shell);
         eventually("the command runs", || shell_runs().then_some(()));
 
         api.put("/v1/acl/policy/dev", &json!({ "Rules": RULES.replace(r#", "read-fs", "alloc-exec""#, "") }));
         assert!(!shell.wait().success() && !files.wait().success());
-        eventually("the command is ended", || (!shell_runs()).then_some(()));
+        eventually("the command is terminated", || (!shell_runs()).then_some(()));
         // Streams that are still permitted continue.
-        for stream in logs.iter().chain([&of_task]) {
+        for stream in logs.iter().chain([&task_stream]) {
             let length = stream.stdout().len();
-            eventually("the log goes on", || (stream.stdout().len() > length).then_some(()));
+            eventually("the log stream continues", || (stream.stdout().len() > length).then_some(()));
         }
         api.delete(&format!("/v1/acl/token/{}", text(&token["AccessorID"])));
         api.delete("/v1/acl/policy/task");
-        assert!(logs.iter().chain([&of_task]).all(|stream| !stream.wait().success()));
+        assert!(logs.iter().chain([&task_stream]).all(|stream| !stream.wait().success()));
         api.stop_all_jobs();
     });
 }

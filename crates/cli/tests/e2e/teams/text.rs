@@ -16,14 +16,14 @@ fn a_job_cannot_control_the_terminal_or_register_an_invalid_service_name() {
         let api = world.start_agent("n1").api();
         let expect_escaped = |arguments: &[&str]| {
             let outcome = world.floe(&[&["-force-color"], arguments].concat());
-            let shown = outcome.stdout + &outcome.stderr;
-            assert!(shown.contains("x\\nforged") && shown.contains("\u{1b}[0m"), "{arguments:?}: {shown:?}");
-            let plain = ["0", "1", "2", "31", "32", "33"].iter().fold(shown, |text, code| text.replace(&format!("\u{1b}[{code}m"), ""));
+            let output = outcome.stdout + &outcome.stderr;
+            assert!(output.contains("x\\nforged") && output.contains("\u{1b}[0m"), "{arguments:?}: {output:?}");
+            let plain = ["0", "1", "2", "31", "32", "33"].iter().fold(output, |text, code| text.replace(&format!("\u{1b}[{code}m"), ""));
             assert!(!plain.contains("\nforged") && !plain.contains(|c: char| c.is_control() && c != '\n'), "{arguments:?}: {plain:?}");
         };
 
         let check = json!({ "Name": HOSTILE, "Type": "tcp", "Interval": seconds(1), "Timeout": seconds(1) });
-        let alloc = api.run_one(&web("checked").announced("checked", &[]).group(|g| g["Services"][0]["Checks"] = json!([check])));
+        let alloc = api.run_one(&web("checked").with_service("checked", &[]).group(|g| g["Services"][0]["Checks"] = json!([check])));
         api.wait_alloc(&alloc, "the check is reported", |alloc| alloc.to_string().contains("\"passing\""));
         expect_escaped(&["alloc", "checks", &alloc]);
         expect_escaped(&["alloc", "status", &alloc]);
@@ -37,12 +37,12 @@ fn a_job_cannot_control_the_terminal_or_register_an_invalid_service_name() {
         expect_escaped(&["job", "status", "unplaced"]);
 
         let missing = service("missing", "").task(|t| t["Config"] = json!({ "command": HOSTILE }));
-        let named = web("named").announced("${NOMAD_META_n}", &[]).set(|j| j["Meta"] = json!({ "n": HOSTILE }));
+        let named = web("named").with_service("${NOMAD_META_n}", &[]).set(|j| j["Meta"] = json!({ "n": HOSTILE }));
         for (job, reason) in [(missing, "command"), (named, "service name")] {
             // The deployment fails with its allocation, instead of at a deadline.
             let job = job.set(|j| j["Update"]["ProgressDeadline"] = json!(0));
             expect_escaped(&["job", "run", &job_file(world, &job)]);
-            let alloc = id(&eventually("it is placed", || api.allocs(&job).pop()));
+            let alloc = id(&eventually("the job is placed", || api.allocs(&job).pop()));
             assert!(api.wait_status(&alloc, "failed")["TaskStates"].to_string().contains(reason));
             expect_escaped(&["alloc", "status", &alloc]);
         }

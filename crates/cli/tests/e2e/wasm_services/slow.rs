@@ -4,7 +4,7 @@ use super::{job, wait_failure, wait_passing, with_check};
 use crate::{
     agent::Agent,
     api::{event, id, text},
-    host_programs::{PROGRAMS, Programs},
+    host_programs::{STUB_DIR, Stubs},
     http::Request,
     images::registry::{Image, Layer},
     job::{Job, batch, seconds},
@@ -23,13 +23,13 @@ const MODULE: &str = r#"(module
     (if (i32.ne (memory.grow (i32.const 2000)) (i32.const -1)) (then unreachable))
     (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))))"#;
 
-fn start(world: &World) -> (Programs, Arc<Agent>) {
+fn start(world: &World) -> (Stubs, Arc<Agent>) {
     let path = env::var("PATH").unwrap();
     let found = env::split_paths(&path).map(|directory| directory.join("wasmtime")).find(|file| file.exists());
     let binary = fs::read(found.expect("wasmtime is on PATH; ./dev test --all installs it")).unwrap();
-    let programs = Programs::new(world, &[("wasmtime", "")]);
-    fs::write(format!("{PROGRAMS}/wasmtime"), binary).unwrap();
-    let agent = world.agent("n1").env(&[("PATH", format!("{PROGRAMS}:{path}"))]);
+    let programs = Stubs::new(world, &[("wasmtime", "")]);
+    fs::write(format!("{STUB_DIR}/wasmtime"), binary).unwrap();
+    let agent = world.agent("n1").env(&[("PATH", format!("{STUB_DIR}:{path}"))]);
     (programs, agent.set(|c| c["client"]["images"] = json!({ "sources": [world.dir()] })).start())
 }
 
@@ -47,7 +47,7 @@ fn a_module_runs_within_its_memory_limit() {
         let (_programs, agent) = start(world);
         let (api, job) = (agent.api(), module("hello", MODULE));
         api.submit(&job);
-        let alloc = api.wait("it is placed", &job.path("/allocations"), |all| all.get(0).map(id));
+        let alloc = api.wait("the job is placed", &job.path("/allocations"), |all| all.get(0).map(id));
         api.wait_status(&alloc, "complete");
         assert_eq!(api.logs(&alloc, "t", "stdout"), "hello\n");
         let failed = wait_failure(&api, &module("roomy", MODULE).task(|t| t["Resources"]["MemoryMB"] = json!(200)));
@@ -95,8 +95,8 @@ fn an_invalid_module_gives_an_event_with_the_cause() {
             (component("command", "(component)", "host"), "no exported instance named `wasi:http/incoming-handler"),
             (component("unknown", "(component (import \"a:b/c\" (instance (export \"f\" (func)))))", "host"), "imports instance `a:b/c`"),
         ] {
-            let ended = event(&wait_failure(&agent.api(), &job), "t", "Terminated").clone();
-            assert!(text(&ended["DisplayMessage"]).contains(cause), "{cause}: {ended}");
+            let terminated = event(&wait_failure(&agent.api(), &job), "t", "Terminated").clone();
+            assert!(text(&terminated["DisplayMessage"]).contains(cause), "{cause}: {terminated}");
         }
     });
 }

@@ -14,11 +14,11 @@ const DEFAULT_CGROUPS: [&str; 2] = ["/floe.slice", "/floe-up.slice"];
 const CGROUP_DEPTH: usize = 4;
 /// Paths in an agent's data directory that hold state for non-terminal tasks: shim and fetcher records, Nix GC roots, image references and
 /// prefetched artifacts.
-const KEPT_FOR_TASKS: [&str; 4] = ["client/shims", "client/nix", "client/images/users", "alloc/.fetched"];
+const TASK_STATE_DIRS: [&str; 4] = ["client/shims", "client/nix", "client/images/users", "alloc/.fetched"];
 
 /// Identifies the resources that belong to a world.
 #[derive(Clone, Debug)]
-pub(super) struct Marks {
+pub(super) struct Markers {
     /// Appears in the world's cgroup names and in its processes' environment.
     pub(super) tag: String,
     /// The world's directory.
@@ -27,21 +27,21 @@ pub(super) struct Marks {
     pub(super) default_cgroup: bool,
 }
 
-impl Marks {
+impl Markers {
     /// Whether `text` contains the tag. No digit may follow it, so that "-1" does not match "-10".
-    fn in_text(&self, text: &str) -> bool {
+    fn matches_text(&self, text: &str) -> bool {
         text.split(&self.tag).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
     }
 
     /// Whether a process has the tag in its cgroup, command line or environment.
-    fn has(&self, pid: i32) -> bool {
+    fn matches_process(&self, pid: i32) -> bool {
         let default = |text: &str| self.default_cgroup && DEFAULT_CGROUPS.iter().any(|c| text.contains(c));
-        ["cmdline", "cgroup", "environ"].map(|file| of_process(pid, file)).iter().any(|text| self.in_text(text) || default(text))
+        ["cmdline", "cgroup", "environ"].map(|file| read_proc(pid, file)).iter().any(|text| self.matches_text(text) || default(text))
     }
 
     /// Returns the PIDs of all matching processes, in any namespace.
     pub(super) fn processes(&self) -> Vec<i32> {
-        all_processes().filter(|pid| self.has(*pid)).collect()
+        all_processes().filter(|pid| self.matches_process(*pid)).collect()
     }
 }
 
@@ -60,25 +60,25 @@ pub(crate) struct Footprint {
 
 impl Footprint {
     /// Takes a snapshot from the current thread's namespaces.
-    pub(super) fn take(marks: &Marks) -> Self {
-        let (pids, processes) = processes(marks);
-        let (files, cgroups) = (files(&marks.dir), Self::cgroups_of(marks));
+    pub(super) fn take(markers: &Markers) -> Self {
+        let (pids, processes) = processes(markers);
+        let (files, cgroups) = (files(&markers.dir), Self::cgroups_of(markers));
         Footprint { links: links(), tables: tables(), mounts: mounts(), files, cgroups, processes, pids }
     }
 
     /// Returns the world's cgroups.
-    pub(super) fn cgroups_of(marks: &Marks) -> BTreeSet<PathBuf> {
+    pub(super) fn cgroups_of(markers: &Markers) -> BTreeSet<PathBuf> {
         let mut found = BTreeSet::new();
-        cgroups_below(Path::new("/sys/fs/cgroup"), marks, CGROUP_DEPTH, &mut found);
+        collect_cgroups(Path::new("/sys/fs/cgroup"), markers, CGROUP_DEPTH, &mut found);
         found
     }
 
     /// Lists the resources that are not in `before`. A stopped agent keeps its bridge, its empty nftables table and its empty cgroup for
     /// its next start; these are allowed for the agents whose bridges are in `bridges`.
-    pub(super) fn beyond(&self, before: &Footprint, bridges: &[String], marks: &Marks) -> Vec<String> {
-        let mut left = Vec::new();
+    pub(super) fn leaks_since(&self, before: &Footprint, bridges: &[String], markers: &Markers) -> Vec<String> {
+        let mut leaks = Vec::new();
         let mut add = |kind: &str, now: &BTreeSet<String>, then: &BTreeSet<String>, allowed: &dyn Fn(&str) -> bool| {
-            left.extend(now.difference(then).filter(|n| !allowed(n)).map(|n| format!("{kind}: {n}")));
+            leaks.extend(now.difference(then).filter(|n| !allowed(n)).map(|n| format!("{kind}: {n}")));
         };
         let ours = |name: &str| bridges.iter().any(|b| b == name);
         add("link", &self.links, &before.links, &ours);
@@ -94,11 +94,11 @@ impl Footprint {
         add("process", &self.processes, &before.processes, &|_| false);
         let empty = |path: &Path| {
             let below =
-                path.components().skip_while(|c| !c.as_os_str().to_string_lossy().starts_with(&marks.tag)).skip(1).collect::<PathBuf>();
+                path.components().skip_while(|c| !c.as_os_str().to_string_lossy().starts_with(&markers.tag)).skip(1).collect::<PathBuf>();
             !bridges.is_empty() && (below.as_os_str().is_empty() || below == Path::new("shims"))
         };
-        left.extend(self.cgroups.difference(&before.cgroups).filter(|c| !empty(c)).map(|c| format!("cgroup: {}", c.display())));
-        left
+        leaks.extend(self.cgroups.difference(&before.cgroups).filter(|c| !empty(c)).map(|c| format!("cgroup: {}", c.display())));
+        leaks
     }
 }
 
@@ -145,11 +145,11 @@ fn mounts() -> BTreeSet<String> {
 /// empty directories in /run.
 fn files(dir: &Path) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    files_below(Path::new("/run"), &mut found);
+    collect_files(Path::new("/run"), &mut found);
     found.retain(|f| !f.starts_with("/run/floe/locks/") && !f.starts_with("/run/floe/tokens/"));
     let data = entries(dir).filter(|path| path.extension().is_some_and(|e| e == "data"));
-    let kept = data.flat_map(|data| KEPT_FOR_TASKS.map(|folder| data.join(folder)));
-    let inside = [dir.join("tmp"), dir.join("lib")].into_iter().chain(kept).flat_map(|folder| entries(&folder));
+    let task_state = data.flat_map(|data| TASK_STATE_DIRS.map(|subdir| data.join(subdir)));
+    let inside = [dir.join("tmp"), dir.join("lib")].into_iter().chain(task_state).flat_map(|subdir| entries(&subdir));
     found.extend(inside.map(|path| path.display().to_string()));
     found
 }
@@ -158,17 +158,17 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-fn files_below(dir: &Path, found: &mut BTreeSet<String>) {
+fn collect_files(dir: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|t| t.is_dir()) {
-            files_below(&entry.path(), found);
+            collect_files(&entry.path(), found);
         } else {
             found.insert(entry.path().display().to_string());
         }
     }
 }
 
-fn cgroups_below(dir: &Path, marks: &Marks, depth: usize, found: &mut BTreeSet<PathBuf>) {
+fn collect_cgroups(dir: &Path, markers: &Markers, depth: usize, found: &mut BTreeSet<PathBuf>) {
     if depth == 0 {
         return;
     }
@@ -178,21 +178,21 @@ fn cgroups_below(dir: &Path, marks: &Marks, depth: usize, found: &mut BTreeSet<P
         }
         let path = entry.path();
         let text = path.to_string_lossy();
-        if marks.in_text(&text) || (marks.default_cgroup && DEFAULT_CGROUPS.iter().any(|c| text.contains(c))) {
+        if markers.matches_text(&text) || (markers.default_cgroup && DEFAULT_CGROUPS.iter().any(|c| text.contains(c))) {
             found.insert(path.clone());
         }
-        cgroups_below(&path, marks, depth - 1, found);
+        collect_cgroups(&path, markers, depth - 1, found);
     }
 }
 
 /// Returns the processes that are in the world's network namespaces or match its markers.
-fn processes(marks: &Marks) -> (Vec<i32>, BTreeSet<String>) {
+fn processes(markers: &Markers) -> (Vec<i32>, BTreeSet<String>) {
     let inode = |path: &str| fs::metadata(path).map(|m| m.ino()).ok();
     let networks: Vec<u64> = ["/proc/thread-self/ns/net", "/run/netns/outside"].iter().filter_map(|p| inode(p)).collect();
     let in_network = |pid: i32| inode(&format!("/proc/{pid}/ns/net")).is_some_and(|n| networks.contains(&n));
-    let pids: Vec<i32> = all_processes().filter(|pid| in_network(*pid) || marks.has(*pid)).collect();
-    let words = pids.iter().map(|pid| format!("{pid} {}", of_process(*pid, "cmdline"))).collect();
-    (pids, words)
+    let pids: Vec<i32> = all_processes().filter(|pid| in_network(*pid) || markers.matches_process(*pid)).collect();
+    let descriptions = pids.iter().map(|pid| format!("{pid} {}", read_proc(*pid, "cmdline"))).collect();
+    (pids, descriptions)
 }
 
 /// Returns all PIDs except this process's own.
@@ -202,6 +202,6 @@ fn all_processes() -> impl Iterator<Item = i32> {
 }
 
 /// Reads a file in `/proc/<pid>`. Returns an empty string if the process is gone.
-fn of_process(pid: i32, file: &str) -> String {
+fn read_proc(pid: i32, file: &str) -> String {
     fs::read(format!("/proc/{pid}/{file}")).map(|b| String::from_utf8_lossy(&b).replace('\0', " ")).unwrap_or_default()
 }

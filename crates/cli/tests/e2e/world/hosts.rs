@@ -17,7 +17,7 @@ use std::{
 pub(crate) struct Host {
     number: u8,
     /// How many times the host's address has changed.
-    moves: u8,
+    generation: u8,
 }
 
 impl World {
@@ -28,7 +28,7 @@ impl World {
             ip_batch(&[], "link add wire type bridge\nlink set wire up\n");
         }
         let number = u8::try_from(hosts.len() + 1).unwrap();
-        let host = Host { number, moves: 0 };
+        let host = Host { number, generation: 0 };
         let link = format!("link add w{number} type veth peer name up0 netns h{number}\nlink set w{number} master wire up\n");
         ip_batch(&[], &format!("netns add h{number}\n{link}"));
         host.configure(&format!("link set lo up\naddr add {}/16 dev up0\nlink set up0 up\n", host.ip()));
@@ -51,12 +51,12 @@ impl World {
 impl Host {
     /// The host's address on the bridge.
     pub(crate) fn ip(self) -> IpAddr {
-        Ipv4Addr::new(10, 77, self.moves, self.number).into()
+        Ipv4Addr::new(10, 77, self.generation, self.number).into()
     }
 
     /// Replaces the host's address with a new one. Existing copies of this value keep returning the old address.
     pub(crate) fn renumber(&mut self) {
-        self.moves += 1;
+        self.generation += 1;
         self.configure(&format!("addr flush dev up0\naddr add {}/16 dev up0\n", self.ip()));
     }
 
@@ -71,31 +71,31 @@ impl Host {
 
     /// Runs a closure in the host's network namespace.
     pub(crate) fn run<T: Send>(self, run: impl FnOnce() -> T + Send) -> T {
-        World::inside_of(&self.netns(), run)
+        World::in_netns(&self.netns(), run)
     }
 
     /// Drops incoming packets from `sources`, replacing any earlier rules on this host. Packets in the other direction still arrive.
-    pub(crate) fn deafen(self, to: &[Host]) {
-        let drops: String = to.iter().map(|host| format!("ip saddr {} drop\n", host.ip())).collect();
+    pub(crate) fn drop_from(self, sources: &[Host]) {
+        let drops: String = sources.iter().map(|host| format!("ip saddr {} drop\n", host.ip())).collect();
         let chain = format!("chain input {{\ntype filter hook input priority 0;\n{drops}}}");
         let rules = format!("table inet cut {{}}\ndelete table inet cut\ntable inet cut {{\n{chain}\n}}\n");
         self.run(|| {
             let mut nft = Command::new("nft").args(["-f", "-"]).stdin(Stdio::piped()).spawn().expect("run nft");
             nft.stdin.take().unwrap().write_all(rules.as_bytes()).unwrap();
-            assert!(nft.wait().unwrap().success(), "nft could not do:\n{rules}");
+            assert!(nft.wait().unwrap().success(), "nft failed to apply:\n{rules}");
         });
     }
 }
 
 /// Blocks traffic in both directions between each pair in `pairs`, replacing any earlier partition.
-pub(crate) fn cut(all: &[Host], apart: &[(Host, Host)]) {
+pub(crate) fn partition(all: &[Host], pairs: &[(Host, Host)]) {
     for host in all {
         let other = |(a, b): &(Host, Host)| if a == host { Some(*b) } else { (b == host).then_some(*a) };
-        host.deafen(&apart.iter().filter_map(other).collect::<Vec<_>>());
+        host.drop_from(&pairs.iter().filter_map(other).collect::<Vec<_>>());
     }
 }
 
 /// Removes all partitions.
 pub(crate) fn heal(all: &[Host]) {
-    cut(all, &[]);
+    partition(all, &[]);
 }

@@ -25,49 +25,49 @@ const TOOLS: &[(&str, &str)] = &[
     ("umoci", "umoci"),
 ];
 /// Grace period for unrelated activity on the machine that looks like a leak.
-const SETTLED_WITHIN: Duration = Duration::from_secs(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of live worlds, and the machine's resources before the first one was created.
 static WORLDS: Mutex<(usize, BTreeSet<String>)> = Mutex::new((0, BTreeSet::new()));
 
 /// Guard that checks the machine for leaks, held while a world exists.
-pub(super) struct Watch;
+pub(super) struct LeakGuard;
 
-impl Watch {
-    pub(super) fn begin() -> Self {
-        require();
+impl LeakGuard {
+    pub(super) fn new() -> Self {
+        check_prerequisites();
         let mut worlds = WORLDS.lock().unwrap_or_else(PoisonError::into_inner);
         if worlds.0 == 0 {
-            worlds.1 = holdings();
+            worlds.1 = resources();
         }
         worlds.0 += 1;
-        Watch
+        LeakGuard
     }
 }
 
 /// Only the last guard checks for leaks, because by then no world is still running.
-impl Drop for Watch {
+impl Drop for LeakGuard {
     fn drop(&mut self) {
         let mut worlds = WORLDS.lock().unwrap_or_else(PoisonError::into_inner);
         worlds.0 -= 1;
         if worlds.0 > 0 || thread::panicking() {
             return;
         }
-        let deadline = Instant::now() + SETTLED_WITHIN;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
-            let now = holdings();
-            let left: Vec<&String> = now.difference(&worlds.1).collect();
-            if left.is_empty() {
+            let now = resources();
+            let leaks: Vec<&String> = now.difference(&worlds.1).collect();
+            if leaks.is_empty() {
                 return;
             }
-            assert!(Instant::now() < deadline, "left on the machine itself: {left:#?}");
+            assert!(Instant::now() < deadline, "left on the machine itself: {leaks:#?}");
             thread::sleep(Duration::from_millis(100));
         }
     }
 }
 
-fn require() {
-    assert!(nix::unistd::geteuid().is_root(), "the end-to-end tests make namespaces, bridges and cgroups: run them as root");
+fn check_prerequisites() {
+    assert!(nix::unistd::geteuid().is_root(), "the end-to-end tests create namespaces, bridges and cgroups: run them as root");
     for (tool, package) in TOOLS {
         let found = Command::new(tool).arg("--help").output().is_ok();
         assert!(found, "the end-to-end tests need {tool}: apt-get install {package}");
@@ -80,7 +80,7 @@ fn require() {
 
 /// Lists the machine's links, nftables tables, named namespaces, mounts, cgroups and directories whose names suggest that floe or its tests
 /// created them.
-fn holdings() -> BTreeSet<String> {
+fn resources() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut add = |kind: &str, names: Vec<String>| found.extend(names.into_iter().map(|n| format!("{kind} {n}")));
     let lines = |program: &str, arguments: &[&str]| {

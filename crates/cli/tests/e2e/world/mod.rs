@@ -13,7 +13,7 @@ mod machine;
 
 use crate::agent::Agent;
 
-use footprint::{Footprint, Marks};
+use footprint::{Footprint, Markers};
 use hosts::Host;
 use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
@@ -44,15 +44,15 @@ pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 pub(crate) const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);
 /// Timeout for anything that is expected to happen. Generous, because test machines are slow and busy and only a failing test waits this
 /// long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout for a whole test. A test that exceeds it is considered hung.
-const LONGEST: Duration = Duration::from_secs(15 * 60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long processes, links and cgroups may linger after the agent has reported them gone.
-const GONE_WITHIN: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for polling conditions that have no blocking wait.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const CABLES: &str = "\
+const HOST_NETWORK_SETUP: &str = "\
 link set lo up
 netns add outside
 link add up0 type veth peer name ext0 netns outside
@@ -60,21 +60,21 @@ addr add 192.0.2.1/24 dev up0
 link set up0 up
 route add default via 192.0.2.9
 ";
-const CABLES_OUTSIDE: &str = "\
+const OUTSIDE_NETWORK_SETUP: &str = "\
 link set lo up
 addr add 192.0.2.9/24 dev ext0
 link set ext0 up
 ";
 
-static NUMBER: AtomicU32 = AtomicU32::new(0);
+static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
 /// One test's simulated machine.
 pub(crate) struct World {
-    marks: Marks,
+    markers: Markers,
     before: Footprint,
     agents: Mutex<Vec<Arc<Agent>>>,
     hosts: Mutex<Vec<Host>>,
-    errors: Mutex<Vec<String>>,
+    expected_errors: Mutex<Vec<String>>,
 }
 
 /// Held by the single world whose agents use the default cgroup.
@@ -88,32 +88,32 @@ pub(crate) fn world(test: impl FnOnce(&World) + Send) {
 /// Like [`world`], for tests of `floe up` and `-dev`, which take no configuration and therefore use the default cgroup. These tests run one
 /// at a time.
 pub(crate) fn world_with_defaults(test: impl FnOnce(&World) + Send) {
-    let _turn = DEFAULT_CGROUP.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = DEFAULT_CGROUP.lock().unwrap_or_else(PoisonError::into_inner);
     run(true, test);
 }
 
 fn run(default_cgroup: bool, test: impl FnOnce(&World) + Send) {
-    let _machine = machine::Watch::begin();
-    let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+    let _machine = machine::LeakGuard::new();
+    let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
     let tag = format!("floe-e2e-{}-{number}", std::process::id());
-    let marks = Marks { dir: std::env::temp_dir().join(&tag), tag, default_cgroup };
+    let markers = Markers { dir: std::env::temp_dir().join(&tag), tag, default_cgroup };
     let result = thread::scope(|scope| {
         let thread = thread::Builder::new().name(thread::current().name().unwrap_or("world").to_owned());
-        let (plays, end) = mpsc::channel::<()>();
-        let play = || {
-            let _plays = plays;
-            World::enter(marks.clone()).play(test);
+        let (running, finished) = mpsc::channel::<()>();
+        let run_test = || {
+            let _running = running;
+            World::enter(markers.clone()).run_test(test);
         };
-        let thread = thread.spawn_scoped(scope, play).expect("start the world's thread");
-        let hangs = end.recv_timeout(LONGEST) == Err(RecvTimeoutError::Timeout);
-        if hangs {
+        let thread = thread.spawn_scoped(scope, run_test).expect("start the world's thread");
+        let timed_out = finished.recv_timeout(TEST_TIMEOUT) == Err(RecvTimeoutError::Timeout);
+        if timed_out {
             // Kill the world's processes to unblock the hung test.
-            for pid in marks.processes() {
+            for pid in markers.processes() {
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
         }
         let result = thread.join();
-        assert!(!hangs, "the test was not over after {LONGEST:?}, and its processes were killed");
+        assert!(!timed_out, "the test did not finish within {TEST_TIMEOUT:?}, and its processes were killed");
         result
     });
     if let Err(panic) = result {
@@ -122,29 +122,29 @@ fn run(default_cgroup: bool, test: impl FnOnce(&World) + Send) {
 }
 
 /// Polls until `poll` returns a value. On timeout, panics with the description `what`.
-pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+pub(crate) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {PATIENCE:?} in vain: {what}");
-        thread::sleep(LOOK_AGAIN);
+        assert!(Instant::now() < deadline, "timed out after {WAIT_TIMEOUT:?}: {what}");
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// A file bind-mounted over another one, in this world only. Unmounted on drop.
-pub(crate) struct Shown(&'static str);
+pub(crate) struct BindMount(&'static str);
 
-impl Shown {
-    pub(crate) fn new(file: &Path, at: &'static str) -> Self {
+impl BindMount {
+    pub(crate) fn new(file: &Path, target: &'static str) -> Self {
         let none: Option<&str> = None;
-        mount(Some(file), at, none, MsFlags::MS_BIND, none).expect("mount a file over another");
-        Self(at)
+        mount(Some(file), target, none, MsFlags::MS_BIND, none).expect("mount a file over another");
+        Self(target)
     }
 }
 
-impl Drop for Shown {
+impl Drop for BindMount {
     fn drop(&mut self) {
         let _ = umount2(self.0, MntFlags::MNT_DETACH);
     }
@@ -152,31 +152,37 @@ impl Drop for Shown {
 
 impl World {
     /// Moves the current thread into new namespaces and sets up the network.
-    fn enter(marks: Marks) -> Self {
-        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET).expect("make namespaces");
+    fn enter(markers: Markers) -> Self {
+        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET).expect("create namespaces");
         let none: Option<&str> = None;
-        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).expect("keep mounts to this namespace");
+        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).expect("make mounts private to this namespace");
         mount(Some("e2e"), "/run", Some("tmpfs"), MsFlags::empty(), Some("mode=755")).expect("mount an empty /run");
-        ip_batch(&[], CABLES);
-        ip_batch(&["-n", "outside"], CABLES_OUTSIDE);
-        fs::DirBuilder::new().mode(0o755).create(&marks.dir).expect("make the world's folder");
-        for folder in ["tmp", "lib"] {
-            fs::create_dir(marks.dir.join(folder)).unwrap();
+        ip_batch(&[], HOST_NETWORK_SETUP);
+        ip_batch(&["-n", "outside"], OUTSIDE_NETWORK_SETUP);
+        fs::DirBuilder::new().mode(0o755).create(&markers.dir).expect("create the world's directory");
+        for subdir in ["tmp", "lib"] {
+            fs::create_dir(markers.dir.join(subdir)).unwrap();
         }
-        mount(Some(&marks.dir.join("lib")), "/var/lib", none, MsFlags::MS_BIND, none).expect("mount an empty /var/lib");
-        Self { before: Footprint::take(&marks), marks, agents: Mutex::default(), hosts: Mutex::default(), errors: Mutex::default() }
+        mount(Some(&markers.dir.join("lib")), "/var/lib", none, MsFlags::MS_BIND, none).expect("mount an empty /var/lib");
+        Self {
+            before: Footprint::take(&markers),
+            markers,
+            agents: Mutex::default(),
+            hosts: Mutex::default(),
+            expected_errors: Mutex::default(),
+        }
     }
 
     /// Runs the test, stops whatever is still running, and checks for leaks.
-    fn play(self, test: impl FnOnce(&World)) {
+    fn run_test(self, test: impl FnOnce(&World)) {
         let mut result = catch_unwind(AssertUnwindSafe(|| test(&self)));
         if result.is_ok() {
             result = catch_unwind(AssertUnwindSafe(|| self.finish()));
         }
         if result.is_err() {
-            self.show_logs();
+            self.print_logs();
         }
-        self.sweep();
+        self.force_cleanup();
         if let Err(panic) = result {
             resume_unwind(panic);
         }
@@ -184,12 +190,12 @@ impl World {
 
     /// Unique tag that identifies this test's directory, cgroups and processes on the machine.
     pub(crate) fn tag(&self) -> &str {
-        &self.marks.tag
+        &self.markers.tag
     }
 
     /// The test's private directory.
     pub(crate) fn dir(&self) -> &Path {
-        &self.marks.dir
+        &self.markers.dir
     }
 
     /// Temporary directory for commands and agents.
@@ -206,24 +212,24 @@ impl World {
     }
 
     /// Allows errors that contain one of `patterns` in the agents' logs, for tests that provoke them.
-    pub(crate) fn expect_errors(&self, words: &[&str]) {
-        self.errors.lock().unwrap().extend(words.iter().map(|&w| w.to_owned()));
+    pub(crate) fn expect_errors(&self, patterns: &[&str]) {
+        self.expected_errors.lock().unwrap().extend(patterns.iter().map(|&w| w.to_owned()));
     }
 
     /// Runs a closure in the `outside` network namespace.
     pub(crate) fn outside<T: Send>(&self, run: impl FnOnce() -> T + Send) -> T {
-        Self::inside_of(Path::new("/run/netns/outside"), run)
+        Self::in_netns(Path::new("/run/netns/outside"), run)
     }
 
     /// Runs a closure in the given network namespace.
-    pub(crate) fn inside_of<T: Send>(netns: &Path, run: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn in_netns<T: Send>(netns: &Path, run: impl FnOnce() -> T + Send) -> T {
         let netns = File::open(netns).unwrap_or_else(|e| panic!("open {}: {e}", netns.display()));
         let result = thread::scope(|scope| {
-            let visit = move || {
+            let enter_and_run = move || {
                 setns(netns, CloneFlags::CLONE_NEWNET).expect("enter a network namespace");
                 run()
             };
-            scope.spawn(visit).join()
+            scope.spawn(enter_and_run).join()
         });
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
@@ -246,40 +252,40 @@ impl World {
         }
         for agent in agents.iter().rev().filter(|a| a.is_running()) {
             let status = agent.terminate();
-            assert!(status.success(), "agent {} ended with {status}", agent.name());
+            assert!(status.success(), "agent {} exited with {status}", agent.name());
         }
         self.check_logs(&agents);
         self.remove_hosts();
-        self.check_nothing_left();
+        self.assert_no_leaks();
     }
 
     /// Takes a snapshot of the world's current resources.
     pub(crate) fn footprint(&self) -> Footprint {
-        Footprint::take(&self.marks)
+        Footprint::take(&self.markers)
     }
 
     /// Waits until all resources created since the test started are gone, except those that stopped agents keep for their next start.
-    pub(crate) fn check_nothing_left(&self) {
-        self.check_nothing_left_since(&self.before);
+    pub(crate) fn assert_no_leaks(&self) {
+        self.assert_no_leaks_since(&self.before);
     }
 
-    /// Like [`World::check_nothing_left`], but compares with the snapshot `before`.
-    pub(crate) fn check_nothing_left_since(&self, before: &Footprint) {
+    /// Like [`World::assert_no_leaks`], but compares with the snapshot `before`.
+    pub(crate) fn assert_no_leaks_since(&self, before: &Footprint) {
         let bridges: Vec<String> = self.agents.lock().unwrap().iter().map(|a| a.bridge().to_owned()).collect();
-        let deadline = Instant::now() + GONE_WITHIN;
+        let deadline = Instant::now() + CLEANUP_TIMEOUT;
         loop {
-            let left = self.footprint().beyond(before, &bridges, &self.marks);
-            if left.is_empty() {
+            let leaks = self.footprint().leaks_since(before, &bridges, &self.markers);
+            if leaks.is_empty() {
                 return;
             }
-            assert!(Instant::now() < deadline, "left behind:\n  {}", left.join("\n  "));
-            thread::sleep(LOOK_AGAIN);
+            assert!(Instant::now() < deadline, "left behind:\n  {}", leaks.join("\n  "));
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// Asserts that no agent logged a panic or an unexpected error.
     fn check_logs(&self, agents: &[Arc<Agent>]) {
-        let expected = self.errors.lock().unwrap().clone();
+        let expected = self.expected_errors.lock().unwrap().clone();
         for agent in agents {
             for line in agent.log().lines() {
                 assert!(!line.contains("panicked"), "agent {} panicked: {line}", agent.name());
@@ -289,7 +295,7 @@ impl World {
         }
     }
 
-    fn show_logs(&self) {
+    fn print_logs(&self) {
         for agent in self.agents.lock().unwrap().iter() {
             eprintln!("--- log of agent {}:\n{}", agent.name(), agent.log());
         }
@@ -304,13 +310,13 @@ impl World {
     }
 
     /// Forcibly removes all leftovers, so that a failed test also leaves the machine unchanged.
-    fn sweep(&self) {
-        let deadline = Instant::now() + GONE_WITHIN;
+    fn force_cleanup(&self) {
+        let deadline = Instant::now() + CLEANUP_TIMEOUT;
         loop {
             for agent in self.agents.lock().unwrap().iter() {
                 agent.kill_if_running();
             }
-            let found = Footprint::take(&self.marks);
+            let found = Footprint::take(&self.markers);
             for pid in &found.pids {
                 let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
             }
@@ -325,9 +331,9 @@ impl World {
                 eprintln!("not removed: {:?}, {:?}, {}", found.pids, found.cgroups, self.dir().display());
                 break;
             }
-            thread::sleep(LOOK_AGAIN);
+            thread::sleep(POLL_INTERVAL);
         }
-        for cgroup in Footprint::cgroups_of(&self.marks).iter().rev() {
+        for cgroup in Footprint::cgroups_of(&self.markers).iter().rev() {
             let _ = fs::remove_dir(cgroup);
         }
     }
@@ -336,11 +342,11 @@ impl World {
 fn ip_batch(options: &[&str], lines: &str) {
     let mut ip = Command::new("ip").args(options).args(["-batch", "-"]).stdin(Stdio::piped()).spawn().expect("run ip");
     ip.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
-    assert!(ip.wait().unwrap().success(), "ip could not do:\n{lines}");
+    assert!(ip.wait().unwrap().success(), "ip failed to run:\n{lines}");
 }
 
 /// Creates a directory that all users can read and enter.
-pub(crate) fn open_folder(path: &Path) {
+pub(crate) fn create_public_dir(path: &Path) {
     fs::create_dir_all(path).unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }

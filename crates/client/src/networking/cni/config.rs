@@ -1,6 +1,6 @@
 //! Finds the node's CNI networks and their plugins.
 
-use floe_model::{Node, container::is_name, container_network::CNI_PROBLEM, network::NetworkResource};
+use floe_model::{Node, container::is_valid_name, container_network::CNI_PROBLEM, network::NetworkResource};
 use floe_network::Subnet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -54,10 +54,10 @@ impl CniSettings {
         for path in files.iter().rev() {
             match read(path) {
                 Ok(network) => parsed.insert(network.name.clone(), self.check(&network, bridge).map(|()| network)),
-                Err(why) => {
+                Err(reason) => {
                     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
                     let name = stem.trim_start_matches(|c: char| c.is_ascii_digit() || c == '-');
-                    all.insert(name.to_owned(), Err(format!("{}: {why:.200}", path.display())))
+                    all.insert(name.to_owned(), Err(format!("{}: {reason:.200}", path.display())))
                 }
             };
         }
@@ -66,10 +66,10 @@ impl CniSettings {
     }
 
     /// Locates the executable for a plugin or IPAM configuration.
-    pub(super) fn program(&self, plugin: &Map<String, Value>) -> Result<PathBuf, String> {
-        let name = plugin.get("type").and_then(Value::as_str).filter(|name| is_name(name)).ok_or("a plugin has no valid \"type\"")?;
-        let is_program = |path: &PathBuf| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
-        let found = self.path.split(':').map(|dir| Path::new(dir).join(name)).find(is_program);
+    pub(super) fn executable(&self, plugin: &Map<String, Value>) -> Result<PathBuf, String> {
+        let name = plugin.get("type").and_then(Value::as_str).filter(|name| is_valid_name(name)).ok_or("a plugin has no valid \"type\"")?;
+        let is_executable = |path: &PathBuf| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
+        let found = self.path.split(':').map(|dir| Path::new(dir).join(name)).find(is_executable);
         found.ok_or_else(|| format!("plugin {name:?} is not in client.cni_path {}", self.path))
     }
 
@@ -78,9 +78,9 @@ impl CniSettings {
             return Err("it needs at least one plugin and cniVersion 0.3.0 or later".to_owned());
         }
         for plugin in &network.plugins {
-            self.program(plugin)?;
+            self.executable(plugin)?;
             let Some(ipam) = plugin.get("ipam").and_then(Value::as_object).filter(|ipam| ipam.contains_key("type")) else { continue };
-            self.program(ipam)?;
+            self.executable(ipam)?;
             let ranges = ipam.get("ranges").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_array).flatten();
             let subnets = ranges.filter_map(|range| range.get("subnet")).chain(ipam.get("subnet"));
             for subnet in subnets.filter_map(|text| text.as_str()?.parse::<Subnet<IpAddr>>().ok()) {
@@ -105,7 +105,7 @@ fn read(path: &Path) -> Result<CniNetwork, String> {
         fields.insert("plugins".to_owned(), single);
     }
     let network: CniNetwork = serde_json::from_value(fields.into()).map_err(|e| e.to_string())?;
-    if is_name(&network.name) { Ok(network) } else { Err("\"name\" must have only letters, digits, '_', '.' and '-'".to_owned()) }
+    if is_valid_name(&network.name) { Ok(network) } else { Err("\"name\" must have only letters, digits, '_', '.' and '-'".to_owned()) }
 }
 
 impl Networks {
@@ -116,7 +116,7 @@ impl Networks {
         for (name, found) in &self.0 {
             match found {
                 Ok(_) => node.node_resources.networks.push(NetworkResource { mode: format!("cni/{name}"), ..NetworkResource::default() }),
-                Err(why) => drop(node.attributes.insert(format!("{CNI_PROBLEM}{name}"), why.clone())),
+                Err(reason) => drop(node.attributes.insert(format!("{CNI_PROBLEM}{name}"), reason.clone())),
             }
         }
     }

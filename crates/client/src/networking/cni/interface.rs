@@ -1,7 +1,7 @@
 //! One interface of an allocation in a CNI network: its arguments, the plugin calls and their result.
 
 use super::config::{CniNetwork, CniSettings, MAX_BYTES};
-use crate::program::{self, Terms};
+use crate::subprocess::{self, RunOptions};
 use floe_model::{
     StringMap, TaskGroup,
     container::{blocks, strings},
@@ -36,7 +36,7 @@ impl CniAttachment {
         (group, env): (&TaskGroup, &TaskEnv),
         ports: &[PortMap],
     ) -> Result<Self, String> {
-        let of_tasks = |keys: &[&str]| -> Vec<String> {
+        let task_settings = |keys: &[&str]| -> Vec<String> {
             let tasks = group.tasks.iter().filter(|task| cni_network_of(group, task) == Some(network.name.as_str()));
             tasks.flat_map(|task| keys.iter().flat_map(move |key| strings(task, key))).map(|text| env.interpolate(text)).collect()
         };
@@ -48,15 +48,15 @@ impl CniAttachment {
         }
         args.insert("IgnoreUnknown".to_owned(), "true".to_owned());
         let mut runtime = Map::new();
-        if let Some(mac) = of_tasks(&["mac_address", "static_mac"]).pop() {
+        if let Some(mac) = task_settings(&["mac_address", "static_mac"]).pop() {
             runtime.insert("mac".to_owned(), json!(mac));
             args.insert("MAC".to_owned(), mac);
         }
         if let Some((key, _)) = args.iter().find(|(_, value)| value.contains(';')) {
             return Err(format!("argument {key} contains ';', which separates arguments"));
         }
-        runtime.insert("ips".to_owned(), json!(of_tasks(&["ipv4_address", "ipv6_address", "static_ips"])));
-        runtime.insert("aliases".to_owned(), json!({ network.name.as_str(): of_tasks(&["network_aliases"]) }));
+        runtime.insert("ips".to_owned(), json!(task_settings(&["ipv4_address", "ipv6_address", "static_ips"])));
+        runtime.insert("aliases".to_owned(), json!({ network.name.as_str(): task_settings(&["network_aliases"]) }));
         let mapping = |port: &PortMap| {
             let host = port.host_ip.map(|ip| ip.to_string()).unwrap_or_default();
             json!({ "hostPort": port.host_port, "containerPort": port.container_port, "protocol": port.protocol, "hostIP": host })
@@ -72,8 +72,8 @@ impl CniAttachment {
             let output = self.call(settings, "ADD", plugin).await?;
             self.result = serde_json::from_str(&output).map_err(|error| format!("a plugin's result is not JSON: {error}"))?;
         }
-        let mut wanted = self.runtime.get("ips").into_iter().flat_map(blocks).filter_map(Value::as_str);
-        if let Some(ip) = wanted.find(|ip| !ip.parse().is_ok_and(|ip| self.addresses().contains(&ip))) {
+        let mut requested = self.runtime.get("ips").into_iter().flat_map(blocks).filter_map(Value::as_str);
+        if let Some(ip) = requested.find(|ip| !ip.parse().is_ok_and(|ip| self.addresses().contains(&ip))) {
             return Err(format!("its IPAM plugin did not assign {ip}; use one that takes fixed addresses, such as host-local"));
         }
         let has_mac =
@@ -108,22 +108,24 @@ impl CniAttachment {
     }
 
     async fn call(&self, settings: &CniSettings, verb: &str, plugin: &Map<String, Value>) -> Result<String, String> {
-        let path = settings.program(plugin)?;
-        let failed = |why: &str| format!("plugin {} {verb}: {why:.1000}", path.display());
+        let path = settings.executable(plugin)?;
+        let failed = |reason: &str| format!("plugin {} {verb}: {reason:.1000}", path.display());
         let args: Vec<_> = self.args.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let mut command = tokio::process::Command::new(&path);
         command.env("CNI_COMMAND", verb).env("CNI_IFNAME", &self.name).env("CNI_PATH", &settings.path).env("CNI_ARGS", args.join(";"));
         command.env("CNI_CONTAINERID", self.netns.file_name().unwrap_or_default()).env("CNI_NETNS", &self.netns);
-        let terms = Terms { answer_bytes: MAX_BYTES, end_by: nix::sys::signal::Signal::SIGKILL };
+        let options = RunOptions { max_stdout_bytes: MAX_BYTES, kill_signal: nix::sys::signal::Signal::SIGKILL };
         let input = self.input(plugin).to_string();
-        let ended = tokio::time::timeout(PLUGIN_TIMEOUT, program::run_with_input(command, Some(input.as_bytes()), terms, |_| {})).await;
-        let ended = ended.map_err(|_| failed(&format!("no result within {PLUGIN_TIMEOUT:?}")))?.map_err(|e| failed(&e.to_string()))?;
-        let output = ended.answer.ok_or_else(|| failed("its output is too large"))?;
-        if ended.is_well {
+        let finished =
+            tokio::time::timeout(PLUGIN_TIMEOUT, subprocess::run_with_input(command, Some(input.as_bytes()), options, |_| {})).await;
+        let finished =
+            finished.map_err(|_| failed(&format!("no result within {PLUGIN_TIMEOUT:?}")))?.map_err(|e| failed(&e.to_string()))?;
+        let output = finished.stdout.ok_or_else(|| failed("its output is too large"))?;
+        if finished.success {
             return Ok(output);
         }
         let error: Value = serde_json::from_str(&output).unwrap_or_default();
-        Err(failed(error.get("msg").and_then(Value::as_str).unwrap_or(ended.said.trim())))
+        Err(failed(error.get("msg").and_then(Value::as_str).unwrap_or(finished.stderr.trim())))
     }
 
     fn list(&self, pointer: &str) -> impl Iterator<Item = &Value> {
@@ -135,8 +137,9 @@ impl CniAttachment {
     }
 
     pub(super) fn dns(&self) -> Option<DnsConfig> {
-        let texts = |pointer| self.list(pointer).filter_map(Value::as_str).map(str::to_owned).collect();
-        let dns = DnsConfig { servers: texts("/dns/nameservers"), searches: texts("/dns/search"), options: texts("/dns/options") };
+        let strings_at = |pointer| self.list(pointer).filter_map(Value::as_str).map(str::to_owned).collect();
+        let dns =
+            DnsConfig { servers: strings_at("/dns/nameservers"), searches: strings_at("/dns/search"), options: strings_at("/dns/options") };
         Some(dns).filter(|dns| *dns != DnsConfig::default())
     }
 

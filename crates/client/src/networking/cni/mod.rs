@@ -16,12 +16,12 @@ use interface::CniAttachment;
 use std::{io, path::PathBuf};
 use tokio::{fs, io::AsyncWriteExt};
 
-fn record(shared: &Shared, alloc: &AllocId) -> PathBuf {
+fn record_path(shared: &Shared, alloc: &AllocId) -> PathBuf {
     shared.paths.cni().join(alloc.as_str())
 }
 
 async fn save(shared: &Shared, alloc: &AllocId, interfaces: &[CniAttachment]) -> Result<(), String> {
-    let path = record(shared, alloc);
+    let path = record_path(shared, alloc);
     let write = async {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(shared.paths.cni()).await?;
         let temporary = path.with_extension("new");
@@ -43,7 +43,7 @@ pub(super) async fn attach(shared: &Shared, alloc: &Allocation, attachment: &Att
     let env = TaskEnv::new(Source { node: &node, alloc, job, group, task, region: &shared.config.region, path: "" }, &Paths::default());
     let mut interfaces = Vec::new();
     for (index, name) in (usize::from(attachment.link.is_some())..).zip(names) {
-        let failed = |why: String| format!("CNI network {name:?}: {why}");
+        let failed = |reason: String| format!("CNI network {name:?}: {reason}");
         let network =
             networks.0.remove(name).unwrap_or_else(|| Err("no file in client.cni_config_dir defines it".to_owned())).map_err(failed)?;
         let ports = if index == 0 { super::port_maps(alloc, &node)? } else { Vec::new() };
@@ -72,7 +72,7 @@ fn status(interfaces: &[CniAttachment]) -> Option<AllocNetworkStatus> {
 
 /// Releases the allocation's CNI interfaces and addresses. A failure is retried when the agent next starts.
 pub(crate) async fn detach(shared: &Shared, alloc: &AllocId) {
-    let path = record(shared, alloc);
+    let path = record_path(shared, alloc);
     let Ok(bytes) = fs::read(&path).await else { return };
     let interfaces: Vec<CniAttachment> = serde_json::from_slice(&bytes).unwrap_or_default();
     let mut outcome = Ok(());

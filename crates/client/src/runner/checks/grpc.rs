@@ -80,8 +80,8 @@ mod tests {
     use std::convert::Infallible;
 
     /// Calls a server for which `up` is serving, `down` is not, and other services are not found.
-    async fn ask(service: &str) -> Result<(CheckStatus, String), String> {
-        let (ours, theirs) = tokio::io::duplex(1 << 16);
+    async fn check_service(service: &str) -> Result<(CheckStatus, String), String> {
+        let (client_io, server_io) = tokio::io::duplex(1 << 16);
         let respond = service_fn(|request: Request<Incoming>| async {
             assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
             let (message, code): (&[u8], _) = match &*request.into_body().collect().await.unwrap().to_bytes() {
@@ -94,16 +94,16 @@ mod tests {
             let frames = [Frame::data(Bytes::from_static(message)), Frame::trailers(trailers)].map(Ok::<_, Infallible>);
             Ok::<_, Infallible>(Response::new(StreamBody::new(futures::stream::iter(frames))))
         });
-        tokio::spawn(server::conn::http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(theirs), respond));
+        tokio::spawn(server::conn::http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(server_io), respond));
         let check = ServiceCheck { grpc_service: service.to_owned(), ..ServiceCheck::default() };
-        call(Box::new(ours), &check, "app:1").await.map(|outcome| (outcome.status, outcome.output))
+        call(Box::new(client_io), &check, "app:1").await.map(|outcome| (outcome.status, outcome.output))
     }
 
     #[tokio::test]
     async fn only_a_serving_service_passes() {
-        assert_eq!(ask("up").await, Ok((CheckStatus::Passing, "app:1 is SERVING".to_owned())));
-        assert_eq!(ask("down").await, Ok((CheckStatus::Critical, "app:1 is NOT_SERVING".to_owned())));
-        assert_eq!(ask("other").await, Err("gRPC status 5: ".to_owned()));
+        assert_eq!(check_service("up").await, Ok((CheckStatus::Passing, "app:1 is SERVING".to_owned())));
+        assert_eq!(check_service("down").await, Ok((CheckStatus::Critical, "app:1 is NOT_SERVING".to_owned())));
+        assert_eq!(check_service("other").await, Err("gRPC status 5: ".to_owned()));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use url::Url;
 const OUTPUT_BYTES: usize = 3 << 10;
 /// How much of a response is read, and for how long. A larger or slower one still counts.
 const RESPONSE_BYTES: usize = 64 << 10;
-const BODY_TIME: Duration = Duration::from_millis(500);
+const BODY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of requests per attempt, as in Nomad and Consul.
 pub(super) const MAX_REQUESTS: usize = 10;
 /// Sent unless the check sets them. Some servers refuse requests without.
@@ -24,7 +24,7 @@ const DEFAULT_HEADERS: [(&str, &str); 2] = [("user-agent", "floe health check"),
 pub(super) struct Call<'a> {
     check: &'a ServiceCheck,
     /// The host and port to connect to.
-    to: &'a str,
+    address: &'a str,
     method: &'a str,
     path: String,
     body: &'a str,
@@ -37,8 +37,8 @@ pub(super) enum Next<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn new(check: &'a ServiceCheck, to: &'a str) -> Self {
-        Self { check, to, method: &check.method, path: format!("/{}", check.path.trim_start_matches('/')), body: &check.body }
+    pub(super) fn new(check: &'a ServiceCheck, address: &'a str) -> Self {
+        Self { check, address, method: &check.method, path: format!("/{}", check.path.trim_start_matches('/')), body: &check.body }
     }
 
     /// The status decides: 2xx and 3xx pass, 429 is a warning, and anything else is critical. The body is not read after `deadline`.
@@ -54,7 +54,7 @@ impl<'a> Call<'a> {
                     Some(next) => return Ok(Next::Redirect(next)),
                     None => format!("not following the redirect to another server: {location:.512}"),
                 },
-                None => beginning(body, deadline.min(Instant::now() + BODY_TIME)).await,
+                None => read_body_start(body, deadline.min(Instant::now() + BODY_TIMEOUT)).await,
             };
             let status = match status_code {
                 200..400 => CheckStatus::Passing,
@@ -71,7 +71,7 @@ impl<'a> Call<'a> {
     fn redirected(&self, status_code: u16, location: &str) -> Option<Self> {
         let scheme = if self.check.protocol == "https" { "https" } else { "http" };
         let url_at = |host: &str| Url::parse(&format!("{scheme}://{host}{}", self.path)).ok();
-        let own: Vec<_> = [self.to].into_iter().chain(self.header("host")).filter_map(url_at).collect();
+        let own: Vec<_> = [self.address].into_iter().chain(self.header("host")).filter_map(url_at).collect();
         let target = own.first()?.join(location).ok().filter(|target| own.iter().any(|url| url.origin() == target.origin()))?;
         let (method, body) = match (status_code, self.method) {
             (307 | 308, method) => (method, self.body),
@@ -87,7 +87,7 @@ impl<'a> Call<'a> {
     }
 
     fn request(&self) -> Result<Request<Full<Bytes>>, String> {
-        let defaults = [("host", self.to)].into_iter().chain(DEFAULT_HEADERS).filter(|(name, _)| self.header(name).is_none());
+        let defaults = [("host", self.address)].into_iter().chain(DEFAULT_HEADERS).filter(|(name, _)| self.header(name).is_none());
         let own = self.check.header.iter().flat_map(|(name, values)| values.iter().map(move |value| (name.as_str(), value.as_str())));
         let request = Request::builder().method(self.method).uri(&self.path);
         let request = defaults.chain(own).fold(request, |request, (name, value)| request.header(name, value));
@@ -108,11 +108,11 @@ pub(super) async fn drive<T>(connection: impl Future, exchange: impl Future<Outp
 }
 
 /// Reads the start of a body until `deadline`.
-async fn beginning(mut body: Incoming, end: Instant) -> String {
+async fn read_body_start(mut body: Incoming, deadline: Instant) -> String {
     let mut bytes = Vec::new();
     while bytes.len() < RESPONSE_BYTES
-        && Instant::now() < end
-        && let Ok(Some(Ok(frame))) = timeout_at(end, body.frame()).await
+        && Instant::now() < deadline
+        && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
     {
         bytes.extend(frame.data_ref().into_iter().flatten());
     }

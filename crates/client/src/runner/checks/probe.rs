@@ -21,7 +21,7 @@ pub(super) enum Target {
         port: u16,
     },
     /// A port on the loopback of the allocation's network.
-    Inside {
+    Loopback {
         netns: PathBuf,
         port: u16,
     },
@@ -64,30 +64,30 @@ impl Probe {
         let timeout = self.timeout;
         let outcome = match self.target.clone() {
             Ok(Target::Address { host, port }) => self.call(&host, port, None).await,
-            Ok(Target::Inside { netns, port }) => self.call("127.0.0.1", port, Some(netns)).await,
+            Ok(Target::Loopback { netns, port }) => self.call("127.0.0.1", port, Some(netns)).await,
             Ok(Target::Task { process, exe }) => script(&self.check.check, process, exe, timeout).await,
-            Err(why) => Err(why),
+            Err(reason) => Err(reason),
         };
-        let Outcome { status, status_code, output } = outcome.unwrap_or_else(|why| Outcome::new(CheckStatus::Critical, why));
+        let Outcome { status, status_code, output } = outcome.unwrap_or_else(|reason| Outcome::new(CheckStatus::Critical, reason));
         CheckResult { status, output, status_code, at: clock::now() }
     }
 
     async fn call(&mut self, host: &str, port: u16, netns: Option<PathBuf>) -> Result<Outcome, String> {
-        let (timeout, check, to) = (self.timeout, self.check.clone(), host_and_port(host, port.into()));
+        let (timeout, check, address) = (self.timeout, self.check.clone(), host_and_port(host, port.into()));
         let (check, deadline) = (&check.check, Instant::now() + timeout);
         let outcome = async {
-            let mut call = http::Call::new(check, &to);
+            let mut call = http::Call::new(check, &address);
             for _ in 0..http::MAX_REQUESTS {
                 let stream = match &netns {
-                    Some(netns) => crate::connect::dial_inside(netns.clone(), port).await?,
-                    None => TcpStream::connect(&to).await.map_err(|e| e.to_string())?,
+                    Some(netns) => crate::connect::dial_in_netns(netns.clone(), port).await?,
+                    None => TcpStream::connect(&address).await.map_err(|e| e.to_string())?,
                 };
                 let stream = match check.check_type.as_str() {
                     "http" if check.protocol == "https" => self.encrypt(stream, host, "http/1.1").await?,
                     "http" => Box::new(stream),
-                    "grpc" if check.grpc_use_tls => return grpc::call(self.encrypt(stream, host, "h2").await?, check, &to).await,
-                    "grpc" => return grpc::call(Box::new(stream), check, &to).await,
-                    _ => return Ok(Outcome::new(CheckStatus::Passing, format!("{to} accepts connections"))),
+                    "grpc" if check.grpc_use_tls => return grpc::call(self.encrypt(stream, host, "h2").await?, check, &address).await,
+                    "grpc" => return grpc::call(Box::new(stream), check, &address).await,
+                    _ => return Ok(Outcome::new(CheckStatus::Passing, format!("{address} accepts connections"))),
                 };
                 match call.send(stream, deadline).await? {
                     http::Next::Done(outcome) => return Ok(outcome),
@@ -97,7 +97,7 @@ impl Probe {
             Err(format!("still redirected after {} requests", http::MAX_REQUESTS))
         };
         let outcome = tokio::time::timeout_at(deadline, outcome).await.map_err(|_| format!("no response in {timeout:?}"))?;
-        outcome.map_err(|why| format!("{to}: {why}"))
+        outcome.map_err(|reason| format!("{address}: {reason}"))
     }
 
     async fn encrypt(&mut self, stream: TcpStream, host: &str, protocol: &'static str) -> Result<Box<dyn Connection>, String> {
@@ -116,7 +116,9 @@ impl Probe {
                 Err(format!("{error}; set tls_server_name, or tls_skip_verify to accept any certificate"))
             }
             Err(error)
-                if ["HandshakeFailure", "ProtocolVersion", "peer is incompatible"].iter().any(|why| error.to_string().contains(why)) =>
+                if ["HandshakeFailure", "ProtocolVersion", "peer is incompatible"]
+                    .iter()
+                    .any(|reason| error.to_string().contains(reason)) =>
             {
                 Err(format!(
                     "TLS handshake: {error}; the server must offer TLS 1.3, or TLS 1.2 with ECDHE and GCM or ChaCha20, not only CBC"
@@ -131,8 +133,8 @@ impl Probe {
 async fn script(check: &ServiceCheck, process: Arc<TaskProcess>, exe: PathBuf, timeout: Duration) -> Result<Outcome, String> {
     let command = [std::slice::from_ref(&check.command), &check.args].concat();
     // In its own task, so that the helper process is reaped even if the check is cancelled.
-    let ended = tokio::spawn(exec::alone(process, command, exe, timeout)).await.map_err(|e| e.to_string())?;
-    let (code, output) = ended?;
+    let result = tokio::spawn(exec::run_with_timeout(process, command, exe, timeout)).await.map_err(|e| e.to_string())?;
+    let (code, output) = result?;
     let code = code.ok_or_else(|| format!("killed after the timeout of {timeout:?}{output}"))?;
     let status = match code {
         0 => CheckStatus::Passing,

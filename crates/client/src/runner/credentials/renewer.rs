@@ -4,7 +4,7 @@ use super::storage::{Storage, VAULT_TOKEN_FILE};
 use crate::{
     clock,
     link::LinkError,
-    runner::{Event, Shared, followers::News, jitter, launch::LaunchError, send},
+    runner::{Event, Shared, jitter, launch::LaunchError, send, watchers::TemplateEvent},
     values::{Reader, stores::Failure},
     vault::{self, Session, Token, lease::Lease},
 };
@@ -111,20 +111,20 @@ impl Renewer {
     pub(super) async fn obtain(&mut self) -> Result<(), LaunchError> {
         self.saved.identities.values_mut().for_each(|token| token.lease.make_due(clock::now()));
         self.saved.vault.revalidate(clock::now());
-        let mut pause = FIRST_RETRY;
+        let mut backoff = FIRST_RETRY;
         loop {
             match self.renew_tokens().await {
-                Err(Failure::Away(why)) if !self.has_valid_tokens() => {
+                Err(Failure::Unavailable(reason)) if !self.has_valid_tokens() => {
                     // The first failure may just be a leader election.
-                    if pause > FIRST_RETRY {
-                        self.report(format!("Waiting for a token: {why}")).await;
+                    if backoff > FIRST_RETRY {
+                        self.report(format!("Waiting for a token: {reason}")).await;
                     }
                 }
-                Ok(()) | Err(Failure::Away(_)) => return self.store().await,
-                Err(refusal) => return Err(LaunchError { words: refusal.why().to_string(), fatal: false }),
+                Ok(()) | Err(Failure::Unavailable(_)) => return self.store().await,
+                Err(refusal) => return Err(LaunchError { message: refusal.reason().to_string(), fatal: false }),
             }
-            tokio::time::sleep(pause.to_std()).await;
-            pause = longer(pause);
+            tokio::time::sleep(backoff.to_std()).await;
+            backoff = next_backoff(backoff);
         }
     }
 
@@ -136,12 +136,12 @@ impl Renewer {
 
     /// Runs until it is cancelled.
     pub(super) async fn run(mut self, tokens: watch::Sender<Tokens>) {
-        let (mut demand, mut pause) = (self.shared.values.demand(), FIRST_RETRY);
+        let (mut demand, mut backoff) = (self.shared.values.demand(), FIRST_RETRY);
         loop {
-            let began = clock::now();
-            let renewed = self.renew_tokens().await.map_err(|failure| failure.why().to_string());
+            let started = clock::now();
+            let renewed = self.renew_tokens().await.map_err(|failure| failure.reason().to_string());
             // The task is notified of a token only once it is in its file.
-            let stored = self.store().await.map_err(|error| error.words);
+            let stored = self.store().await.map_err(|error| error.message);
             if stored.is_ok() && *tokens.borrow() != self.tokens() {
                 tokens.send_replace(self.tokens());
             }
@@ -151,11 +151,11 @@ impl Renewer {
             let outcome = renewed.and(stored);
             match &outcome {
                 Ok(()) => self.has_reported = false,
-                Err(why) => self.report(format!("Failed to renew a token; the task keeps running: {why}")).await,
+                Err(reason) => self.report(format!("Failed to renew a token; the task keeps running: {reason}")).await,
             }
-            let retry = (outcome.is_err() || !has_all).then(|| clock::now().plus(pause));
-            pause = if retry.is_some() { longer(pause) } else { FIRST_RETRY };
-            let wake = self.deadlines(&requests).filter(|due| retry.is_none() || *due > began).chain(retry).min();
+            let retry = (outcome.is_err() || !has_all).then(|| clock::now().plus(backoff));
+            backoff = if retry.is_some() { next_backoff(backoff) } else { FIRST_RETRY };
+            let wake = self.deadlines(&requests).filter(|due| retry.is_none() || *due > started).chain(retry).min();
             self.sleep(wake, &mut demand, &requests).await;
         }
     }
@@ -229,7 +229,7 @@ impl Renewer {
                 (_, Some(outage)) => Err(Failure::clone(outage)),
                 (_, None) => session.refresh(&mut self.saved.vault, request).await.map(|response| response.map_or(Found::Absent, found)),
             };
-            if let Err(failure @ Failure::Away(_)) = &result {
+            if let Err(failure @ Failure::Unavailable(_)) = &result {
                 outage = Some(failure.clone());
                 results.extend(cached.filter(|_| !has_response).map(|(response, _)| (request, Ok(response))));
             }
@@ -261,18 +261,18 @@ impl Renewer {
     async fn report(&mut self, message: String) {
         if !std::mem::replace(&mut self.has_reported, true) {
             tracing::warn!(alloc = %self.reader.alloc, task = %self.task.name, "{message}");
-            send(&self.events, Event::Templates(self.task.name.clone(), News::Token(message))).await;
+            send(&self.events, Event::Templates(self.task.name.clone(), TemplateEvent::Token(message))).await;
         }
     }
 }
 
-fn longer(pause: Nanos) -> Nanos {
-    Nanos(pause.0 * 2).min(MAX_RETRY)
+fn next_backoff(backoff: Nanos) -> Nanos {
+    Nanos(backoff.0 * 2).min(MAX_RETRY)
 }
 
 async fn sign(shared: &Shared, reader: &Reader, name: &str) -> Result<String, Failure> {
     shared.link.sign_identity(&reader.alloc, &reader.workload.task, name).await.map_err(|error| match error {
         LinkError::Refused { status: StatusCode::FORBIDDEN, .. } => Failure::Refused(error.to_string()),
-        _ => Failure::Away(error.to_string()),
+        _ => Failure::Unavailable(error.to_string()),
     })
 }

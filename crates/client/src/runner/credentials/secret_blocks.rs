@@ -2,7 +2,7 @@
 
 use crate::{
     runner::{Event, send},
-    values::{Reading, Why},
+    values::{MissingReason, Subscription},
 };
 use floe_model::{StringMap, Task, task::Secret};
 use floe_tasks::env::TaskEnv;
@@ -18,7 +18,7 @@ fn dependencies(task: &Task, env: &TaskEnv) -> Result<Vec<Dependency>, String> {
     let dependency = |secret: &Secret| {
         let path = env.substitute(&secret.path);
         if secret.provider == "vault" {
-            return VaultRequest::read(&path).map(Dependency::Vault).map_err(|why| format!("secret {:?}: {why}", secret.name));
+            return VaultRequest::read(&path).map(Dependency::Vault).map_err(|reason| format!("secret {:?}: {reason}", secret.name));
         }
         let namespace = option(secret, "namespace").map(|namespace| format!("@{}", env.substitute(namespace))).unwrap_or_default();
         Ok(Dependency::Variable(format!("{}{namespace}", path.trim_matches('/'))))
@@ -27,35 +27,41 @@ fn dependencies(task: &Task, env: &TaskEnv) -> Result<Vec<Dependency>, String> {
 }
 
 /// Stays subscribed to the Vault secrets, so that their leases are renewed while the task runs.
-pub(super) fn keep_leases(task: &Task, env: &TaskEnv, reading: &mut Reading) -> Result<(), String> {
-    reading.want(dependencies(task, env)?.into_iter().filter(|dependency| matches!(dependency, Dependency::Vault(_))).collect())
+pub(super) fn keep_leases(task: &Task, env: &TaskEnv, subscription: &mut Subscription) -> Result<(), String> {
+    subscription
+        .set_dependencies(dependencies(task, env)?.into_iter().filter(|dependency| matches!(dependency, Dependency::Vault(_))).collect())
 }
 
 /// Waits until every secret exists, and reports what is missing.
-pub(super) async fn resolve(task: &Task, env: &TaskEnv, reading: &mut Reading, events: &mpsc::Sender<Event>) -> Result<StringMap, String> {
+pub(super) async fn resolve(
+    task: &Task,
+    env: &TaskEnv,
+    subscription: &mut Subscription,
+    events: &mpsc::Sender<Event>,
+) -> Result<StringMap, String> {
     let (wanted, mut reported) = (dependencies(task, env)?, String::new());
-    reading.want(wanted.iter().cloned().collect())?;
+    subscription.set_dependencies(wanted.iter().cloned().collect())?;
     loop {
-        let (found, mut values, mut is_complete, mut missing) = (reading.found(), StringMap::new(), true, Vec::new());
+        let (found, mut values, mut is_complete, mut missing) = (subscription.current_values(), StringMap::new(), true, Vec::new());
         for (secret, dependency) in task.secrets.iter().zip(&wanted) {
             if let Some(found) = found.get(dependency).filter(|found| **found != Found::Absent) {
                 values.extend(items(secret, found)?.into_iter().map(|(key, value)| (format!("secret.{}.{key}", secret.name), value)));
                 continue;
             }
             is_complete = false;
-            match reading.why_not(dependency) {
-                Some(Why::Refused(why)) => return Err(format!("secret {:?}: {why}", secret.name)),
-                why => missing.extend(why.map(|why| format!("{dependency} ({why})"))),
+            match subscription.missing_reason(dependency) {
+                Some(MissingReason::Refused(reason)) => return Err(format!("secret {:?}: {reason}", secret.name)),
+                reason => missing.extend(reason.map(|reason| format!("{dependency} ({reason})"))),
             }
         }
         if is_complete {
-            return keep_leases(task, env, reading).map(|()| values);
+            return keep_leases(task, env, subscription).map(|()| values);
         }
         if !missing.is_empty() && missing.join(", ") != reported {
             reported = missing.join(", ");
-            send(events, Event::Told(task.name.clone(), format!("Missing: {reported}"))).await;
+            send(events, Event::DriverMessage(task.name.clone(), format!("Missing: {reported}"))).await;
         }
-        reading.heard().await;
+        subscription.any_update().await;
     }
 }
 

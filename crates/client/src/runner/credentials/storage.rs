@@ -3,7 +3,7 @@
 use crate::{
     files::Attributes,
     fingerprint::IMAGE_DRIVERS,
-    runner::{Shared, folders::Folders, launch::LaunchError, spec::Outline, templates::Turn},
+    runner::{Shared, dirs::Dirs, launch::LaunchError, spec::ResolvedTask, templates::WritePermit},
     secrets::{self, CREDENTIALS},
 };
 use floe_model::{Allocation, StringMap, Task};
@@ -20,8 +20,8 @@ const RECORD_FILE: Attributes = Attributes { mode: 0o600, uid: None, gid: None }
 
 #[derive(Clone)]
 pub(super) struct Storage {
-    folders: Folders,
-    turn: Turn,
+    dirs: Dirs,
+    permit: WritePermit,
     identity_file: Attributes,
 }
 
@@ -34,41 +34,41 @@ fn user_id(shared: &Shared, task: &Task) -> Option<u32> {
         return task.user.split(':').next()?.parse().ok();
     }
     // An unknown user fails the task's start, with the reason.
-    floe_runtime::ids_of(Some(&task.user)).ok().map(|(uid, _)| uid)
+    floe_runtime::resolve_ids(Some(&task.user)).ok().map(|(uid, _)| uid)
 }
 
 impl Storage {
     /// Mounts the task's secrets directory and the client's records. Blocks.
-    pub(super) fn mount(shared: &Shared, alloc: &Allocation, outline: &Outline<'_>, turn: Turn) -> Result<Storage, String> {
+    pub(super) fn mount(shared: &Shared, alloc: &Allocation, resolved: &ResolvedTask<'_>, permit: WritePermit) -> Result<Storage, String> {
         let paths = shared.paths.alloc(&alloc.id);
-        let own = paths.task(&outline.task.name);
-        secrets::make(&shared.paths, &own.join("secrets"), outline.task)?;
-        secrets::make_credentials(&own)?;
-        let identity_file = user_id(shared, outline.task).map_or(TOKEN_FILE, |uid| Attributes { mode: 0o600, uid: Some(uid), gid: None });
-        Ok(Storage { folders: Folders { root: paths.root, own, seen: outline.seen.clone() }, turn, identity_file })
+        let task_dir = paths.task(&resolved.task.name);
+        secrets::mount(&shared.paths, &task_dir.join("secrets"), resolved.task)?;
+        secrets::mount_credentials(&task_dir)?;
+        let identity_file = user_id(shared, resolved.task).map_or(TOKEN_FILE, |uid| Attributes { mode: 0o600, uid: Some(uid), gid: None });
+        Ok(Storage { dirs: Dirs { root: paths.root, task_dir, task_view: resolved.task_view.clone() }, permit, identity_file })
     }
 
     /// Does file I/O, unless a later process of the task has taken over.
-    async fn io<T: Send + 'static>(&self, work: impl FnOnce(&Folders) -> Result<T, String> + Send + 'static) -> Result<T, LaunchError> {
-        let Storage { folders, turn, .. } = self.clone();
-        let retryable = |words| LaunchError { words, fatal: false };
-        let done = tokio::task::spawn_blocking(move || turn.take(|| work(&folders).map_err(retryable))).await;
+    async fn io<T: Send + 'static>(&self, work: impl FnOnce(&Dirs) -> Result<T, String> + Send + 'static) -> Result<T, LaunchError> {
+        let Storage { dirs, permit, .. } = self.clone();
+        let retryable = |message| LaunchError { message, fatal: false };
+        let done = tokio::task::spawn_blocking(move || permit.run(|| work(&dirs).map_err(retryable))).await;
         done.map_err(|error| retryable(format!("access the task's credentials: {error}")))?
     }
 
     /// A missing or unreadable record is empty, so the tokens are obtained again.
     pub(super) async fn load<T: DeserializeOwned + Default + Send + 'static>(&self, record: &'static str) -> Result<T, LaunchError> {
-        self.io(move |folders| {
-            let text = folders.read(&format!("{CREDENTIALS}/{record}"), MAX_RECORD_BYTES).ok().flatten();
+        self.io(move |dirs| {
+            let text = dirs.read(&format!("{CREDENTIALS}/{record}"), MAX_RECORD_BYTES).ok().flatten();
             Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
         })
         .await
     }
 
     pub(super) async fn save(&self, record: &'static str, value: impl Serialize + Send + 'static) -> Result<(), LaunchError> {
-        self.io(move |folders| {
+        self.io(move |dirs| {
             let json = serde_json::to_vec(&value).map_err(|error| error.to_string())?;
-            folders.write(&format!("{CREDENTIALS}/{record}"), &json, RECORD_FILE).map_err(|error| error.to_string())
+            dirs.write(&format!("{CREDENTIALS}/{record}"), &json, RECORD_FILE).map_err(|error| error.to_string())
         })
         .await
     }
@@ -77,10 +77,10 @@ impl Storage {
     pub(super) async fn write_tokens(&self, files: StringMap) -> Result<(), LaunchError> {
         let identity_file = self.identity_file;
         let attributes = move |path: &str| if path == VAULT_TOKEN_FILE { TOKEN_FILE } else { identity_file };
-        self.io(move |folders| {
+        self.io(move |dirs| {
             files
                 .iter()
-                .try_for_each(|(path, token)| folders.write(path, token.as_bytes(), attributes(path)))
+                .try_for_each(|(path, token)| dirs.write(path, token.as_bytes(), attributes(path)))
                 .map_err(|error| error.to_string())
         })
         .await

@@ -3,7 +3,7 @@
 
 pub mod net;
 
-use floe_consensus::{Config, Consensus, DataFolder, ServerAddress};
+use floe_consensus::{Config, Consensus, DataDir, ServerAddress};
 use floe_model::Node;
 use floe_state::{Command, State};
 use floe_store::{LogRecord, LogStore};
@@ -11,11 +11,7 @@ use sha2::{Digest, Sha256};
 use std::{path::Path, time::Duration};
 
 pub fn config(dir: &Path) -> Config {
-    Config::single(
-        "one".to_owned().into(),
-        DataFolder::open(dir).unwrap(),
-        ServerAddress::new("one".to_owned(), "127.0.0.1:4647".to_owned()),
-    )
+    Config::single("one".to_owned().into(), DataDir::open(dir).unwrap(), ServerAddress::new("one".to_owned(), "127.0.0.1:4647".to_owned()))
 }
 
 pub async fn open(dir: &Path) -> Consensus {
@@ -32,8 +28,8 @@ pub fn hash(state: &State) -> Vec<u8> {
 }
 
 /// All records in a stopped server's log.
-pub fn log_of(dir: &Path) -> Vec<LogRecord> {
-    let log = LogStore::open(&DataFolder::open(dir).unwrap()).unwrap();
+pub fn read_log(dir: &Path) -> Vec<LogRecord> {
+    let log = LogStore::open(&DataDir::open(dir).unwrap()).unwrap();
     let records = log.read(0..u64::MAX).unwrap();
     log.close();
     records
@@ -57,16 +53,16 @@ pub fn replay(records: &[LogRecord]) -> State {
 }
 
 /// Polls until `poll` returns a value. Panics on timeout.
-pub async fn wait_for<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
-    const PATIENCE: Duration = Duration::from_secs(60);
-    const AGAIN: Duration = Duration::from_millis(5);
-    let found = tokio::time::timeout(PATIENCE, async {
+pub async fn wait_for<T>(what: &str, poll: impl Fn() -> Option<T>) -> T {
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    const POLL_INTERVAL: Duration = Duration::from_millis(5);
+    let found = tokio::time::timeout(TIMEOUT, async {
         loop {
-            match look() {
+            match poll() {
                 Some(found) => return found,
-                None => tokio::time::sleep(AGAIN).await,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     });
-    found.await.unwrap_or_else(|_| panic!("waited {PATIENCE:?} for {what}"))
+    found.await.unwrap_or_else(|_| panic!("waited {TIMEOUT:?} for {what}"))
 }

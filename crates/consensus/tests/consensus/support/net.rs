@@ -2,7 +2,7 @@
 
 use super::{register, wait_for};
 use floe_consensus::{
-    Config, Consensus, DataFolder, Delivery, Leadership, Rpc, ServerAddress, ServerId, Start, Timings, Transport, TransportError,
+    Config, Consensus, DataDir, Delivery, Leadership, Rpc, ServerAddress, ServerId, Start, Timings, Transport, TransportError,
 };
 use futures::future::BoxFuture;
 use std::{
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 /// Short enough for tests, long enough for a loaded machine.
-pub fn quick() -> Timings {
+pub fn fast_timings() -> Timings {
     let ms = Duration::from_millis;
     Timings {
         heartbeat: ms(60),
@@ -27,9 +27,9 @@ pub fn quick() -> Timings {
 }
 
 /// Timings for tests that expect no election after the first, even if the machine stalls briefly.
-pub fn calm() -> Timings {
+pub fn stable_timings() -> Timings {
     let ms = Duration::from_millis;
-    Timings { heartbeat: ms(200), election_min: ms(700), election_max: ms(1200), leader_wait: ms(3000), ..quick() }
+    Timings { heartbeat: ms(200), election_min: ms(700), election_max: ms(1200), leader_wait: ms(3000), ..fast_timings() }
 }
 
 /// Network faults to inject.
@@ -38,15 +38,15 @@ pub struct Faults {
     /// Blocked directions, as (sender, receiver) pairs.
     pub cut: BTreeSet<(String, String)>,
     /// RPCs whose responses are dropped, by target and kind.
-    pub no_answer: BTreeSet<(String, &'static str)>,
+    pub drop_response: BTreeSet<(String, &'static str)>,
     /// RPC kinds that are delivered twice.
-    pub twice: BTreeSet<&'static str>,
+    pub duplicate: BTreeSet<&'static str>,
     /// Delay added to every RPC.
     pub delay: Duration,
     /// Additional delay by target and kind.
-    pub late: BTreeMap<(String, &'static str), Duration>,
+    pub extra_delay: BTreeMap<(String, &'static str), Duration>,
     /// Blocked RPCs and dropped responses time out instead of failing with a connection error.
-    pub is_silent: bool,
+    pub is_blackhole: bool,
 }
 
 #[derive(Default)]
@@ -91,8 +91,8 @@ impl Net {
         self.lock().calls.get(&(to.to_owned(), rpc.name())).copied().unwrap_or(0)
     }
 
-    pub fn link(&self, from: &str) -> Arc<dyn Transport> {
-        Arc::new(Wire { from: from.to_owned(), net: self.clone() })
+    pub fn transport(&self, from: &str) -> Arc<dyn Transport> {
+        Arc::new(NetTransport { from: from.to_owned(), net: self.clone() })
     }
 
     /// Binds the server to an address and releases its previous one.
@@ -102,18 +102,18 @@ impl Net {
         shared.servers.insert(at.to_owned(), server.clone());
     }
 
-    pub fn forget(&self, server: &Consensus) {
+    pub fn unlisten(&self, server: &Consensus) {
         self.lock().servers.retain(|_, other| other.id() != server.id());
     }
 }
 
 /// One server's transport.
-struct Wire {
+struct NetTransport {
     from: String,
     net: Net,
 }
 
-impl Transport for Wire {
+impl Transport for NetTransport {
     fn call<'a>(
         &'a self,
         target: &'a ServerId,
@@ -125,34 +125,34 @@ impl Transport for Wire {
         Box::pin(async move {
             let to = address.name.clone();
             let fail = |reason: &str, delivery| TransportError { target: target.clone(), reason: reason.to_owned(), delivery };
-            let (server, is_cut, is_silent, no_answer, times, delay) = {
+            let (server, is_cut, is_blackhole, drop_response, times, delay) = {
                 let mut shared = self.net.lock();
                 *shared.calls.entry((to.clone(), rpc.name())).or_default() += 1;
                 let faults = &shared.faults;
                 (
                     shared.servers.get(&address.rpc).cloned(),
                     faults.cut.contains(&(self.from.clone(), to.clone())),
-                    faults.is_silent,
-                    faults.no_answer.contains(&(to.clone(), rpc.name())) || faults.cut.contains(&(to.clone(), self.from.clone())),
-                    if faults.twice.contains(rpc.name()) { 2 } else { 1 },
-                    faults.delay + faults.late.get(&(to.clone(), rpc.name())).copied().unwrap_or_default(),
+                    faults.is_blackhole,
+                    faults.drop_response.contains(&(to.clone(), rpc.name())) || faults.cut.contains(&(to.clone(), self.from.clone())),
+                    if faults.duplicate.contains(rpc.name()) { 2 } else { 1 },
+                    faults.delay + faults.extra_delay.get(&(to.clone(), rpc.name())).copied().unwrap_or_default(),
                 )
             };
             sleep(delay).await;
-            if is_cut && is_silent {
+            if is_cut && is_blackhole {
                 sleep(deadline).await;
                 return Err(fail("no answer", Delivery::Unknown));
             }
             let Some(server) = server.filter(|_| !is_cut) else { return Err(fail("connection refused", Delivery::Absent)) };
-            let mut answer = server.handle(target, rpc, &body).await;
+            let mut response = server.handle(target, rpc, &body).await;
             for _ in 1..times {
-                drop(std::mem::replace(&mut answer, server.handle(target, rpc, &body).await));
+                drop(std::mem::replace(&mut response, server.handle(target, rpc, &body).await));
             }
-            if no_answer {
-                sleep(if is_silent { deadline } else { Duration::ZERO }).await;
+            if drop_response {
+                sleep(if is_blackhole { deadline } else { Duration::ZERO }).await;
                 return Err(fail("the answer was lost", Delivery::Unknown));
             }
-            answer.map_err(|e| fail(&e.to_string(), Delivery::Refused))
+            response.map_err(|e| fail(&e.to_string(), Delivery::Refused))
         })
     }
 }
@@ -182,16 +182,16 @@ pub fn id(name: &str) -> ServerId {
 
 impl Cluster {
     pub fn empty() -> Self {
-        Self { net: Net::default(), timings: quick(), hosts: BTreeMap::new() }
+        Self { net: Net::default(), timings: fast_timings(), hosts: BTreeMap::new() }
     }
 
     /// Bootstraps a cluster of these servers, starting them in order.
-    pub async fn of(names: &[&str]) -> Self {
-        Self::with(names, quick()).await
+    pub async fn bootstrap(names: &[&str]) -> Self {
+        Self::with_timings(names, fast_timings()).await
     }
 
     /// Like [`Cluster::bootstrap`], with custom timings.
-    pub async fn with(names: &[&str], timings: Timings) -> Self {
+    pub async fn with_timings(names: &[&str], timings: Timings) -> Self {
         let mut cluster = Self { timings, ..Self::empty() };
         let voters: BTreeMap<ServerId, ServerAddress> = names.iter().map(|n| (id(n), address(n))).collect();
         for name in names {
@@ -207,10 +207,10 @@ impl Cluster {
 
     pub async fn add_with(&mut self, name: &str, start: Start, change: impl FnOnce(&mut Config)) {
         let dir = tempfile::tempdir().unwrap();
-        let mut config = Config::single(id(name), DataFolder::open(dir.path()).unwrap(), address(name));
+        let mut config = Config::single(id(name), DataDir::open(dir.path()).unwrap(), address(name));
         config.start = start;
         config.timings = self.timings.clone();
-        config.transport = self.net.link(name);
+        config.transport = self.net.transport(name);
         change(&mut config);
         self.hosts.insert(name.to_owned(), Host { name: name.to_owned(), config, server: None, dir });
         self.start(name).await;
@@ -228,7 +228,7 @@ impl Cluster {
     pub async fn crash(&mut self, name: &str) {
         let server = self.hosts.get_mut(name).unwrap().server.take().unwrap();
         let others: Vec<String> = self.hosts.keys().filter(|n| *n != name).cloned().collect();
-        self.net.forget(&server);
+        self.net.unlisten(&server);
         others.iter().for_each(|other| self.net.cut(name, other));
         server.shutdown().await;
         self.net.faults(|f| f.cut.retain(|(a, b)| a != name && b != name));
@@ -238,7 +238,7 @@ impl Cluster {
     pub async fn stop(&mut self, name: &str) {
         let server = self.hosts.get_mut(name).unwrap().server.take().unwrap();
         server.shutdown().await;
-        self.net.forget(&server);
+        self.net.unlisten(&server);
     }
 
     pub fn get(&self, name: &str) -> Consensus {
@@ -255,7 +255,7 @@ impl Cluster {
     }
 
     /// Registers a node through whichever of these servers is the leader. Retries, because leadership may change again on a busy machine.
-    pub async fn write_by(&self, names: &[&str], node: &str) {
+    pub async fn write_via(&self, names: &[&str], node: &str) {
         let deadline = Instant::now() + Duration::from_secs(30);
         while let Err(error) = self.get(&self.leader_of(names).await).propose(register(node)).await {
             assert!(Instant::now() < deadline, "{error}");
@@ -266,7 +266,7 @@ impl Cluster {
     pub async fn leader(&self) -> String {
         let running = self.running();
         // The leader may change while waiting.
-        wait_for("a leader whom all know", || {
+        wait_for("a leader known to all servers", || {
             let (name, _) = running.iter().find(|(_, server)| server.leadership().borrow().is_leader)?;
             let is_known = |l: &Leadership| l.leader.as_ref().is_some_and(|s| s.id == id(name));
             running.iter().all(|(_, server)| is_known(&server.leadership().borrow())).then(|| name.clone())
@@ -280,8 +280,8 @@ impl Cluster {
     }
 
     /// Waits until these servers have byte-identical states.
-    pub async fn agree(&self, names: &[&str]) {
-        wait_for("the servers to agree", || {
+    pub async fn converge(&self, names: &[&str]) {
+        wait_for("the servers to converge", || {
             let states: BTreeSet<Vec<u8>> = names.iter().map(|n| self.get(n).view().encode()).collect();
             (states.len() == 1).then_some(())
         })
@@ -289,7 +289,7 @@ impl Cluster {
     }
 
     /// Waits until these servers have reached the first one's current index.
-    pub async fn agree_but_for_writes(&self, names: &[&str]) {
+    pub async fn catch_up(&self, names: &[&str]) {
         let index = self.get(names[0]).view().index();
         wait_for("the servers to catch up", || names.iter().all(|n| self.get(n).view().index() >= index).then_some(())).await;
     }

@@ -1,10 +1,10 @@
 //! Builders for test clusters and inventories.
 #![allow(dead_code, clippy::unwrap_used, reason = "each test uses a part of it")]
 
-use floe_inventory::{Cluster, Declared, Host, Node, Role, Running, Server};
+use floe_inventory::{Cluster, DeclaredCluster, Host, Node, Role, RunningCluster, Server};
 use floe_model::NodeStatus;
 
-pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> Declared {
+pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> DeclaredCluster {
     let cluster = Cluster {
         name: "test".to_owned(),
         region: "global".to_owned(),
@@ -18,7 +18,7 @@ pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> Declared {
         host_secret_file: None,
         ssh_keys: Vec::new(),
     };
-    Declared { cluster, hosts: hosts.into_iter().map(|h| (h.name.clone(), h)).collect() }
+    DeclaredCluster { cluster, hosts: hosts.into_iter().map(|h| (h.name.clone(), h)).collect() }
 }
 
 pub(crate) fn host(name: &str, number: u8, role: Role, datacenter: &str) -> Host {
@@ -54,11 +54,11 @@ pub(crate) fn server(id: &str, name: &str, address: &str) -> Server {
 }
 
 /// A node that matches its declared host.
-pub(crate) fn node(id: &str, declared: &Declared, host: &Host, version: &str) -> Node {
+pub(crate) fn node(id: &str, declared: &DeclaredCluster, host: &Host, version: &str) -> Node {
     Node {
         id: id.to_owned(),
         name: host.name.clone(),
-        address: Some(declared.place(host)),
+        address: Some(declared.endpoint(host)),
         datacenter: host.datacenter.clone(),
         pool: host.pool().to_owned(),
         class: host.class().to_owned(),
@@ -78,8 +78,8 @@ pub(crate) struct Machine {
 }
 
 /// A cluster of these machines, without a leader.
-pub(crate) fn running(machines: impl IntoIterator<Item = Machine>) -> Running {
-    let mut cluster = Running { region: Some("global".to_owned()), ..Running::default() };
+pub(crate) fn running(machines: impl IntoIterator<Item = Machine>) -> RunningCluster {
+    let mut cluster = RunningCluster { region: Some("global".to_owned()), ..RunningCluster::default() };
     for (n, machine) in machines.into_iter().enumerate() {
         let (id, address) = (format!("id-{n}"), format!("10.0.0.{}:4647", machine.address));
         if let Some((is_voter, is_healthy, version)) = machine.server {
@@ -104,11 +104,11 @@ pub(crate) fn running(machines: impl IntoIterator<Item = Machine>) -> Running {
 }
 
 /// Compares `actual` with a golden file; `INVENTORY_ACCEPT=1` rewrites the file.
-pub(crate) fn compare(name: &str, said: &str) {
+pub(crate) fn assert_golden(name: &str, actual: &str) {
     let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("INVENTORY_ACCEPT").is_some() {
-        std::fs::write(&path, said).unwrap();
+        std::fs::write(&path, actual).unwrap();
     }
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(said, golden, "INVENTORY_ACCEPT=1 cargo test -p floe-inventory accepts it");
+    assert_eq!(actual, golden, "INVENTORY_ACCEPT=1 cargo test -p floe-inventory accepts it");
 }

@@ -4,16 +4,16 @@ use super::value;
 
 #[track_caller]
 fn check(cases: &[(&str, &str)]) {
-    for (expression, wanted) in cases {
-        assert_eq!(value(expression).as_deref(), Ok(*wanted), "{expression}");
+    for (expression, expected) in cases {
+        assert_eq!(value(expression).as_deref(), Ok(*expected), "{expression}");
     }
 }
 
 #[track_caller]
-fn refuse(cases: &[(&str, &str)]) {
-    for (expression, wanted) in cases {
+fn check_errors(cases: &[(&str, &str)]) {
+    for (expression, expected) in cases {
         let message = value(expression).expect_err(expression);
-        assert!(message.contains(wanted), "{expression}: {message}");
+        assert!(message.contains(expected), "{expression}: {message}");
     }
 }
 
@@ -40,7 +40,7 @@ fn operators() {
         ("true ? 1 : 1 / 0", "1"),
         ("null == null", "true"),
     ]);
-    refuse(&[
+    check_errors(&[
         ("1 % 0", "division by zero"),
         ("[] + 1", "expected a number"),
         ("1 ? 2 : 3", "true or false"),
@@ -65,7 +65,7 @@ fn collections_in_expressions() {
         ("{ a = 1 }[\"a\"]", "1"),
     ]);
     check(&[("max([1, 5, 3]...)", "5"), ("concat([[1], [2]]...)", "[1,2]")]);
-    refuse(&[
+    check_errors(&[
         ("max(5...)", "... needs a list"),
         ("[1][\"x\"]", "must be an integer"),
         ("{}.a", "no attribute a"),
@@ -74,7 +74,7 @@ fn collections_in_expressions() {
 }
 
 #[test]
-fn text() {
+fn strings() {
     check(&[
         (r#"chomp("a\n\r\n")"#, r#""a""#),
         (r#"indent(2, "a\nb")"#, r#""a\n  b""#),
@@ -96,7 +96,7 @@ fn text() {
         (r#"trimsuffix("abc", "x")"#, r#""abc""#),
         (r#"trimspace(" a\n")"#, r#""a""#),
     ]);
-    refuse(&[
+    check_errors(&[
         (r#"upper([])"#, "upper: argument 1: expected text, found a list"),
         (r#"regex_replace("a", "(", "")"#, "invalid pattern"),
         (r#"uppr("a")"#, "did you mean upper?"),
@@ -119,7 +119,7 @@ fn formats() {
         (r#"format("%06.1f", -1.25)"#, r#""-001.2""#),
         (r#"formatlist("%s:%d", ["a", "b"], 80)"#, r#"["a:80","b:80"]"#),
     ]);
-    refuse(&[
+    check_errors(&[
         (r#"format("%d", "x")"#, "%d needs a whole number"),
         (r#"format("%s")"#, "there is no argument for %s"),
         (r#"format("x", 1)"#, "1 arguments are given, the text uses 0"),
@@ -144,7 +144,7 @@ fn numbers() {
         ("pow(4, 0.5)", "2"),
         ("signum(-9)", "-1"),
     ]);
-    refuse(&[
+    check_errors(&[
         ("parseint(\"x\", 10)", "not an integer"),
         ("parseint(\"1\", 99)", "base must be"),
         ("log(0, 2)", "not a number"),
@@ -185,7 +185,7 @@ fn lists_and_maps() {
         ("sort([\"b\", \"a\"])", r#"["a","b"]"#),
         ("zipmap([\"a\", \"b\"], [1, 2])", r#"{"a":1,"b":2}"#),
     ]);
-    refuse(&[
+    check_errors(&[
         ("element([], 0)", "the list is empty"),
         ("lookup({}, \"a\")", "no key \"a\""),
         ("slice([1], 0, 5)", "the list has 1"),
@@ -211,7 +211,7 @@ fn encodings_and_hashes() {
         ("uuidv5(\"dns\", \"www.example.com\")", r#""2ed6657d-e927-568b-95e1-2665a8aea6a2""#),
         ("uuidv5(\"6ba7b810-9dad-11d1-80b4-00c04fd430c8\", \"www.example.com\")", r#""2ed6657d-e927-568b-95e1-2665a8aea6a2""#),
     ]);
-    refuse(&[
+    check_errors(&[
         ("base64decode(\"*\")", "invalid base64"),
         ("base64decode(\"/w==\")", "not UTF-8"),
         ("jsondecode(\"{\")", "invalid JSON"),
@@ -227,7 +227,7 @@ fn encodings_and_hashes() {
 }
 
 #[test]
-fn moments() {
+fn timestamps() {
     check(&[
         ("timeadd(\"2024-02-28T23:30:00Z\", \"1h\")", r#""2024-02-29T00:30:00Z""#),
         ("timeadd(\"2024-01-01T00:00:00+02:00\", \"-30m\")", r#""2023-12-31T23:30:00+02:00""#),
@@ -235,7 +235,7 @@ fn moments() {
         ("formatdate(\"H'h' AA D.M.YY Z\", \"2018-01-02T23:12:01+01:00\")", r#""11h PM 2.1.18 +01:00""#),
         ("formatdate(\"''YYYY\", \"2018-01-02T23:12:01Z\")", r#""'2018""#),
     ]);
-    refuse(&[
+    check_errors(&[
         ("timeadd(\"yesterday\", \"1h\")", "is not a timestamp"),
         ("timeadd(\"2024-01-01T00:00:00Z\", \"1 week\")", "invalid duration"),
         ("formatdate(\"YYYYY\", \"2018-01-02T23:12:01Z\")", "unknown letters"),
@@ -244,7 +244,7 @@ fn moments() {
 }
 
 #[test]
-fn addresses() {
+fn cidr() {
     check(&[
         ("cidrhost(\"10.12.112.0/20\", 16)", r#""10.12.112.16""#),
         ("cidrhost(\"10.12.112.0/20\", -1)", r#""10.12.127.255""#),
@@ -255,7 +255,7 @@ fn addresses() {
         ("cidrsubnets(\"10.1.0.0/16\", 4, 4, 8, 4)", r#"["10.1.0.0/20","10.1.16.0/20","10.1.32.0/24","10.1.48.0/20"]"#),
         ("cidrsubnets(\"255.255.255.0/24\", 1, 1)", r#"["255.255.255.0/25","255.255.255.128/25"]"#),
     ]);
-    refuse(&[
+    check_errors(&[
         ("cidrhost(\"10.0.0.0/30\", 4)", "has no host 4"),
         ("cidrhost(\"10.0.0.0/30\", -5)", "has no host -5"),
         ("cidrhost(\"10.0.0.0\", 1)", "is not a CIDR range"),
@@ -282,7 +282,7 @@ fn files() {
         ("dirname(\"a/b\")", r#""a""#),
         ("dirname(\"a\")", r#"".""#),
     ]);
-    refuse(&[
+    check_errors(&[
         ("file(\"conf\")", "it is a directory"),
         ("file(\"binary\")", "not UTF-8"),
         ("file(\"/etc/passwd\")", "is refused"),
@@ -308,7 +308,7 @@ fn special_forms() {
         ("convert([1, \"x\"], tuple([string, string]))", r#"["1","x"]"#),
         ("convert({ a = 1 }, map(string))", r#"{"a":"1"}"#),
     ]);
-    refuse(&[
+    check_errors(&[
         ("try(1 / 0, [][0])", "there is none at 0"),
         ("try()", "at least one argument"),
         ("can()", "can takes one expression"),

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::hcl;
 
 /// The limits allow at most a few seconds of work, and unoptimised builds are about ten times slower.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A tenth of the default limits, so that unoptimised builds reach them quickly. Unbounded growth hits these just the same.
 fn limits() -> Limits {
@@ -16,12 +16,12 @@ fn limits() -> Limits {
 }
 
 #[track_caller]
-fn stopped(source: &str) {
+fn assert_hits_limit(source: &str) {
     let start = Instant::now();
     let input = ParseInput { limits: limits(), ..ParseInput::text(source, "job.hcl", Format::Hcl2) };
-    let error = parse(&input).expect_err("the file asks for too much").to_string();
+    let error = parse(&input).expect_err("the file must exceed a limit").to_string();
     assert!(error.contains("the limit") || error.contains("levels"), "{error}");
-    assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
+    assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
 }
 
 fn doubling(line: impl Fn(usize) -> String) -> String {
@@ -30,37 +30,39 @@ fn doubling(line: impl Fn(usize) -> String) -> String {
 }
 
 #[test]
-fn doubling_by_locals() {
-    stopped(&doubling(|i| format!("\"${{local.l{i}}}${{local.l{i}}}\"")));
-    stopped(&doubling(|i| format!("[local.l{i}, local.l{i}]")));
-    stopped(&doubling(|i| format!("{{ a = local.l{i}, b = local.l{i} }}")));
-    stopped(&doubling(|i| format!("join(local.l{i}, [local.l{i}, local.l{i}])")));
-    stopped(&doubling(|i| format!("replace(local.l{i}, \"0\", local.l{i})")));
-    stopped(&doubling(|i| format!("jsonencode([local.l{i}, local.l{i}])")));
-    stopped(&doubling(|i| format!("format(\"%s%s\", local.l{i}, local.l{i})")));
-    stopped(&doubling(|i| format!("flatten([[local.l{i}], [local.l{i}]])")).replace("l0 = \"0123456789\"", "l0 = [1]"));
-    stopped(&doubling(|i| format!("concat(local.l{i}, local.l{i})")).replace("l0 = \"0123456789\"", "l0 = [1]"));
-    stopped(&doubling(|i| format!("<<E\n${{local.l{i}}}${{local.l{i}}}\nE")));
+fn doubling_by_locals_hits_a_limit() {
+    assert_hits_limit(&doubling(|i| format!("\"${{local.l{i}}}${{local.l{i}}}\"")));
+    assert_hits_limit(&doubling(|i| format!("[local.l{i}, local.l{i}]")));
+    assert_hits_limit(&doubling(|i| format!("{{ a = local.l{i}, b = local.l{i} }}")));
+    assert_hits_limit(&doubling(|i| format!("join(local.l{i}, [local.l{i}, local.l{i}])")));
+    assert_hits_limit(&doubling(|i| format!("replace(local.l{i}, \"0\", local.l{i})")));
+    assert_hits_limit(&doubling(|i| format!("jsonencode([local.l{i}, local.l{i}])")));
+    assert_hits_limit(&doubling(|i| format!("format(\"%s%s\", local.l{i}, local.l{i})")));
+    assert_hits_limit(&doubling(|i| format!("flatten([[local.l{i}], [local.l{i}]])")).replace("l0 = \"0123456789\"", "l0 = [1]"));
+    assert_hits_limit(&doubling(|i| format!("concat(local.l{i}, local.l{i})")).replace("l0 = \"0123456789\"", "l0 = [1]"));
+    assert_hits_limit(&doubling(|i| format!("<<E\n${{local.l{i}}}${{local.l{i}}}\nE")));
 }
 
 #[test]
-fn loops_in_loops() {
+fn nested_loops_hit_a_limit() {
     let nested = |inner: &str| format!("locals {{\n  x = {inner}\n}}\njob \"j\" {{}}\n");
-    stopped(&nested("[for a in range(60000) : [for b in range(60000) : a]]"));
-    stopped(&nested("[for a in range(60000) : length([for b in range(60000) : a])]"));
-    stopped(&nested("\"%{ for a in range(60000) }%{ for b in range(60000) }x%{ endfor }%{ endfor }\""));
-    stopped(&nested("\"%{ for a in range(60000) }%{ for b in range(60000) }%{ endfor }%{ endfor }\""));
-    stopped(&nested("[for a in range(60000) : sha256(join(\"\", [for b in range(500) : \"xxxxxxxxxx\"]))]"));
-    stopped(&nested("[for a in range(60000) : regex_replace(\"a\", \"(a{100}){100}\", \"b\")]"));
+    assert_hits_limit(&nested("[for a in range(60000) : [for b in range(60000) : a]]"));
+    assert_hits_limit(&nested("[for a in range(60000) : length([for b in range(60000) : a])]"));
+    assert_hits_limit(&nested("\"%{ for a in range(60000) }%{ for b in range(60000) }x%{ endfor }%{ endfor }\""));
+    assert_hits_limit(&nested("\"%{ for a in range(60000) }%{ for b in range(60000) }%{ endfor }%{ endfor }\""));
+    assert_hits_limit(&nested("[for a in range(60000) : sha256(join(\"\", [for b in range(500) : \"xxxxxxxxxx\"]))]"));
+    assert_hits_limit(&nested("[for a in range(60000) : regex_replace(\"a\", \"(a{100}){100}\", \"b\")]"));
     let variables: String = (0..2_000).map(|i| format!("variable \"v{i}\" {{\n  default = 1\n}}\n")).collect();
-    stopped(&(variables + &nested("[for a in range(60000) : can(var.none)]")));
-    stopped(&nested("distinct([for a in range(60000) : a])"));
-    stopped(&nested("indent(8000000, \"\\n\\n\\n\")"));
-    stopped("job \"j\" {\n  dynamic \"group\" {\n    for_each = range(60000)\n    labels = [group.value]\n    content {}\n  }\n}\n");
+    assert_hits_limit(&(variables + &nested("[for a in range(60000) : can(var.none)]")));
+    assert_hits_limit(&nested("distinct([for a in range(60000) : a])"));
+    assert_hits_limit(&nested("indent(8000000, \"\\n\\n\\n\")"));
+    assert_hits_limit(
+        "job \"j\" {\n  dynamic \"group\" {\n    for_each = range(60000)\n    labels = [group.value]\n    content {}\n  }\n}\n",
+    );
 }
 
 #[test]
-fn files_are_paid_for() {
+fn file_reads_count_against_limits() {
     let files = MemoryFiles([("big".to_owned(), vec![b'x'; 4 << 20])].into());
     let source = "locals {\n  x = [for a in range(60000) : sha256(file(\"big\"))]\n}\njob \"j\" {}\n";
     let error = parse(&ParseInput { files: &files, limits: limits(), ..ParseInput::text(source, "job.hcl", Format::Hcl2) }).unwrap_err();
@@ -72,7 +74,7 @@ fn files_are_paid_for() {
 }
 
 #[test]
-fn large_files_are_read_in_time() {
+fn large_files_parse_in_time() {
     let start = Instant::now();
     let groups: String = (0..1_000).map(|i| format!("  group \"g{i}\" {{\n    task \"t\" {{\n      driver = \"exec\"\n      config {{\n        command = \"/bin/x\"\n      }}\n    }}\n  }}\n")).collect();
     assert_eq!(hcl(&format!("job \"j\" {{\n{groups}}}\n")).unwrap().job.task_groups.len(), 1_000);
@@ -83,7 +85,7 @@ fn large_files_are_read_in_time() {
         format!("{{{}}},", (0..1_000).map(|i| format!("k{i}=1,")).collect::<String>()).repeat(4)
     );
     assert!(hcl(&objects).is_ok());
-    assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
+    assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
 }
 
 const SEEDS: &[(&str, Format)] = &[
@@ -94,7 +96,7 @@ const SEEDS: &[(&str, Format)] = &[
     (include_str!("../../golden/error-wire.json"), Format::Json),
 ];
 
-const PIECES: &[&str] = &[
+const FRAGMENTS: &[&str] = &[
     "{",
     "}",
     "[",
@@ -138,11 +140,11 @@ const PIECES: &[&str] = &[
 
 fn mutate(source: &str, edits: &[(prop::sample::Index, prop::sample::Index, u8)]) -> String {
     let mut chars: Vec<char> = source.chars().collect();
-    for (place, piece, kind) in edits {
-        let at = place.index(chars.len().max(1)).min(chars.len());
-        let piece = PIECES[piece.index(PIECES.len())];
+    for (position, fragment, kind) in edits {
+        let at = position.index(chars.len().max(1)).min(chars.len());
+        let fragment = FRAGMENTS[fragment.index(FRAGMENTS.len())];
         match kind % 4 {
-            0 => drop(chars.splice(at..at, piece.chars())),
+            0 => drop(chars.splice(at..at, fragment.chars())),
             1 => drop(chars.drain(at..(at + 1 + usize::from(*kind) / 8).min(chars.len()))),
             2 => chars.truncate(at.max(1)),
             _ => {
@@ -159,7 +161,7 @@ fn edits() -> impl Strategy<Value = Vec<(prop::sample::Index, prop::sample::Inde
 }
 
 /// Parses `source` and checks that every error has a message and either points into the text or applies to a whole file.
-fn judge(source: &str, format: Format) {
+fn check_parse(source: &str, format: Format) {
     let files = MemoryFiles::default();
     let variables =
         Variables { files: vec![VariableFile { name: "v".to_owned(), text: "image = \"x\"\n".to_owned() }], ..Variables::default() };
@@ -167,8 +169,8 @@ fn judge(source: &str, format: Format) {
         assert!(!errors.errors.is_empty());
         for error in &errors.errors {
             assert!(!error.message.is_empty(), "{source}");
-            if let (Some(place), "job") = (&error.place, error.file.as_str()) {
-                assert!(place.line <= source.lines().count() + 1, "{error}");
+            if let (Some(position), "job") = (&error.position, error.file.as_str()) {
+                assert!(position.line <= source.lines().count() + 1, "{error}");
             }
         }
         let _ = errors.to_string();
@@ -179,22 +181,22 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn mutated_files_are_refused_or_read(seed in 0..SEEDS.len(), edits in edits()) {
+    fn mutated_files_never_panic(seed in 0..SEEDS.len(), edits in edits()) {
         let (source, format) = SEEDS[seed];
-        judge(&mutate(source, &edits), format);
+        check_parse(&mutate(source, &edits), format);
     }
 
     #[test]
-    fn any_text_is_refused_or_read(text in "\\PC{0,80}") {
-        judge(&text, Format::Hcl2);
-        judge(&text, Format::Json);
+    fn arbitrary_text_never_panics(text in "\\PC{0,80}") {
+        check_parse(&text, Format::Hcl2);
+        check_parse(&text, Format::Json);
         prop_assert!(matches!(Format::sniff(&text), Format::Hcl2 | Format::Json | Format::Nix));
     }
 
     #[test]
-    fn any_pieces_are_refused_or_read(pieces in prop::collection::vec(prop::sample::select(PIECES), 0..30)) {
-        judge(&format!("job \"j\" {{\n  name = {}\n}}\n", pieces.concat()), Format::Hcl2);
-        judge(&format!("{{\"job\": {{\"j\": {{\"name\": {}}}}}}}", serde_json::Value::from(pieces.concat())), Format::Json);
+    fn random_fragments_never_panic(fragments in prop::collection::vec(prop::sample::select(FRAGMENTS), 0..30)) {
+        check_parse(&format!("job \"j\" {{\n  name = {}\n}}\n", fragments.concat()), Format::Hcl2);
+        check_parse(&format!("{{\"job\": {{\"j\": {{\"name\": {}}}}}}}", serde_json::Value::from(fragments.concat())), Format::Json);
     }
 }
 
@@ -202,7 +204,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn mutated_nix_is_refused_or_read(edits in edits()) {
-        judge(&mutate(include_str!("../../golden/plain.nix"), &edits), Format::Nix);
+    fn mutated_nix_never_panics(edits in edits()) {
+        check_parse(&mutate(include_str!("../../golden/plain.nix"), &edits), Format::Nix);
     }
 }

@@ -4,14 +4,14 @@ use floe_jobspec::{Format, Limits, ParseInput, limits, parse};
 
 use super::{hcl, value};
 
-fn limited(source: &str, limits: Limits) -> Result<floe_jobspec::Parsed, String> {
+fn parse_with_limits(source: &str, limits: Limits) -> Result<floe_jobspec::Parsed, String> {
     parse(&ParseInput { limits, ..ParseInput::text(source, "job.hcl", Format::Hcl2) }).map_err(|e| e.to_string())
 }
 
 #[test]
 fn source_bytes() {
     let source = "job \"j\" {}\n";
-    let at = |source_bytes| limited(source, Limits { source_bytes, ..Limits::default() });
+    let at = |source_bytes| parse_with_limits(source, Limits { source_bytes, ..Limits::default() });
     assert!(at(source.len()).is_ok());
     assert!(at(source.len() - 1).unwrap_err().contains("the job file has 11 bytes, more than 10, the limit"));
     let large = format!("job \"j\" {{\n  name = \"{}\"\n}}\n", "x".repeat(limits::MAX_SOURCE_BYTES));
@@ -41,26 +41,29 @@ fn depth_in_all_syntaxes() {
 #[test]
 fn steps() {
     let source = "job \"j\" {\n  name = join(\"\", [for x in range(1000) : \"a\"])\n}\n";
-    let enough = (1..).map(|n| n * 500).find(|steps| limited(source, Limits { steps: *steps, ..Limits::default() }).is_ok()).unwrap();
+    let enough =
+        (1..).map(|n| n * 500).find(|steps| parse_with_limits(source, Limits { steps: *steps, ..Limits::default() }).is_ok()).unwrap();
     assert!(enough > 1_000, "{enough}");
-    let error = limited(source, Limits { steps: enough - 500, ..Limits::default() }).unwrap_err();
+    let error = parse_with_limits(source, Limits { steps: enough - 500, ..Limits::default() }).unwrap_err();
     assert!(error.contains(&format!("more than {} steps, the limit", enough - 500)), "{error}");
 }
 
 #[test]
 fn value_bytes() {
     let source = "job \"j\" {\n  name = \"0123456789\"\n}\n";
-    assert!(limited(source, Limits { value_bytes: 10, ..Limits::default() }).is_ok());
+    assert!(parse_with_limits(source, Limits { value_bytes: 10, ..Limits::default() }).is_ok());
     assert!(
-        limited(source, Limits { value_bytes: 9, ..Limits::default() }).unwrap_err().contains("a value has more than 9 bytes, the limit")
+        parse_with_limits(source, Limits { value_bytes: 9, ..Limits::default() })
+            .unwrap_err()
+            .contains("a value has more than 9 bytes, the limit")
     );
 }
 
 #[test]
 fn allocated_bytes() {
     let source = "job \"j\" {\n  name = \"0123456789\"\n  region = \"0123456789\"\n}\n";
-    assert!(limited(source, Limits { allocated_bytes: 20, ..Limits::default() }).is_ok());
-    let error = limited(source, Limits { allocated_bytes: 19, ..Limits::default() }).unwrap_err();
+    assert!(parse_with_limits(source, Limits { allocated_bytes: 20, ..Limits::default() }).is_ok());
+    let error = parse_with_limits(source, Limits { allocated_bytes: 19, ..Limits::default() }).unwrap_err();
     assert!(error.contains("makes more than 19 bytes, the limit"), "{error}");
 }
 
@@ -68,15 +71,17 @@ fn allocated_bytes() {
 fn output_bytes() {
     // An attribute costs its name plus its serialized value: 4 + 12 bytes.
     let source = "job \"j\" {\n  name = \"0123456789\"\n}\n";
-    assert!(limited(source, Limits { output_bytes: 16, ..Limits::default() }).is_ok());
-    assert!(limited(source, Limits { output_bytes: 15, ..Limits::default() }).unwrap_err().contains("the job has more than 15 bytes"));
+    assert!(parse_with_limits(source, Limits { output_bytes: 16, ..Limits::default() }).is_ok());
+    assert!(
+        parse_with_limits(source, Limits { output_bytes: 15, ..Limits::default() }).unwrap_err().contains("the job has more than 15 bytes")
+    );
 }
 
 #[test]
 fn blocks() {
     let source = "job \"j\" {\n  dynamic \"group\" {\n    for_each = range(9)\n    labels = [group.value]\n    content {}\n  }\n}\n";
-    assert!(limited(source, Limits { blocks: 10, ..Limits::default() }).is_ok());
-    assert!(limited(source, Limits { blocks: 9, ..Limits::default() }).unwrap_err().contains("more than 9 blocks, the limit"));
+    assert!(parse_with_limits(source, Limits { blocks: 10, ..Limits::default() }).is_ok());
+    assert!(parse_with_limits(source, Limits { blocks: 9, ..Limits::default() }).unwrap_err().contains("more than 9 blocks, the limit"));
 }
 
 #[test]
@@ -116,7 +121,7 @@ fn errors() {
 }
 
 #[test]
-fn a_bound_is_not_caught() {
+fn limit_errors_cannot_be_caught() {
     assert!(value("try(range(100000), 1)").unwrap_err().contains("the limit"));
     assert!(value("can(range(100000))").unwrap_err().contains("the limit"));
 }

@@ -58,14 +58,14 @@ JmkvD5WPecjJlf/0TYumIAN9vQI8QTUOlzxaRHtaJw==
 }
 
 #[test]
-fn a_bare_name_is_left_for_the_node_with_a_warning() {
+fn bare_name_is_deferred_to_runtime_with_a_warning() {
     let parsed = hcl("job \"j\" {\n datacenters = [PEER, a.b[0], NOMAD_DC]\n}").unwrap();
     assert_eq!(parsed.job.datacenters, ["${PEER}", "${a.b[0]}", "${NOMAD_DC}"]);
     assert_eq!(parsed.warnings.len(), 2);
 }
 
 #[test]
-fn lower_case_api_json_is_told_from_the_job_language() {
+fn lowercase_api_json_is_distinguished_from_the_job_language() {
     for source in [r#"{"job": {"id": "id", "taskGroups": []}}"#, r#"{"job": {"id": {"type": "batch"}}}"#] {
         assert_eq!(parse(&ParseInput::text(source, "j.json", Format::Json)).unwrap().job.id, "id");
     }
@@ -86,9 +86,9 @@ fn a_nix_job_and_its_json_rendering_are_the_same_job() {
 #[test]
 fn formatting_changes_only_the_space_between_tokens() {
     let messy = "job \"j\"{\n\ta=[ 1,-2 ]# one\nlong=f( \"${ \"}\" }  \" ,3-1) // two\n  \nm=[{\nd=<<-E\n   x  =  {\n E\n}]\n    }\n";
-    let tidy = "job \"j\" {\n  a    = [1, -2]                # one\n  long = f(\"${ \"}\" }  \", 3 - 1) // two\n\n  m = [{\n    d = <<-E\n   x  =  {\n E\n  }]\n}\n";
-    assert_eq!(format_hcl(messy, "f").unwrap(), tidy);
-    assert_eq!(format_hcl(tidy, "f").unwrap(), tidy);
-    assert_eq!(format_hcl(&messy.replace('\n', "\r\n"), "f").unwrap(), tidy.replace('\n', "\r\n"));
+    let formatted = "job \"j\" {\n  a    = [1, -2]                # one\n  long = f(\"${ \"}\" }  \", 3 - 1) // two\n\n  m = [{\n    d = <<-E\n   x  =  {\n E\n  }]\n}\n";
+    assert_eq!(format_hcl(messy, "f").unwrap(), formatted);
+    assert_eq!(format_hcl(formatted, "f").unwrap(), formatted);
+    assert_eq!(format_hcl(&messy.replace('\n', "\r\n"), "f").unwrap(), formatted.replace('\n', "\r\n"));
     assert!(format_hcl("a = {", "f").is_err());
 }

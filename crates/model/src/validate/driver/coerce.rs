@@ -5,7 +5,7 @@ use crate::{Task, Value};
 
 /// Converts each value to its key's type. Values that already have it, or cannot be converted, stay as they are.
 pub(crate) fn coerce_config(task: &mut Task) {
-    for (key, kind) in keys::of(&task.driver).unwrap_or_default() {
+    for (key, kind) in keys::for_driver(&task.driver).unwrap_or_default() {
         let Some(value) = task.config.get_mut(*key) else { continue };
         if task.driver == "podman" && *key == "entrypoint" && value.is_string() {
             *value = Value::Array(vec![value.take()]);
@@ -42,7 +42,7 @@ fn coerce(kind: Kind, value: &mut Value) {
                 *value = number.into();
             }
         }
-        (Kind::Texts, Value::Array(items)) => items.iter_mut().for_each(|item| coerce(Kind::Text, item)),
+        (Kind::TextList, Value::Array(items)) => items.iter_mut().for_each(|item| coerce(Kind::Text, item)),
         (Kind::TextMap, Value::Object(map)) => map.values_mut().for_each(|item| coerce(Kind::Text, item)),
         (Kind::TextMap, Value::Array(items)) if items.len() != 1 && items.iter().all(Value::is_object) => {
             *value = Value::Object(items.iter().filter_map(Value::as_object).flat_map(Clone::clone).collect());

@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Text,
-    Texts,
+    TextList,
     Integer,
     Flag,
     /// A number, or a string such as "64m".
@@ -20,7 +20,7 @@ pub(super) enum Kind {
 
 const EXEC: &[(&str, Kind)] = &[
     ("command", Kind::Text),
-    ("args", Kind::Texts),
+    ("args", Kind::TextList),
     ("work_dir", Kind::Text),
     ("pid_mode", Kind::Text),
     ("ipc_mode", Kind::Text),
@@ -28,18 +28,18 @@ const EXEC: &[(&str, Kind)] = &[
     ("cpu_hard_limit", Kind::Flag),
     ("cpu_cfs_period", Kind::Integer),
     ("oom_score_adj", Kind::Integer),
-    ("cap_add", Kind::Texts),
-    ("cap_drop", Kind::Texts),
+    ("cap_add", Kind::TextList),
+    ("cap_drop", Kind::TextList),
 ];
 
 const RAW_EXEC: &[(&str, Kind)] = &[
     ("command", Kind::Text),
-    ("args", Kind::Texts),
+    ("args", Kind::TextList),
     ("work_dir", Kind::Text),
     ("cgroup_v2_override", Kind::Text),
     ("cgroup_v1_override", Kind::TextMap),
     ("oom_score_adj", Kind::Integer),
-    ("denied_envvars", Kind::Texts),
+    ("denied_envvars", Kind::TextList),
 ];
 
 /// The `java` driver: the keys of `exec`, with a JVM program instead of a command.
@@ -47,8 +47,8 @@ const JAVA: &[(&str, Kind)] = &[
     ("jar_path", Kind::Text),
     ("class", Kind::Text),
     ("class_path", Kind::Text),
-    ("jvm_options", Kind::Texts),
-    ("args", Kind::Texts),
+    ("jvm_options", Kind::TextList),
+    ("args", Kind::TextList),
     ("work_dir", Kind::Text),
     ("pid_mode", Kind::Text),
     ("ipc_mode", Kind::Text),
@@ -56,8 +56,8 @@ const JAVA: &[(&str, Kind)] = &[
     ("cpu_hard_limit", Kind::Flag),
     ("cpu_cfs_period", Kind::Integer),
     ("oom_score_adj", Kind::Integer),
-    ("cap_add", Kind::Texts),
-    ("cap_drop", Kind::Texts),
+    ("cap_add", Kind::TextList),
+    ("cap_drop", Kind::TextList),
 ];
 
 /// The driver `wasm`.
@@ -68,12 +68,12 @@ const WASM: &[(&str, Kind)] = &[
     ("auth", Kind::Blocks),
     ("force_pull", Kind::Flag),
     ("image_pull_timeout", Kind::Text),
-    ("args", Kind::Texts),
-    ("options", Kind::Texts),
+    ("args", Kind::TextList),
+    ("options", Kind::TextList),
 ];
 
 /// The driver `wasm.spin`.
-const SPIN: &[(&str, Kind)] = &[("app", Kind::Text), ("http_port", Kind::Text), ("options", Kind::Texts)];
+const SPIN: &[(&str, Kind)] = &[("app", Kind::Text), ("http_port", Kind::Text), ("options", Kind::TextList)];
 
 /// The driver `qemu`.
 const QEMU: &[(&str, Kind)] = &[
@@ -82,7 +82,7 @@ const QEMU: &[(&str, Kind)] = &[
     ("drive_interface", Kind::Text),
     ("machine_type", Kind::Text),
     ("emulator", Kind::Text),
-    ("args", Kind::Texts),
+    ("args", Kind::TextList),
     ("port_map", Kind::Ports),
     ("graceful_shutdown", Kind::Flag),
     ("guest_agent", Kind::Flag),
@@ -95,9 +95,9 @@ pub(super) const DRIVE_INTERFACES: &[&str] = &["ide", "scsi", "sd", "mtd", "flop
 /// The `nix` driver. Key names follow the community Nix drivers for Nomad; keys that only some of them have are listed so that they can be
 /// rejected with advice.
 const NIX: &[(&str, Kind)] = &[
-    ("packages", Kind::Texts),
+    ("packages", Kind::TextList),
     ("command", Kind::Text),
-    ("args", Kind::Texts),
+    ("args", Kind::TextList),
     ("work_dir", Kind::Text),
     ("fetch_timeout", Kind::Text),
     ("nixpkgs", Kind::Text),
@@ -109,8 +109,8 @@ const NIX: &[(&str, Kind)] = &[
     ("cpu_hard_limit", Kind::Flag),
     ("cpu_cfs_period", Kind::Integer),
     ("oom_score_adj", Kind::Integer),
-    ("cap_add", Kind::Texts),
-    ("cap_drop", Kind::Texts),
+    ("cap_add", Kind::TextList),
+    ("cap_drop", Kind::TextList),
 ];
 
 /// The drivers that run container images. Each has its own key names for the same settings.
@@ -120,28 +120,28 @@ pub(super) const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
 const IMAGE: &[(&str, Kind)] = &[
     ("image", Kind::Text),
     ("command", Kind::Text),
-    ("args", Kind::Texts),
-    ("entrypoint", Kind::Texts),
+    ("args", Kind::TextList),
+    ("entrypoint", Kind::TextList),
     ("work_dir", Kind::Text),
     ("working_dir", Kind::Text),
     ("hostname", Kind::Text),
     ("labels", Kind::TextMap),
     ("readonly_rootfs", Kind::Flag),
-    ("cap_add", Kind::Texts),
-    ("cap_drop", Kind::Texts),
+    ("cap_add", Kind::TextList),
+    ("cap_drop", Kind::TextList),
     ("ulimit", Kind::TextMap),
     ("shm_size", Kind::Size),
     ("sysctl", Kind::TextMap),
-    ("tmpfs", Kind::Texts),
-    ("volumes", Kind::Texts),
+    ("tmpfs", Kind::TextList),
+    ("volumes", Kind::TextList),
     ("mount", Kind::Blocks),
     ("mounts", Kind::Blocks),
-    ("dns", Kind::Texts),
-    ("dns_servers", Kind::Texts),
-    ("dns_search_domains", Kind::Texts),
-    ("dns_options", Kind::Texts),
-    ("extra_hosts", Kind::Texts),
-    ("ports", Kind::Texts),
+    ("dns", Kind::TextList),
+    ("dns_servers", Kind::TextList),
+    ("dns_search_domains", Kind::TextList),
+    ("dns_options", Kind::TextList),
+    ("extra_hosts", Kind::TextList),
+    ("ports", Kind::TextList),
     ("auth", Kind::Blocks),
     ("auth_soft_fail", Kind::Flag),
     ("image_pull_timeout", Kind::Text),
@@ -163,7 +163,7 @@ const IMAGE: &[(&str, Kind)] = &[
     ("cpu_cfs_period", Kind::Integer),
     ("cpu_hard_limit", Kind::Flag),
     ("cpuset_cpus", Kind::Text),
-    ("group_add", Kind::Texts),
+    ("group_add", Kind::TextList),
     ("healthchecks", Kind::Blocks),
     ("ipc_mode", Kind::Text),
     ("ipv4_address", Kind::Text),
@@ -174,17 +174,17 @@ const IMAGE: &[(&str, Kind)] = &[
     ("memory_reservation", Kind::Size),
     ("memory_swap", Kind::Size),
     ("memory_swappiness", Kind::Integer),
-    ("network_aliases", Kind::Texts),
+    ("network_aliases", Kind::TextList),
     ("oom_score_adj", Kind::Integer),
     ("os", Kind::Text),
     ("pid_mode", Kind::Text),
     ("pids_limit", Kind::Integer),
     ("port_map", Kind::Blocks),
     ("runtime", Kind::Text),
-    ("security_opt", Kind::Texts),
-    ("selinux_opts", Kind::Texts),
+    ("security_opt", Kind::TextList),
+    ("selinux_opts", Kind::TextList),
     ("socket", Kind::Text),
-    ("static_ips", Kind::Texts),
+    ("static_ips", Kind::TextList),
     ("static_mac", Kind::Text),
     ("storage_opt", Kind::TextMap),
     ("userns", Kind::Text),
@@ -195,7 +195,7 @@ const IMAGE: &[(&str, Kind)] = &[
 ];
 
 /// The keys of a driver; `None` for an external driver, which validates them itself.
-pub(super) fn of(driver: &str) -> Option<&'static [(&'static str, Kind)]> {
+pub(super) fn for_driver(driver: &str) -> Option<&'static [(&'static str, Kind)]> {
     Some(match driver {
         "exec" => EXEC,
         "raw_exec" => RAW_EXEC,

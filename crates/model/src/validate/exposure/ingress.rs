@@ -34,37 +34,37 @@ pub(super) fn block(report: &mut Report, s: &Service, ingress: &Ingress) -> bool
         canary_hostnames: _,
     } = ingress;
     if s.all_hostnames().next().is_none() {
-        report.say("the service has no host name; set hostnames");
+        report.error("the service has no host name; set hostnames");
     }
-    if !fits(report, s, ingress) {
+    if !check_size(report, s, ingress) {
         return false;
     }
     paths.iter().for_each(|text| path(report, text));
     if *strip_path && ingress.prefixes().all(|prefix| prefix == ROOT) {
-        report.say("strip_path needs paths; set them, or remove it");
+        report.error("strip_path needs paths; set them, or remove it");
     }
-    report.word("protocol", protocol, &["http", "http2", "grpc"]);
+    report.one_of("protocol", protocol, &["http", "http2", "grpc"]);
     for range in allow.iter().filter(|range| !is_address_range(range)) {
-        report.say(format_args!("allow: {} must be an IP address, or a range such as 192.0.2.0/24", quoted(range)));
+        report.error(format_args!("allow: {} must be an IP address, or a range such as 192.0.2.0/24", quoted(range)));
     }
     users(report, basic_auth);
     report.within("request_headers", |r| headers(r, request_headers));
     report.within("response_headers", |r| headers(r, response_headers));
-    for (i, one) in redirects.iter().enumerate() {
-        report.within(labelled("redirect", &one.to, i), |r| redirect(r, s, ingress, one));
+    for (i, rule) in redirects.iter().enumerate() {
+        report.within(labelled("redirect", &rule.to, i), |r| redirect(r, s, ingress, rule));
     }
     true
 }
 
-fn fits(report: &mut Report, s: &Service, ingress: &Ingress) -> bool {
+fn check_size(report: &mut Report, s: &Service, ingress: &Ingress) -> bool {
     let routes = s.all_hostnames().count().saturating_mul(ingress.prefixes().count());
     let bytes = serde_json::to_vec(&Ingress { paths: Vec::new(), ..s.request_settings() })
         .map_or(usize::MAX, |json| json.len())
         .saturating_mul(routes.max(1));
     if routes > MAX_ROUTES {
-        report.say(format_args!("at most {MAX_ROUTES} routes are allowed (host names times paths are {routes}); split the service"));
+        report.error(format_args!("at most {MAX_ROUTES} routes are allowed (host names times paths are {routes}); split the service"));
     } else if bytes > MAX_SETTINGS_BYTES {
-        report.say(format_args!(
+        report.error(format_args!(
             "the block's size times its {routes} routes must be at most {MAX_SETTINGS_BYTES} bytes (it is {bytes}); split the service"
         ));
     }
@@ -75,18 +75,19 @@ fn path(report: &mut Report, text: &str) {
     let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-._~@:+=,".contains(&b);
     let is_segment = |segment: &str| !matches!(segment, "" | "." | "..") && segment.bytes().all(is_allowed);
     if text != ROOT && !text.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_segment)) {
-        report.say(format_args!("path {} must be a prefix such as /api, of letters, digits and -._~@:+=, without wildcards", quoted(text)));
+        report
+            .error(format_args!("path {} must be a prefix such as /api, of letters, digits and -._~@:+=, without wildcards", quoted(text)));
     }
 }
 
 fn users(report: &mut Report, users: &StringMap) {
     for (user, hash) in users {
         if user.is_empty() || user.contains(|c: char| c == ':' || c.is_control()) {
-            report.say(format_args!("basic_auth: user name {} must not be empty or contain colons or control characters", quoted(user)));
+            report.error(format_args!("basic_auth: user name {} must not be empty or contain colons or control characters", quoted(user)));
         }
         // The value is not quoted, because it may be a password.
         if !is_bcrypt(hash) {
-            report.say(format_args!(
+            report.error(format_args!(
                 "basic_auth: the value of {} must be a bcrypt hash of cost {} to {}; make one with `caddy hash-password`",
                 quoted(user),
                 BCRYPT_COSTS.start(),
@@ -108,14 +109,14 @@ fn headers(report: &mut Report, headers: &StringMap) {
     for (name, value) in headers {
         let lower = name.to_ascii_lowercase();
         if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_') {
-            report.say(format_args!("header name {} must be letters, digits, dashes and underscores", quoted(name)));
+            report.error(format_args!("header name {} must be letters, digits, dashes and underscores", quoted(name)));
         } else if FRAMING_HEADERS.contains(&lower.as_str()) {
-            report.say(format_args!("header {} is managed by the proxy; remove it", quoted(name)));
+            report.error(format_args!("header {} is managed by the proxy; remove it", quoted(name)));
         } else if !seen.insert(lower) {
-            report.say(format_args!("header {} is set twice; remove one", quoted(name)));
+            report.error(format_args!("header {} is set twice; remove one", quoted(name)));
         }
         if value.contains(char::is_control) {
-            report.say(format_args!("the value of {} must not contain line breaks or other control characters", quoted(name)));
+            report.error(format_args!("the value of {} must not contain line breaks or other control characters", quoted(name)));
         }
     }
 }
@@ -123,25 +124,25 @@ fn headers(report: &mut Report, headers: &StringMap) {
 fn redirect(report: &mut Report, s: &Service, ingress: &Ingress, redirect: &Redirect) {
     let Redirect { host, path: from, exact, to, status } = redirect;
     if !host.is_empty() && s.all_hostnames().all(|own| own != host) {
-        report.say(format_args!("host {} is not a host name of the service; add it to hostnames", quoted(host)));
+        report.error(format_args!("host {} is not a host name of the service; add it to hostnames", quoted(host)));
     }
     path(report, from);
     if !ingress.prefixes().any(|prefix| covers(prefix, from) || (!exact && covers(from, prefix))) {
-        report.say(format_args!("path {} is outside the service's paths; add it there", quoted(from)));
+        report.error(format_args!("path {} is outside the service's paths; add it there", quoted(from)));
     }
     if ![301, 302, 303, 307, 308].contains(status) {
-        report.say(format_args!("status must be 301, 302, 303, 307 or 308 (it is {status})"));
+        report.error(format_args!("status must be 301, 302, 303, 307 or 308 (it is {status})"));
     }
     let url = to.strip_prefix("https://").or_else(|| to.strip_prefix("http://"));
     let (to_host, to_path) = url.map_or(("", to.as_str()), |url| url.split_at(url.find('/').unwrap_or(url.len())));
     let has_start = if url.is_some() { !to_host.is_empty() } else { to.starts_with('/') && !to.starts_with("//") };
     if !has_start || !to.bytes().all(|b| b.is_ascii_graphic() && !b"?#\\".contains(&b)) {
-        report.say("to must be a URL or a path, without spaces, a query or a fragment");
+        report.error("to must be a URL or a path, without spaces, a query or a fragment");
     }
     let is_same_host = url.is_none() || if host.is_empty() { s.all_hostnames().any(|own| own == to_host) } else { host == to_host };
     let to_path = to_path.to_ascii_lowercase();
     let is_same_path = if *exact { to_path.trim_end_matches('/') == from.trim_end_matches('/') } else { covers(from, &to_path) };
     if is_same_host && is_same_path {
-        report.say("it would redirect its own target; set host, path or exact");
+        report.error("it would redirect its own target; set host, path or exact");
     }
 }

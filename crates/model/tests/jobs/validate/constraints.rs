@@ -29,7 +29,7 @@ fn rules_of_constraints_affinities_and_spreads() {
     ];
     for (value, want) in rows {
         let found = problems(&changed(&[(g, value.clone())]));
-        let found: Vec<String> = found.iter().map(|l| without_guess(l)).collect();
+        let found: Vec<String> = found.iter().map(|l| without_suggestion(l)).collect();
         assert_eq!(found, [format!("{at}{want}")], "{value}");
     }
     accept(&[
@@ -75,7 +75,7 @@ fn rules_of_constraints_affinities_and_spreads() {
 }
 
 /// Strips the "did you mean" suggestion, which is not under test here.
-fn without_guess(line: &str) -> String {
+fn without_suggestion(line: &str) -> String {
     match (line.find("did you mean"), line.find("? use one of")) {
         (Some(a), Some(b)) => format!("{}{}", &line[..a], &line[b + 2..]),
         _ => line.to_owned(),

@@ -67,7 +67,7 @@ fn names_are_unique_among_siblings() {
 }
 
 #[test]
-fn rules_of_blocks_that_are_refused_anyway() {
+fn rules_of_volumes_scaling_actions_and_batch_blocks() {
     let row = |changes: &[(&str, Value)], want: &[&str]| assert_eq!(problems(&changed(changes)), want, "{changes:?}");
     let volume = |value: Value| ("/TaskGroups/0/Volumes", json!({ "v": value }));
     let at = "group \"front\" -> volume \"v\"";

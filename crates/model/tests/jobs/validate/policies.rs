@@ -138,7 +138,7 @@ fn rules_of_reschedule_update_and_the_other_policies() {
 }
 
 #[test]
-fn attempts_of_any_number_are_judged_at_once() {
+fn huge_attempt_counts_are_validated_quickly() {
     for delay_function in ["exponential", "fibonacci", "constant"] {
         let policy = json!({"Attempts": i64::MAX, "Interval": "1h", "Delay": 0, "MaxDelay": i64::MAX, "DelayFunction": delay_function});
         assert!(!problems(&changed(&[("/TaskGroups/0/ReschedulePolicy", policy)])).is_empty());
@@ -146,35 +146,44 @@ fn attempts_of_any_number_are_judged_at_once() {
 }
 
 #[test]
-fn policies_keep_to_their_types() {
-    let of = |job_type: JobType, pointer: &str, value: Value| {
+fn policies_are_restricted_by_job_type() {
+    let problems_for = |job_type: JobType, pointer: &str, value: Value| {
         let mut job = generate::ordinary(job_type);
         set(&mut job, pointer, value);
         problems(&canonical(job))
     };
-    let some = |lines: Vec<String>, text: &str| assert!(lines.iter().any(|l| l.contains(text)), "{text}: {lines:#?}");
-    some(of(JobType::Batch, "/Update", json!({})), "update is only for jobs of type service and system (this is batch)");
-    some(of(JobType::Batch, "/Migrate", json!({})), "migrate is only for jobs of type service (this is batch)");
-    some(
-        of(JobType::System, "/TaskGroups/0/Migrate", json!({})),
+    let assert_has = |lines: Vec<String>, text: &str| assert!(lines.iter().any(|l| l.contains(text)), "{text}: {lines:#?}");
+    assert_has(problems_for(JobType::Batch, "/Update", json!({})), "update is only for jobs of type service and system (this is batch)");
+    assert_has(problems_for(JobType::Batch, "/Migrate", json!({})), "migrate is only for jobs of type service (this is batch)");
+    assert_has(
+        problems_for(JobType::System, "/TaskGroups/0/Migrate", json!({})),
         "group \"front\" -> migrate: migrate is only for jobs of type service (this is system)",
     );
-    some(of(JobType::System, "/Reschedule", json!({})), "reschedule is not allowed for jobs of type system");
-    some(of(JobType::Sysbatch, "/TaskGroups/0/ReschedulePolicy", json!({})), "reschedule is not allowed for jobs of type sysbatch");
-    some(of(JobType::System, "/Affinities", json!([{"LTarget": "a", "RTarget": "b"}])), "affinity is not allowed for jobs of type system");
-    some(of(JobType::Sysbatch, "/TaskGroups/0/Spreads", json!([{"Attribute": "a"}])), "spread is not allowed for jobs of type sysbatch");
-    some(of(JobType::System, "/TaskGroups/0/Count", json!(2)), "count must be at most 1 in a job of type system (it is 2)");
-    some(
-        of(JobType::System, "/TaskGroups/0/Disconnect", json!({"StopOnClientAfter": "1m"})),
+    assert_has(problems_for(JobType::System, "/Reschedule", json!({})), "reschedule is not allowed for jobs of type system");
+    assert_has(
+        problems_for(JobType::Sysbatch, "/TaskGroups/0/ReschedulePolicy", json!({})),
+        "reschedule is not allowed for jobs of type sysbatch",
+    );
+    assert_has(
+        problems_for(JobType::System, "/Affinities", json!([{"LTarget": "a", "RTarget": "b"}])),
+        "affinity is not allowed for jobs of type system",
+    );
+    assert_has(
+        problems_for(JobType::Sysbatch, "/TaskGroups/0/Spreads", json!([{"Attribute": "a"}])),
+        "spread is not allowed for jobs of type sysbatch",
+    );
+    assert_has(problems_for(JobType::System, "/TaskGroups/0/Count", json!(2)), "count must be at most 1 in a job of type system (it is 2)");
+    assert_has(
+        problems_for(JobType::System, "/TaskGroups/0/Disconnect", json!({"StopOnClientAfter": "1m"})),
         "stop_on_client_after is only for jobs of type service and batch",
     );
-    assert_eq!(of(JobType::Batch, "/TaskGroups/0/MaxRunDuration", json!("1h")), Vec::<String>::new());
-    assert_eq!(of(JobType::Batch, "/Periodic", json!({"Spec": "@daily"})), Vec::<String>::new());
-    assert_eq!(of(JobType::Batch, "/Periodic", json!({})), ["periodic: the schedule is missing; set cron or crons"]);
+    assert_eq!(problems_for(JobType::Batch, "/TaskGroups/0/MaxRunDuration", json!("1h")), Vec::<String>::new());
+    assert_eq!(problems_for(JobType::Batch, "/Periodic", json!({"Spec": "@daily"})), Vec::<String>::new());
+    assert_eq!(problems_for(JobType::Batch, "/Periodic", json!({})), ["periodic: the schedule is missing; set cron or crons"]);
     assert_eq!(
-        of(JobType::Batch, "/ParameterizedJob", json!({"Payload": "optionl"})),
+        problems_for(JobType::Batch, "/ParameterizedJob", json!({"Payload": "optionl"})),
         ["parameterized: payload \"optionl\" is unknown; did you mean \"optional\"? use one of: optional, required, forbidden"]
     );
-    assert_eq!(of(JobType::Sysbatch, "/Affinities", json!([{"LTarget": "a", "RTarget": "b"}])), Vec::<String>::new());
-    assert_eq!(of(JobType::System, "/TaskGroups/0/Count", json!(0)), Vec::<String>::new());
+    assert_eq!(problems_for(JobType::Sysbatch, "/Affinities", json!([{"LTarget": "a", "RTarget": "b"}])), Vec::<String>::new());
+    assert_eq!(problems_for(JobType::System, "/TaskGroups/0/Count", json!(0)), Vec::<String>::new());
 }

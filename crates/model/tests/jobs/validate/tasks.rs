@@ -93,9 +93,9 @@ fn rules_of_tasks() {
     assert_eq!(mounts(json!([mount("")])), [format!("{at} is missing; set the mount path inside the task")]);
     assert_eq!(mounts(json!([mount("/proc/x")])), [format!("{at} \"/proc/x\" is a kernel file system; choose another")]);
     assert_eq!(mounts(json!([mount("/a"), mount("a/")])), [format!("{at} \"a/\" has a volume already; choose another")]);
-    let odd = json!([{"Volume": "v", "Destination": "/v", "PropagationMode": "privat"}]);
-    let words = "propagation_mode \"privat\" is unknown; did you mean \"private\"? use one of: private, host-to-task, bidirectional";
-    assert_eq!(mounts(odd), [format!("{t} -> volume_mount \"v\": {words}")]);
+    let misspelled = json!([{"Volume": "v", "Destination": "/v", "PropagationMode": "privat"}]);
+    let message = "propagation_mode \"privat\" is unknown; did you mean \"private\"? use one of: private, host-to-task, bidirectional";
+    assert_eq!(mounts(misspelled), [format!("{t} -> volume_mount \"v\": {message}")]);
     accept(&[
         ("/TaskGroups/0/Tasks/0/KillTimeout", json!("10m")),
         ("/TaskGroups/0/Tasks/0/LogConfig", json!({"MaxFiles": 30, "Disabled": true})),
@@ -164,11 +164,11 @@ fn rules_of_the_drivers() {
         row(driver, json!({"image": "x", "sysctl": [{"a": [1]}]}), "sysctl: \"a\" must be text (it is a list); put it in quotes");
     }
     let any = changed(&[("/TaskGroups/0/Tasks/0/Driver", json!("firecracker")), ("/TaskGroups/0/Tasks/0/Config", json!({"kernel": "x"}))]);
-    assert_eq!(problems(&any), Vec::<String>::new(), "another driver judges its own config");
+    assert_eq!(problems(&any), Vec::<String>::new(), "an external driver validates its own config");
 }
 
 #[test]
-fn rules_of_the_drivers_that_run_programs_of_the_node() {
+fn rules_of_java_wasm_and_qemu() {
     let at = "group \"front\" -> task \"server\" -> config: ";
     let found = |driver: &str, config: Value| {
         problems(&changed(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver)), ("/TaskGroups/0/Tasks/0/Config", config)]))
@@ -187,8 +187,8 @@ fn rules_of_the_drivers_that_run_programs_of_the_node() {
         let want = format!("emulator {name:?} must be one of qemu's programs, for example \"qemu-system-x86_64\"");
         row("qemu", json!({"image_path": "x", "emulator": name}), &want);
     }
-    for (port, is) in [(json!(0), "a number"), (json!(65_536), "a number"), (json!("http"), "text"), (json!(true), "true or false")] {
-        let want = format!("port_map: \"ssh\" must be a port number, 1 to 65535 (it is {is}); rewrite it");
+    for (port, kind) in [(json!(0), "a number"), (json!(65_536), "a number"), (json!("http"), "text"), (json!(true), "true or false")] {
+        let want = format!("port_map: \"ssh\" must be a port number, 1 to 65535 (it is {kind}); rewrite it");
         row("qemu", json!({"image_path": "x", "port_map": [{"ssh": port}]}), &want);
     }
     let machine = json!({"image_path": "x", "emulator": "qemu-system-aarch64", "drive_interface": "virtio", "port_map": {"ssh": "22", "web": 65_535}});
@@ -196,7 +196,7 @@ fn rules_of_the_drivers_that_run_programs_of_the_node() {
 }
 
 #[test]
-fn an_image_may_have_no_less_memory_than_it_reserves() {
+fn memory_hard_limit_must_cover_reserved_memory() {
     let found = |limit: i64| {
         let config = json!({ "image": "x", "memory_hard_limit": limit });
         let resources = ("/TaskGroups/0/Tasks/0/Resources", json!({ "MemoryMB": 256 }));
@@ -212,7 +212,7 @@ fn an_image_may_have_no_less_memory_than_it_reserves() {
 }
 
 #[test]
-fn a_driver_that_resembles_one_of_floes_is_pointed_out() {
+fn misspelled_built_in_driver_gets_a_warning() {
     let warnings = |driver: &str| validate(&changed(&[("/TaskGroups/0/Tasks/0/Driver", json!(driver))])).unwrap().0;
     let found = warnings("dokcer");
     assert!(found.len() == 1 && found[0].contains("driver \"dokcer\" is not built in; did you mean \"docker\"?"), "{found:?}");

@@ -20,28 +20,28 @@ pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// The address of the outside machine.
 pub(crate) const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 9);
 /// Timeout for a packet that should arrive.
-const ARRIVES: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a packet that should not arrive.
-const STAYS_AWAY: Duration = Duration::from_millis(300);
+const NO_RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 
-static NUMBER: AtomicU32 = AtomicU32::new(0);
+static NEXT_WORLD: AtomicU32 = AtomicU32::new(0);
 
 /// One test's host.
 pub(crate) struct World {
     pub(crate) config: NetworkConfig,
     directory: PathBuf,
-    before: Machine,
+    before: MachineState,
 }
 
 /// A snapshot of the real machine's network state, compared before and after a test.
 #[derive(Debug, PartialEq, Eq)]
-struct Machine {
+struct MachineState {
     links: BTreeSet<String>,
     tables: String,
     ip_forward: String,
 }
 
-impl Machine {
+impl MachineState {
     fn observe() -> Self {
         let links = std::fs::read_dir("/sys/class/net").unwrap();
         Self {
@@ -59,18 +59,18 @@ impl World {
             assert!(found, "these tests need `{tool}`: install {package}");
         }
         assert!(nix::unistd::geteuid().is_root(), "these tests need root");
-        let before = Machine::observe();
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+        let before = MachineState::observe();
+        let number = NEXT_WORLD.fetch_add(1, Ordering::Relaxed);
         let directory = PathBuf::from(format!("/run/floe-test-{}-{number}", std::process::id()));
         std::fs::create_dir_all(&directory).unwrap();
         let config =
             NetworkConfig { netns_dir: directory.join("netns"), host_netns: Some(directory.join("host")), ..NetworkConfig::default() };
         let world = Self { config, directory, before };
-        world.lay_cables();
+        world.create_topology();
         world
     }
 
-    fn lay_cables(&self) {
+    fn create_topology(&self) {
         create_netns(&self.host());
         create_netns(&self.outside());
         self.ip("link set lo up");
@@ -104,7 +104,7 @@ impl World {
     }
 
     /// Creates a leftover namespace, as a killed agent would.
-    pub(crate) fn plant_netns(&self, name: &str) -> PathBuf {
+    pub(crate) fn create_leftover_netns(&self, name: &str) -> PathBuf {
         std::fs::create_dir_all(&self.config.netns_dir).unwrap();
         let path = self.config.netns_dir.join(name);
         create_netns(&path);
@@ -121,19 +121,19 @@ impl World {
 
     /// The mounts under this world's namespace directory.
     pub(crate) fn mounts(&self) -> Vec<String> {
-        let place = self.config.netns_dir.to_str().unwrap().to_owned();
+        let netns_dir = self.config.netns_dir.to_str().unwrap().to_owned();
         let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap();
-        mounts.lines().filter(|l| l.contains(&place)).map(str::to_owned).collect()
+        mounts.lines().filter(|l| l.contains(&netns_dir)).map(str::to_owned).collect()
     }
 }
 
 impl Drop for World {
     /// Removes this world's namespaces and nothing else, even after a failed test. If the test passed, also checks that it leaked nothing.
     fn drop(&mut self) {
-        let left_mounts = self.mounts();
-        let left_names: Vec<PathBuf> =
+        let leaked_mounts = self.mounts();
+        let leaked_files: Vec<PathBuf> =
             std::fs::read_dir(&self.config.netns_dir).map(|names| names.map(|n| n.unwrap().path()).collect()).unwrap_or_default();
-        for path in left_names.iter().chain([&self.host(), &self.outside()]) {
+        for path in leaked_files.iter().chain([&self.host(), &self.outside()]) {
             // The file may not be a mount.
             let _ = umount2(path, MntFlags::MNT_DETACH);
             let _ = std::fs::remove_file(path);
@@ -143,14 +143,14 @@ impl Drop for World {
         if std::thread::panicking() {
             return;
         }
-        assert!(left_mounts.is_empty() && left_names.is_empty(), "left: {left_mounts:?} {left_names:?}");
+        assert!(leaked_mounts.is_empty() && leaked_files.is_empty(), "left: {leaked_mounts:?} {leaked_files:?}");
         assert!(!self.directory.exists(), "{} is left", self.directory.display());
-        assert_eq!(Machine::observe(), self.before, "the machine was touched");
+        assert_eq!(MachineState::observe(), self.before, "the machine was touched");
     }
 }
 
 /// Asserts that the kernel state matches the network's attachments.
-pub(crate) async fn check_clean(network: &Network) {
+pub(crate) async fn assert_clean(network: &Network) {
     let audit = network.audit().await.unwrap();
     assert!(audit.is_clean(), "{audit:?}");
 }
@@ -219,15 +219,15 @@ pub(crate) fn address(attachment: &Attachment) -> Ipv4Addr {
 
 /// Serves TCP and UDP in a namespace until the test ends. Each line gets a response with the server's name and the client address that the
 /// server sees.
-pub(crate) fn serve(netns: &Path, name: &str, at: u16) {
+pub(crate) fn serve(netns: &Path, name: &str, server_port: u16) {
     let name = name.to_owned();
     inside(netns, move || {
-        let (listener, socket) = (TcpListener::bind(("0.0.0.0", at)).unwrap(), UdpSocket::bind(("0.0.0.0", at)).unwrap());
+        let (listener, socket) = (TcpListener::bind(("0.0.0.0", server_port)).unwrap(), UdpSocket::bind(("0.0.0.0", server_port)).unwrap());
         let tcp_name = name.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let name = tcp_name.clone();
-                std::thread::spawn(move || answer_lines(stream, &name));
+                std::thread::spawn(move || respond_to_lines(stream, &name));
             }
         });
         std::thread::spawn(move || {
@@ -239,7 +239,7 @@ pub(crate) fn serve(netns: &Path, name: &str, at: u16) {
     });
 }
 
-fn answer_lines(mut stream: TcpStream, name: &str) {
+fn respond_to_lines(mut stream: TcpStream, name: &str) {
     let Ok(peer) = stream.peer_addr() else { return };
     let mut byte = [0];
     while stream.read(&mut byte).is_ok_and(|n| n == 1) {
@@ -250,8 +250,8 @@ fn answer_lines(mut stream: TcpStream, name: &str) {
 }
 
 /// Sends one line and returns the response line.
-pub(crate) fn ask(stream: &mut TcpStream) -> std::io::Result<String> {
-    stream.set_read_timeout(Some(ARRIVES))?;
+pub(crate) fn tcp_request(stream: &mut TcpStream) -> std::io::Result<String> {
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     stream.write_all(b"\n")?;
     let (mut line, mut byte) = (Vec::new(), [0]);
     while byte != *b"\n" {
@@ -263,26 +263,26 @@ pub(crate) fn ask(stream: &mut TcpStream) -> std::io::Result<String> {
 
 /// The response to a TCP request from this namespace, or the error.
 pub(crate) fn tcp_from(netns: &Path, to: (Ipv4Addr, u16)) -> Result<String, String> {
-    connect(netns, to, ARRIVES).and_then(|mut s| ask(&mut s).map_err(|e| e.to_string()))
+    connect(netns, to, RESPONSE_TIMEOUT).and_then(|mut s| tcp_request(&mut s).map_err(|e| e.to_string()))
 }
 
 /// Opens a TCP connection from this namespace.
-pub(crate) fn connect(netns: &Path, to: (Ipv4Addr, u16), patience: Duration) -> Result<TcpStream, String> {
+pub(crate) fn connect(netns: &Path, to: (Ipv4Addr, u16), timeout: Duration) -> Result<TcpStream, String> {
     let to = SocketAddr::from(to);
-    inside(netns, move || TcpStream::connect_timeout(&to, patience)).map_err(|e| e.to_string())
+    inside(netns, move || TcpStream::connect_timeout(&to, timeout)).map_err(|e| e.to_string())
 }
 
 /// The response to a UDP request from this namespace.
 pub(crate) fn udp_from(netns: &Path, to: (Ipv4Addr, u16)) -> Result<String, String> {
     inside(netns, move || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        udp_ask(&socket, to, ARRIVES)
+        udp_request(&socket, to, RESPONSE_TIMEOUT)
     })
 }
 
 /// Sends one datagram and returns the response.
-pub(crate) fn udp_ask(socket: &UdpSocket, to: (Ipv4Addr, u16), patience: Duration) -> Result<String, String> {
-    socket.set_read_timeout(Some(patience)).unwrap();
+pub(crate) fn udp_request(socket: &UdpSocket, to: (Ipv4Addr, u16), timeout: Duration) -> Result<String, String> {
+    socket.set_read_timeout(Some(timeout)).unwrap();
     let mut buffer = [0; 64];
     socket.send_to(b"?", SocketAddr::from(to)).map_err(|e| e.to_string())?;
     let (length, _) = socket.recv_from(&mut buffer).map_err(|e| e.to_string())?;
@@ -291,10 +291,10 @@ pub(crate) fn udp_ask(socket: &UdpSocket, to: (Ipv4Addr, u16), patience: Duratio
 
 /// Asserts that `to` responds to neither TCP nor UDP.
 pub(crate) fn assert_unreachable(netns: &Path, to: (Ipv4Addr, u16)) {
-    assert!(connect(netns, to, STAYS_AWAY).is_err(), "{to:?} answers by tcp");
-    let answer = inside(netns, move || {
+    assert!(connect(netns, to, NO_RESPONSE_TIMEOUT).is_err(), "{to:?} answers by tcp");
+    let response = inside(netns, move || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        udp_ask(&socket, to, STAYS_AWAY)
+        udp_request(&socket, to, NO_RESPONSE_TIMEOUT)
     });
-    assert!(answer.is_err(), "{to:?} answers by udp: {answer:?}");
+    assert!(response.is_err(), "{to:?} answers by udp: {response:?}");
 }

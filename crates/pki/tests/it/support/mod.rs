@@ -2,7 +2,7 @@
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test file uses its part")]
 
 use floe_model::{Nanos, Timestamp};
-use floe_pki::{Authority, CertificateDer, Clock, ClusterId, Credentials, Keypair, Request, Role, Trust};
+use floe_pki::{Ca, CertificateDer, Clock, ClusterId, Credentials, Keypair, Request, Role, Trust};
 use std::sync::{
     Arc,
     atomic::{AtomicI64, Ordering},
@@ -21,41 +21,41 @@ pub fn before(span: Nanos) -> Timestamp {
     NOW.plus(Nanos(-span.0))
 }
 
-pub fn authority(cluster: ClusterId) -> Authority {
-    Authority::create(cluster, NOW, YEAR).unwrap()
+pub fn new_ca(cluster: ClusterId) -> Ca {
+    Ca::create(cluster, NOW, YEAR).unwrap()
 }
 
-pub fn new_cluster() -> Authority {
-    authority(ClusterId::draw())
+pub fn new_cluster() -> Ca {
+    new_ca(ClusterId::generate())
 }
 
-pub fn trust(authorities: &[&Authority]) -> Trust {
-    Trust::new(authorities.iter().map(|authority| authority.certificate().clone()).collect()).unwrap()
+pub fn trust(cas: &[&Ca]) -> Trust {
+    Trust::new(cas.iter().map(|ca| ca.certificate().clone()).collect()).unwrap()
 }
 
 /// Issues a certificate valid for one day.
-pub fn certify(authority: &Authority, key: &Keypair, name: &str, role: Role) -> CertificateDer<'static> {
+pub fn certify(ca: &Ca, key: &Keypair, name: &str, role: Role) -> CertificateDer<'static> {
     let request = Request::verify(&key.request(&name.parse().unwrap())).unwrap();
-    authority.issue(&request, role, NOW, DAY).unwrap()
+    ca.issue(&request, role, NOW, DAY).unwrap()
 }
 
 /// Signs an arbitrary certificate for `key` with the CA's key, bypassing floe's issuing code.
-pub fn forge(authority: &Authority, key: &Keypair, change: impl FnOnce(&mut rcgen::CertificateParams)) -> CertificateDer<'static> {
-    let uri = format!("floe://{}/server/{}", authority.cluster(), key.id());
-    let mut asked = rcgen::CertificateParams::default();
-    asked.distinguished_name = rcgen::DistinguishedName::new();
-    asked.distinguished_name.push(rcgen::DnType::CommonName, "forged");
-    asked.not_before = rcgen::date_time_ymd(2025, 12, 31);
-    asked.not_after = rcgen::date_time_ymd(2026, 1, 2);
-    asked.subject_alt_names = vec![rcgen::SanType::URI(uri.as_str().try_into().unwrap())];
-    asked.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth, rcgen::ExtendedKeyUsagePurpose::ClientAuth];
-    change(&mut asked);
-    let issuer = rcgen::Issuer::from_ca_cert_der(authority.certificate(), library_key(authority.key())).unwrap();
-    asked.signed_by(&library_key(key.pkcs8()), &issuer).unwrap().into()
+pub fn forge(ca: &Ca, key: &Keypair, change: impl FnOnce(&mut rcgen::CertificateParams)) -> CertificateDer<'static> {
+    let uri = format!("floe://{}/server/{}", ca.cluster(), key.id());
+    let mut params = rcgen::CertificateParams::default();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.distinguished_name.push(rcgen::DnType::CommonName, "forged");
+    params.not_before = rcgen::date_time_ymd(2025, 12, 31);
+    params.not_after = rcgen::date_time_ymd(2026, 1, 2);
+    params.subject_alt_names = vec![rcgen::SanType::URI(uri.as_str().try_into().unwrap())];
+    params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth, rcgen::ExtendedKeyUsagePurpose::ClientAuth];
+    change(&mut params);
+    let issuer = rcgen::Issuer::from_ca_cert_der(ca.certificate(), rcgen_key(ca.key())).unwrap();
+    params.signed_by(&rcgen_key(key.pkcs8()), &issuer).unwrap().into()
 }
 
 /// Converts a PKCS#8 key to an rcgen key pair.
-pub fn library_key(pkcs8: &[u8]) -> rcgen::KeyPair {
+pub fn rcgen_key(pkcs8: &[u8]) -> rcgen::KeyPair {
     rcgen::KeyPair::try_from(pkcs8).unwrap()
 }
 
@@ -79,12 +79,12 @@ impl TestClock {
 }
 
 /// An agent that is certified by `ca` and trusts only it, with its clock at `NOW`.
-pub fn agent(authority: &Authority, name: &str, role: Role) -> Credentials {
-    agent_with_clock(authority, name, role, &TestClock::new())
+pub fn agent(ca: &Ca, name: &str, role: Role) -> Credentials {
+    agent_with_clock(ca, name, role, &TestClock::new())
 }
 
-pub fn agent_with_clock(authority: &Authority, name: &str, role: Role, clock: &TestClock) -> Credentials {
+pub fn agent_with_clock(ca: &Ca, name: &str, role: Role, clock: &TestClock) -> Credentials {
     let key = Keypair::generate();
-    let certificate = certify(authority, &key, name, role);
-    Credentials::new(key, certificate, trust(&[authority]), clock.clock()).unwrap()
+    let certificate = certify(ca, &key, name, role);
+    Credentials::new(key, certificate, trust(&[ca]), clock.clock()).unwrap()
 }

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use floe_model::{Nanos, Timestamp};
-use floe_pki::{Authority, Clock, ClusterId, Credentials, Keypair, Role, Trust};
+use floe_pki::{Ca, Clock, ClusterId, Credentials, Keypair, Role, Trust};
 use floe_rpc::{Acceptor, CallError, Caller, Channels, Security, read_body};
 use http_body_util::Full;
 use hyper::{
@@ -35,20 +35,20 @@ use tokio::{
 const NOW: Timestamp = Timestamp(1_767_225_600_000_000_000);
 
 /// A timeout that no successful operation reaches.
-pub const ENOUGH: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
 /// A new CA for this cluster.
-pub fn authority_of(cluster: ClusterId) -> Authority {
-    Authority::create(cluster, NOW, Nanos::from_hours(1)).unwrap()
+pub fn new_ca(cluster: ClusterId) -> Ca {
+    Ca::create(cluster, NOW, Nanos::from_hours(1)).unwrap()
 }
 
 /// The CA of a new cluster.
-pub fn new_cluster() -> Authority {
-    authority_of(ClusterId::draw())
+pub fn new_cluster() -> Ca {
+    new_ca(ClusterId::generate())
 }
 
 pub fn clock() -> Clock {
@@ -56,25 +56,25 @@ pub fn clock() -> Clock {
 }
 
 /// An agent that is certified by `issuer` and trusts the CAs in `trusted`.
-pub fn agent_that_believes(member_of: &Authority, believes: &[&Authority], role: Role) -> Credentials {
-    agent_by(clock(), member_of, believes, role)
+pub fn agent_trusting(issuer: &Ca, trusted: &[&Ca], role: Role) -> Credentials {
+    agent_with_clock(clock(), issuer, trusted, role)
 }
 
 /// An agent whose clock is behind by `lag`.
-pub fn late_agent(cluster: &Authority, by: Nanos, role: Role) -> Credentials {
-    agent_by(Clock::new(move || NOW.plus(Nanos(-by.0))), cluster, &[cluster], role)
+pub fn lagging_agent(cluster: &Ca, lag: Nanos, role: Role) -> Credentials {
+    agent_with_clock(Clock::new(move || NOW.plus(Nanos(-lag.0))), cluster, &[cluster], role)
 }
 
-fn agent_by(clock: Clock, member_of: &Authority, believes: &[&Authority], role: Role) -> Credentials {
+fn agent_with_clock(clock: Clock, issuer: &Ca, trusted: &[&Ca], role: Role) -> Credentials {
     let key = Keypair::generate();
     let request = floe_pki::Request::verify(&key.request(&"agent".parse().unwrap())).unwrap();
-    let certificate = member_of.issue(&request, role, NOW, Nanos::from_hours(1)).unwrap();
-    let trust = Trust::new(believes.iter().map(|authority| authority.certificate().clone()).collect()).unwrap();
+    let certificate = issuer.issue(&request, role, NOW, Nanos::from_hours(1)).unwrap();
+    let trust = Trust::new(trusted.iter().map(|ca| ca.certificate().clone()).collect()).unwrap();
     Credentials::new(key, certificate, trust, clock).unwrap()
 }
 
-pub fn agent(cluster: &Authority, role: Role) -> Credentials {
-    agent_that_believes(cluster, &[cluster], role)
+pub fn agent(cluster: &Ca, role: Role) -> Credentials {
+    agent_trusting(cluster, &[cluster], role)
 }
 
 /// A host's counters.
@@ -82,10 +82,10 @@ pub fn agent(cluster: &Authority, role: Role) -> Credentials {
 pub struct Counts {
     connections: AtomicUsize,
     requests: AtomicUsize,
-    refused: AtomicUsize,
+    failed_handshakes: AtomicUsize,
 }
 
-/// A test server. [`answer`] lists its endpoints.
+/// A test server. [`respond`] lists its endpoints.
 pub struct Host {
     pub address: String,
     counts: Arc<Counts>,
@@ -128,17 +128,17 @@ impl Host {
     }
 
     /// Number of failed handshakes.
-    pub fn refused(&self) -> usize {
-        self.counts.refused.load(Ordering::SeqCst)
+    pub fn failed_handshakes(&self) -> usize {
+        self.counts.failed_handshakes.load(Ordering::SeqCst)
     }
 
     /// Stops the host and returns its address, which is now free. All its connections are closed when this returns.
     pub fn kill(mut self) -> String {
-        self.end();
+        self.shut_down();
         self.address.clone()
     }
 
-    fn end(&mut self) {
+    fn shut_down(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {
             thread.join().unwrap();
@@ -148,7 +148,7 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down();
     }
 }
 
@@ -172,44 +172,44 @@ async fn serve(listener: std::net::TcpListener, acceptor: Acceptor, counts: Arc<
 
 async fn connection(stream: TcpStream, acceptor: Acceptor, counts: Arc<Counts>) {
     let Ok((stream, caller)) = acceptor.accept(stream).await else {
-        counts.refused.fetch_add(1, Ordering::SeqCst);
+        counts.failed_handshakes.fetch_add(1, Ordering::SeqCst);
         return;
     };
     let service = service_fn(move |request: Request<Incoming>| {
         counts.requests.fetch_add(1, Ordering::SeqCst);
-        answer(request, caller.clone())
+        respond(request, caller.clone())
     });
     // Tests check the outcome on the caller's side.
     let _ = http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
 }
 
 /// `/who` returns the caller's identity, `/bytes/N` returns N bytes, `/begin` starts a response that never ends, and `/never` hangs.
-async fn answer(request: Request<Incoming>, caller: Caller) -> Result<Response<Answer>, Infallible> {
+async fn respond(request: Request<Incoming>, caller: Caller) -> Result<Response<TestBody>, Infallible> {
     let path = request.uri().path();
-    let answer = match path.strip_prefix("/bytes/") {
-        Some(count) => Answer { first: vec![7; count.parse().unwrap()].into(), ends: true },
+    let body = match path.strip_prefix("/bytes/") {
+        Some(count) => TestBody { first: vec![7; count.parse().unwrap()].into(), ends: true },
         None if path == "/never" => std::future::pending().await,
-        None => Answer { first: name(&caller).into(), ends: path != "/begin" },
+        None => TestBody { first: describe(&caller).into(), ends: path != "/begin" },
     };
-    Ok(Response::new(answer))
+    Ok(Response::new(body))
 }
 
 /// The caller's identity as text.
-pub fn name(caller: &Caller) -> String {
+pub fn describe(caller: &Caller) -> String {
     match caller {
         Caller::Trusted => "trusted".to_owned(),
         Caller::Member(peer) => format!("{} {}", peer.role, peer.id),
-        Caller::Stranger => "stranger".to_owned(),
+        Caller::Anonymous => "stranger".to_owned(),
     }
 }
 
 /// A body with one data frame, which then ends or hangs.
-struct Answer {
+struct TestBody {
     first: Bytes,
     ends: bool,
 }
 
-impl Body for Answer {
+impl Body for TestBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -230,17 +230,17 @@ pub async fn call(channels: &Channels, address: &str, path: &str, deadline: Dura
 
 /// The response body for `path`. Panics if the call fails.
 pub async fn text(channels: &Channels, host: &Host, path: &str) -> String {
-    let response = call(channels, &host.address, path, ENOUGH).await.unwrap();
-    let body = read_body(response.into_body(), 1000, ENOUGH).await.unwrap();
+    let response = call(channels, &host.address, path, TIMEOUT).await.unwrap();
+    let body = read_body(response.into_body(), 1000, TIMEOUT).await.unwrap();
     String::from_utf8(body.to_vec()).unwrap()
 }
 
 /// Polls until `condition` holds.
-pub async fn wait_for(what: &str, happened: impl Fn() -> bool) {
-    let look = async {
-        while !happened() {
+pub async fn wait_for(what: &str, condition: impl Fn() -> bool) {
+    let poll = async {
+        while !condition() {
             tokio::time::sleep(ms(1)).await;
         }
     };
-    tokio::time::timeout(ENOUGH, look).await.unwrap_or_else(|_| unreachable!("{what} did not happen"));
+    tokio::time::timeout(TIMEOUT, poll).await.unwrap_or_else(|_| unreachable!("{what} did not happen"));
 }

@@ -9,8 +9,8 @@
 //! The supervisor, the program and its descendants run in a child cgroup of the task's. So the task's limits apply to them, they die with
 //! the task, and the helper can kill them without affecting the task. The helper itself never enters the task.
 
-mod inside;
-mod rights;
+mod privileges;
+mod program;
 pub(super) mod terminal;
 
 use std::fs::File;
@@ -26,22 +26,22 @@ use nix::sched::{CloneFlags, setns};
 use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, dup2_stdout, fork, getpid, getppid, pipe2};
 
 use super::StartError;
-use crate::cgroup::{Cgroup, Seen};
+use crate::cgroup::{Cgroup, TrackedProcesses};
 use crate::enter::{EXITED, EnterRequest, FAILED, STARTED, receive_descriptor};
-use crate::error::{Doing, SystemError, chain};
+use crate::error::{Context, SystemError, chain};
 use crate::mount::Root;
 use crate::process::{parent_of, pidfd_open};
 use crate::records::{self, TASK, TaskHandle};
 use crate::spec::{DEFAULT_IMAGE_USER, Driver, TaskSpec};
 use crate::user;
-use inside::Program;
-use rights::Rights;
+use privileges::Privileges;
+use program::Program;
 
 /// Everything the supervisor needs, prepared before the fork.
 struct Plan<'a> {
     spec: TaskSpec,
     request: EnterRequest,
-    rights: Option<Rights>,
+    privileges: Option<Privileges>,
     /// Pidfd of the process whose namespaces are entered. For a container this is its init, which never changes namespaces.
     target: OwnedFd,
     session: &'a Cgroup,
@@ -66,8 +66,8 @@ pub(super) fn main(dir: &Path) -> ExitCode {
 }
 
 fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
-    nix::sys::prctl::set_name(c"floe-enter").doing(|| "name the helper")?;
-    nix::sys::prctl::set_child_subreaper(true).doing(|| "become a subreaper")?;
+    nix::sys::prctl::set_name(c"floe-enter").context(|| "name the helper")?;
+    nix::sys::prctl::set_child_subreaper(true).context(|| "become a subreaper")?;
     let (request, stdin) = read_request(control)?;
     let ended = || StartError::Exec("the task has ended".to_owned());
     let mut spec: TaskSpec = records::read(&dir.join(TASK))?.ok_or_else(ended)?;
@@ -76,15 +76,15 @@ fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
     }
     let started: records::Started = records::read(&dir.join(records::STARTED))?.ok_or_else(ended)?;
     let handle = TaskHandle::load(dir)?.ok_or_else(ended)?;
-    let (target, rights) = find(&spec, &started)?.ok_or_else(ended)?;
-    if let Some(rights) = &rights {
-        know_image(&mut spec, rights)?;
+    let (target, privileges) = find_target(&spec, &started)?.ok_or_else(ended)?;
+    if let Some(privileges) = &privileges {
+        add_image_env(&mut spec, privileges)?;
     }
     let session = Cgroup::new(handle.cgroup.join(format!("enter-{}", getpid())))?;
-    session.create_below_processes()?;
-    let result = run(Parts { spec, request, rights, target, stdin }, control, &session);
+    session.create_nested()?;
+    let result = run(SessionArgs { spec, request, privileges, target, stdin }, control, &session);
     // Clean up regardless of the result.
-    session.kill_all(Seen::default(), super::supervise::reap_orphans)?;
+    session.kill_all(TrackedProcesses::default(), super::supervise::reap_orphans)?;
     session.remove()?;
     if let Some(status) = result? {
         let _ = (&*control).write_all(&[&[EXITED][..], &status.to_ne_bytes()].concat());
@@ -93,113 +93,113 @@ fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
 }
 
 fn read_request(mut control: &UnixStream) -> Result<(EnterRequest, OwnedFd), SystemError> {
-    let what = || "read what is to run";
+    let operation = || "read what is to run";
     let mut length = [0; 4];
-    let (read, stdin) = receive_descriptor(control, &mut length).doing(what)?;
-    let stdin = stdin.filter(|_| read == 4).ok_or_else(|| SystemError::new(what(), io::Error::from(io::ErrorKind::UnexpectedEof)))?;
+    let (read, stdin) = receive_descriptor(control, &mut length).context(operation)?;
+    let stdin = stdin.filter(|_| read == 4).ok_or_else(|| SystemError::new(operation(), io::Error::from(io::ErrorKind::UnexpectedEof)))?;
     let mut json = vec![0; usize::try_from(u32::from_le_bytes(length)).unwrap_or(0)];
-    control.read_exact(&mut json).doing(what)?;
-    let request = serde_json::from_slice(&json).map_err(io::Error::other).doing(what)?;
+    control.read_exact(&mut json).context(operation)?;
+    let request = serde_json::from_slice(&json).map_err(io::Error::other).context(operation)?;
     Ok((request, stdin))
 }
 
 /// Returns the process whose namespaces to enter and the privileges to assume, or `None` if the task has exited.
-fn find(spec: &TaskSpec, started: &records::Started) -> Result<Option<(OwnedFd, Option<Rights>)>, SystemError> {
+fn find_target(spec: &TaskSpec, started: &records::Started) -> Result<Option<(OwnedFd, Option<Privileges>)>, SystemError> {
     let task = &started.task;
     let Some(program) = task.open()? else { return Ok(None) };
     if spec.driver == Driver::RawExec {
         return Ok(Some((program, None)));
     }
-    let what = || "find the task's init process";
+    let operation = || "find the task's init process";
     let is_init = spec.image.as_ref().is_some_and(|image| image.is_init);
-    let init = if is_init { task.pid } else { parent_of(task.pid).doing(what)? };
+    let init = if is_init { task.pid } else { parent_of(task.pid).context(operation)? };
     // In the host's PID namespace a task can kill its init. It is then reparented to the shim, whose full privileges must not be copied.
     if init == started.shim.pid {
         return Ok(None);
     }
-    let target = pidfd_open(init).doing(what)?;
-    let rights = Rights::of(init, spec.first_id()).doing(|| "read the task's privileges");
+    let target = pidfd_open(init).context(operation)?;
+    let privileges = Privileges::of(init, spec.host_root_id()).context(|| "read the task's privileges");
     // Init outlives the program, so if the program is still running, init's PID cannot have been reused.
     match (task.is_running(), target) {
-        (true, Some(target)) => Ok(Some((target, Some(rights?)))),
+        (true, Some(target)) => Ok(Some((target, Some(privileges?)))),
         _ => Ok(None),
     }
 }
 
 /// Sets `HOSTNAME` and `HOME`, which programs in images expect. The home directory comes from the image, and is looked up before entering,
 /// while /proc still contains this process.
-fn know_image(spec: &mut TaskSpec, rights: &Rights) -> Result<(), StartError> {
+fn add_image_env(spec: &mut TaskSpec, privileges: &Privileges) -> Result<(), StartError> {
     if spec.image.is_some() {
-        let root = Root::open(&Path::new("/proc").join(rights.pid().to_string()).join("root/."))?;
-        let home = user::resolve_in(&root, spec.user.as_deref().unwrap_or(DEFAULT_IMAGE_USER))?.home;
-        let hostname = spec.seen_hostname();
+        let root = Root::open(&Path::new("/proc").join(privileges.pid().to_string()).join("root/."))?;
+        let home = user::resolve_in_image(&root, spec.user.as_deref().unwrap_or(DEFAULT_IMAGE_USER))?.home;
+        let hostname = spec.container_hostname();
         spec.env.entry("HOSTNAME".to_owned()).or_insert(hostname);
         spec.env.entry("HOME".to_owned()).or_insert(home);
     }
     Ok(())
 }
 
-struct Parts {
+struct SessionArgs {
     spec: TaskSpec,
     request: EnterRequest,
-    rights: Option<Rights>,
+    privileges: Option<Privileges>,
     target: OwnedFd,
     stdin: OwnedFd,
 }
 
 /// Runs the program to completion and returns its wait status, or `None` if the agent disconnected first.
-fn run(parts: Parts, control: &UnixStream, session: &Cgroup) -> Result<Option<i32>, StartError> {
-    let pipe = || pipe2(OFlag::O_CLOEXEC).doing(|| "create a pipe");
+fn run(args: SessionArgs, control: &UnixStream, session: &Cgroup) -> Result<Option<i32>, StartError> {
+    let pipe = || pipe2(OFlag::O_CLOEXEC).context(|| "create a pipe");
     let ((failure_read, failure), (status_read, status)) = (pipe()?, pipe()?);
-    let Parts { spec, request, rights, target, stdin } = parts;
-    let plan = Plan { spec, request, rights, target, session, control, stdin, failure, status };
+    let SessionArgs { spec, request, privileges, target, stdin } = args;
+    let plan = Plan { spec, request, privileges, target, session, control, stdin, failure, status };
     let helper = getpid();
     // SAFETY: the shim is single-threaded, so the child may allocate and take locks, and it exits only through `_exit`.
-    let guide = match unsafe { fork() }.doing(|| "fork the exec supervisor")? {
-        ForkResult::Child => guide(plan, helper),
+    let supervisor = match unsafe { fork() }.context(|| "fork the exec supervisor")? {
+        ForkResult::Child => supervise(plan, helper),
         ForkResult::Parent { child } => child,
     };
     drop(plan);
     // The helper's copies would keep the program's streams open.
-    let nothing = File::options().read(true).write(true).open("/dev/null").doing(|| "open /dev/null")?;
-    dup2_stdin(&nothing).and_then(|()| dup2_stdout(&nothing)).and_then(|()| dup2_stderr(&nothing)).doing(|| "close the streams")?;
-    let mut words = String::new();
-    File::from(failure_read).read_to_string(&mut words).doing(|| "wait for the program to start")?;
-    if !words.is_empty() {
-        return Err(StartError::Exec(words));
+    let null = File::options().read(true).write(true).open("/dev/null").context(|| "open /dev/null")?;
+    dup2_stdin(&null).and_then(|()| dup2_stdout(&null)).and_then(|()| dup2_stderr(&null)).context(|| "close the streams")?;
+    let mut message = String::new();
+    File::from(failure_read).read_to_string(&mut message).context(|| "wait for the program to start")?;
+    if !message.is_empty() {
+        return Err(StartError::Exec(message));
     }
-    (&*control).write_all(&[STARTED]).doing(|| "report that the program started")?;
-    let guide = pidfd_open(guide.as_raw()).doing(|| "watch the exec supervisor")?;
-    if !wait_end(control, guide.as_ref())? {
+    (&*control).write_all(&[STARTED]).context(|| "report that the program started")?;
+    let supervisor = pidfd_open(supervisor.as_raw()).context(|| "watch the exec supervisor")?;
+    if !wait_for_supervisor(control, supervisor.as_ref())? {
         return Ok(None);
     }
-    let mut told = [0; 4];
-    match File::from(status_read).read_exact(&mut told) {
-        Ok(()) => Ok(Some(i32::from_ne_bytes(told))),
+    let mut wait_status = [0; 4];
+    match File::from(status_read).read_exact(&mut wait_status) {
+        Ok(()) => Ok(Some(i32::from_ne_bytes(wait_status))),
         // The supervisor was killed along with the task.
         Err(_) => Ok(Some(libc::SIGKILL)),
     }
 }
 
 /// Waits until the supervisor exits (`true`) or the agent disconnects (`false`).
-fn wait_end(control: &UnixStream, guide: Option<&OwnedFd>) -> Result<bool, SystemError> {
-    let Some(guide) = guide else { return Ok(true) };
+fn wait_for_supervisor(control: &UnixStream, supervisor: Option<&OwnedFd>) -> Result<bool, SystemError> {
+    let Some(supervisor) = supervisor else { return Ok(true) };
     loop {
-        let mut fds = [PollFd::new(control.as_fd(), PollFlags::POLLIN), PollFd::new(guide.as_fd(), PollFlags::POLLIN)];
+        let mut fds = [PollFd::new(control.as_fd(), PollFlags::POLLIN), PollFd::new(supervisor.as_fd(), PollFlags::POLLIN)];
         match poll(&mut fds, PollTimeout::NONE) {
             Err(nix::Error::EINTR) => continue,
-            result => result.doing(|| "wait for the program")?,
+            result => result.context(|| "wait for the program")?,
         };
-        let [agent, guide] = fds.map(|fd| fd.any().unwrap_or(false));
-        if guide || agent {
-            return Ok(guide);
+        let [agent, supervisor] = fds.map(|fd| fd.any().unwrap_or(false));
+        if supervisor || agent {
+            return Ok(supervisor);
         }
     }
 }
 
 /// Runs in the helper's child: enters the task, starts the program, and exits when the program does.
-fn guide(plan: Plan<'_>, helper: nix::unistd::Pid) -> ! {
-    let started = go(&plan, helper);
+fn supervise(plan: Plan<'_>, helper: nix::unistd::Pid) -> ! {
+    let started = enter_and_fork(&plan, helper);
     let Plan { failure, status, stdin, .. } = plan;
     drop(stdin);
     match started {
@@ -207,9 +207,9 @@ fn guide(plan: Plan<'_>, helper: nix::unistd::Pid) -> ! {
             // EOF on this pipe tells the helper that the program has started.
             drop(failure);
             close_standard_streams();
-            let told = wait(program.as_raw());
+            let wait_status = wait(program.as_raw());
             // If the helper is gone, the status is no longer needed.
-            let _ = File::from(status).write_all(&told.to_ne_bytes());
+            let _ = File::from(status).write_all(&wait_status.to_ne_bytes());
         }
         // If this write fails, the helper mistakes this exit for the program's, and there is no other channel to report it on.
         Err(error) => drop(File::from(failure).write_all(chain(&error).as_bytes())),
@@ -219,34 +219,34 @@ fn guide(plan: Plan<'_>, helper: nix::unistd::Pid) -> ! {
 }
 
 /// Enters the task and forks the program. Returns the child's PID; its exec may still fail.
-fn go(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, StartError> {
-    let container = plan.spec.driver != Driver::RawExec;
+fn enter_and_fork(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, StartError> {
+    let is_container = plan.spec.driver != Driver::RawExec;
     plan.session.join(getpid().as_raw().unsigned_abs())?;
-    plan.session.join_parents_beside(getpid().as_raw().unsigned_abs())?;
+    plan.session.join_parent_elsewhere(getpid().as_raw().unsigned_abs())?;
     super::set_oom_score(&plan.spec.resources.oom_score_adj.to_string());
-    if let Some(rights) = &plan.rights {
-        rights.take_limits().doing(|| "apply the task's limits")?;
+    if let Some(privileges) = &plan.privileges {
+        privileges.apply_limits().context(|| "apply the task's limits")?;
     }
     // Processes in the task must not be able to inspect this copy of the agent binary.
-    nix::sys::prctl::set_dumpable(false).doing(|| "protect the exec supervisor from other processes")?;
+    nix::sys::prctl::set_dumpable(false).context(|| "protect the exec supervisor from other processes")?;
     // From here on, paths are resolved as the task sees them.
     let mut namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET;
-    if container {
+    if is_container {
         namespaces |= CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWCGROUP;
     }
-    if container && plan.spec.has_own_users() {
+    if is_container && plan.spec.has_user_namespace() {
         namespaces |= CloneFlags::CLONE_NEWUSER;
     }
-    setns(plan.target.as_fd(), namespaces).doing(|| "enter the task's namespaces")?;
+    setns(plan.target.as_fd(), namespaces).context(|| "enter the task's namespaces")?;
     // Must follow the change of credentials, which clears it.
-    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).doing(|| "tie the exec supervisor to its helper")?;
+    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the exec supervisor to its helper")?;
     if getppid() != helper {
         return Err(StartError::Exec("the helper has ended".to_owned()));
     }
     let program = Program::resolve(&plan.spec, &plan.request)?;
     // SAFETY: this process has one thread.
-    match unsafe { fork() }.doing(|| "fork the program")? {
-        ForkResult::Child => program.become_it(plan),
+    match unsafe { fork() }.context(|| "fork the program")? {
+        ForkResult::Child => program.exec(plan),
         ForkResult::Parent { child } => Ok(child),
     }
 }

@@ -13,7 +13,7 @@ use floe_runtime::{
     spawn,
 };
 
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn shim_exe() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_floe-shim"))
@@ -88,7 +88,7 @@ impl Fixture {
         }
     }
 
-    pub fn refused(&self, spec: &TaskSpec) -> SpawnError {
+    pub fn spawn_error(&self, spec: &TaskSpec) -> SpawnError {
         spawn(spec, &self.shim_dir(), zygote()).unwrap_err()
     }
 
@@ -101,7 +101,7 @@ impl Fixture {
     /// Waits for a task to exit.
     pub fn finish(&self, handle: &TaskHandle) -> ExitStatus {
         if let Attached::Running(process) = reattach(handle).unwrap() {
-            assert!(process.wait(PATIENCE).unwrap(), "the task did not end; stdout: {}", self.stdout());
+            assert!(process.wait(TIMEOUT).unwrap(), "the task did not end; stdout: {}", self.stdout());
         }
         match reattach(handle).unwrap() {
             Attached::Exited(status) => status,
@@ -143,14 +143,14 @@ impl Fixture {
 
     /// The stat line and cgroups of every process that has this fixture's marker in its environment.
     pub fn processes(&self) -> Vec<String> {
-        let mark = format!("FLOE_TEST_MARK={}", self.id);
+        let marker = format!("FLOE_TEST_MARK={}", self.id);
         let read = |entry: &fs::DirEntry, name: &str| fs::read_to_string(entry.path().join(name)).unwrap_or_default();
         fs::read_dir("/proc")
             .unwrap()
             .flatten()
             .filter(|entry| {
                 fs::read(entry.path().join("environ"))
-                    .is_ok_and(|environ| environ.split(|byte| *byte == 0).any(|item| item == mark.as_bytes()))
+                    .is_ok_and(|environ| environ.split(|byte| *byte == 0).any(|item| item == marker.as_bytes()))
             })
             .map(|entry| format!("{} {}", read(&entry, "stat"), read(&entry, "cgroup").replace('\n', " ")))
             .collect()
@@ -169,10 +169,10 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        let left_before = self.cgroup().exists();
+        let cgroup_leaked = self.cgroup().exists();
         let destroyed = destroy(&self.shim_dir());
         // The zygote may be in this test's cgroup. The next test that needs it restarts it.
-        zygote().end();
+        zygote().stop();
         let removed = Cgroup::new(&self.parent).unwrap().remove();
         // A test that already failed only cleans up.
         if std::thread::panicking() {
@@ -180,7 +180,7 @@ impl Drop for Fixture {
         }
         destroyed.unwrap();
         removed.unwrap();
-        assert!(!left_before, "the task's cgroup was left behind");
+        assert!(!cgroup_leaked, "the task's cgroup was left behind");
         assert_eq!(self.processes(), Vec::<String>::new(), "processes were left behind");
         assert_eq!(self.mounts(), Vec::<String>::new(), "mounts were left behind");
         assert!(!self.shim_dir().exists());
@@ -212,7 +212,7 @@ impl Drop for TestMount {
 
 /// Polls for a condition that has no event to wait on.
 pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "never happened: {what}");
         std::thread::sleep(Duration::from_millis(5));

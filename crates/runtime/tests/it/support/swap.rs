@@ -12,9 +12,9 @@ use std::{
 const ROUNDS: usize = 10_000;
 
 /// Stops the swapping thread on drop, even if a round panics.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -23,17 +23,17 @@ impl Drop for Over<'_> {
 /// Calls `round` repeatedly while `one` and `other` are continuously exchanged; afterwards both are back in place. `round` returns whether
 /// it found the legitimate target. Both outcomes must occur, or the race was not exercised.
 pub(crate) fn while_swapped(one: &Path, other: &Path, mut round: impl FnMut() -> bool) {
-    let over = AtomicBool::new(false);
-    let met = thread::scope(|scope| {
+    let stop = AtomicBool::new(false);
+    let hits = thread::scope(|scope| {
         scope.spawn(|| {
             let swap = || renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE).unwrap();
-            while !over.load(Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 swap();
                 swap();
             }
         });
-        let _over = Over(&over);
+        let _guard = StopOnDrop(&stop);
         (0..ROUNDS).filter(|_| round()).count()
     });
-    assert!((1..ROUNDS).contains(&met), "{met} of {ROUNDS} rounds met what they may use");
+    assert!((1..ROUNDS).contains(&hits), "{hits} of {ROUNDS} rounds found the legitimate target");
 }

@@ -63,7 +63,7 @@ impl World {
     }
 
     /// Raises the cluster version to that of this build.
-    pub fn of_today(mut self) -> Self {
+    pub fn upgraded(mut self) -> Self {
         self.run(Command::SetClusterVersion { version: CLUSTER_VERSION });
         self
     }
@@ -78,15 +78,15 @@ impl World {
         self.now = self.now.plus(Nanos::from_secs(seconds));
     }
 
-    pub fn say(&mut self, what: &str) {
-        writeln!(self.log, "## {what}").unwrap();
+    pub fn log_heading(&mut self, text: &str) {
+        writeln!(self.log, "## {text}").unwrap();
     }
 
     pub fn add(&mut self, node: Node) {
         self.run(Command::RegisterNode { node: Box::new(node) });
     }
 
-    pub fn node_status(&mut self, id: &str, status: NodeStatus) {
+    pub fn set_node_status(&mut self, id: &str, status: NodeStatus) {
         let update = NodeStatusUpdate { id: id.into(), status, message: String::new() };
         self.run(Command::UpdateNodeStatus { updates: vec![update] });
     }
@@ -150,16 +150,16 @@ impl World {
     }
 
     /// Reports all live allocations of a job as running, with the given health.
-    pub fn all_run(&mut self, id: &str, healthy: Option<bool>) {
+    pub fn report_running(&mut self, id: &str, healthy: Option<bool>) {
         for alloc in self.live(id) {
             self.report_alloc(&alloc, AllocClientStatus::Running, healthy);
         }
     }
 
     /// Pending evaluations that are due, oldest first.
-    pub fn due(&self) -> Vec<Arc<Evaluation>> {
-        let due = |e: &&Arc<Evaluation>| e.status == EvalStatus::Pending && e.wait_until <= self.now;
-        let mut evals: Vec<_> = self.state.evals().filter(due).cloned().collect();
+    pub fn due_evals(&self) -> Vec<Arc<Evaluation>> {
+        let due_evals = |e: &&Arc<Evaluation>| e.status == EvalStatus::Pending && e.wait_until <= self.now;
+        let mut evals: Vec<_> = self.state.evals().filter(due_evals).cloned().collect();
         evals.sort_by_key(|e| (e.create_index, e.id.clone()));
         evals
     }
@@ -177,42 +177,42 @@ impl World {
     pub fn apply(&mut self, plan: &Plan) {
         match self.run(Command::Plan(Box::new(plan.clone()))) {
             Outcome::Plan { rejected } if rejected.is_empty() => {}
-            other => panic!("a plan from this very state was not applied: {other:?}"),
+            other => panic!("a plan made from the current state was not applied: {other:?}"),
         }
     }
 
     /// Schedules one evaluation, logs the plan and applies it.
-    pub fn answer(&mut self, eval: &Evaluation) {
+    pub fn process(&mut self, eval: &Evaluation) {
         let decision = self.decide(eval);
-        let words = transcript(&self.state, eval, &decision, self.now);
-        self.log.push_str(&words);
+        let text = transcript(&self.state, eval, &decision, self.now);
+        self.log.push_str(&text);
         self.apply(&decision.plan);
     }
 
     /// Processes due evaluations until there are none.
     pub fn settle(&mut self) {
         for _ in 0..100 {
-            let Some(eval) = self.due().first().cloned() else { return };
-            self.answer(&eval);
+            let Some(eval) = self.due_evals().first().cloned() else { return };
+            self.process(&eval);
         }
-        panic!("the cluster does not come to rest:\n{}", self.log);
+        panic!("the cluster does not converge:\n{}", self.log);
     }
 
     /// Processes all blocked evaluations, as after a cluster change.
-    pub fn wake(&mut self) {
+    pub fn unblock(&mut self) {
         let blocked: Vec<_> = self.state.evals().filter(|e| e.status == EvalStatus::Blocked).cloned().collect();
         for eval in blocked {
-            self.answer(&eval);
+            self.process(&eval);
         }
     }
 
     /// Discards the log of the test's setup.
-    pub fn quiet(&mut self) {
+    pub fn clear_log(&mut self) {
         self.log.clear();
     }
 
     /// Logs a job's allocations and deployments.
-    pub fn show(&mut self, id: &str) {
+    pub fn log_job(&mut self, id: &str) {
         let mut rows: Vec<String> = self
             .state
             .allocs_of_job(&key(id))
@@ -244,8 +244,8 @@ pub fn node(i: usize) -> Node {
 }
 
 /// `n` GPUs of one model. The odd ones are unhealthy unless `all_healthy` is set.
-pub fn gpus(n: usize, well: bool) -> NodeDeviceResource {
-    let instance = |i: usize| NodeDevice { id: format!("gpu{i}"), healthy: well || i.is_multiple_of(2), ..NodeDevice::default() };
+pub fn gpus(n: usize, all_healthy: bool) -> NodeDeviceResource {
+    let instance = |i: usize| NodeDevice { id: format!("gpu{i}"), healthy: all_healthy || i.is_multiple_of(2), ..NodeDevice::default() };
     let memory = Attribute { int_val: Some(80), unit: "GiB".to_owned(), ..Attribute::default() };
     NodeDeviceResource {
         vendor: "nvidia".to_owned(),
@@ -257,7 +257,7 @@ pub fn gpus(n: usize, well: bool) -> NodeDeviceResource {
 }
 
 /// Adds a device request to the job's only task.
-pub fn asking(mut job: Job, name: &str, count: u64) -> Job {
+pub fn with_devices(mut job: Job, name: &str, count: u64) -> Job {
     let device = RequestedDevice { name: name.to_owned(), count: Some(count), ..RequestedDevice::default() };
     job.task_groups[0].tasks[0].resources.as_mut().unwrap().devices.push(device);
     job
@@ -282,7 +282,7 @@ pub fn changed(job: &Job, value: &str) -> Job {
     job
 }
 
-pub fn parallel(mut job: Job, max_parallel: i64) -> Job {
+pub fn with_max_parallel(mut job: Job, max_parallel: i64) -> Job {
     job.update = Some(UpdateStrategy { max_parallel: Some(max_parallel), ..UpdateStrategy::default() });
     job
 }
@@ -307,8 +307,8 @@ pub fn transcript(state: &State, eval: &Evaluation, decision: &Decision, now: Ti
         let groups: Vec<String> = d.task_groups.iter().map(|(name, g)| format!("{name} wants {}", g.desired_total)).collect();
         lines.push(format!("  deployment of v{} begins: {}", d.job_version, groups.join(", ")));
     }
-    let mut changes: Vec<String> = plan.stops.iter().map(|s| stop_words(state, s)).collect();
-    changes.extend(plan.placements.iter().map(|p| placement_words(state, p)));
+    let mut changes: Vec<String> = plan.stops.iter().map(|s| format_stop(state, s)).collect();
+    changes.extend(plan.placements.iter().map(|p| format_placement(state, p)));
     changes.sort();
     lines.extend(changes);
     lines.extend(
@@ -319,8 +319,8 @@ pub fn transcript(state: &State, eval: &Evaluation, decision: &Decision, now: Ti
         let which = if e.id == eval.id { "this evaluation".to_owned() } else { format!("new {}", e.triggered_by) };
         lines.push(format!("  {which}: {} {}", e.status, queued.join(", ")).trim_end().to_owned());
     }
-    if let Some(answered) = plan.on_commit.iter().find(|e| e.id == eval.id) {
-        for (group, metric) in &answered.failed_tg_allocs {
+    if let Some(processed) = plan.on_commit.iter().find(|e| e.id == eval.id) {
+        for (group, metric) in &processed.failed_tg_allocs {
             lines.extend(explain(metric, group).into_iter().map(|l| format!("    {l}")));
         }
     }
@@ -328,13 +328,13 @@ pub fn transcript(state: &State, eval: &Evaluation, decision: &Decision, now: Ti
     lines.join("\n") + "\n"
 }
 
-fn stop_words(state: &State, stop: &floe_state::plan::Stop) -> String {
+fn format_stop(state: &State, stop: &floe_state::plan::Stop) -> String {
     let alloc = state.alloc(&stop.id).expect("a stop names an allocation that exists");
     let lost = stop.client_status.map(|s| format!(" ({s})")).unwrap_or_default();
     format!("  stop {} on {}{lost}: {}", alloc.name, alloc.node_id, stop.description)
 }
 
-fn placement_words(state: &State, p: &Allocation) -> String {
+fn format_placement(state: &State, p: &Allocation) -> String {
     assert_eq!(p.desired_status, AllocDesiredStatus::Run);
     if state.alloc(&p.id).is_some() {
         return format!("  update {} on {}", p.name, p.node_id);

@@ -1,6 +1,6 @@
 //! Replacements stay with the data that their predecessors wrote.
 
-use super::{asking, placed, requesting, with_volume};
+use super::{placed, volume_job, volume_request, with_volume};
 use crate::support::{World, changed, constraint, key, service};
 use floe_model::{
     AllocClientStatus, Job, JobType, Nanos, Node, NodeStatus, TaskState, Timestamp,
@@ -17,21 +17,21 @@ use floe_state::{
     volume_claims::{DATA_CLAIMS, MAX_RETAINED_CLAIMS},
 };
 
-fn machine(i: usize, is_local: bool) -> Node {
+fn volume_node(i: usize, is_local: bool) -> Node {
     let mut node = with_volume(i, "data");
     node.attributes.insert(format!("{LOCAL_ATTRIBUTE}data"), is_local.to_string());
     node.attributes
-        .extend(["driver.docker", floe_model::container::needs::EXTENDED_CONFIG].map(|name| (name.to_owned(), "true".to_owned())));
+        .extend(["driver.docker", floe_model::container::requirements::EXTENDED_CONFIG].map(|name| (name.to_owned(), "true".to_owned())));
     node
 }
 
 /// A job whose affinity pulls it away from `n1`.
 fn database() -> Job {
     let (l_target, r_target) = ("${node.unique.name}".to_owned(), "node-1".to_owned());
-    Job { affinities: vec![Affinity { l_target, r_target, operand: "!=".to_owned(), weight: Some(100) }], ..asking(1, false) }
+    Job { affinities: vec![Affinity { l_target, r_target, operand: "!=".to_owned(), weight: Some(100) }], ..volume_job(1, false) }
 }
 
-fn named() -> Job {
+fn named_volume_job() -> Job {
     let mut job = Job { affinities: database().affinities, ..service(1) };
     let task = &mut job.task_groups[0].tasks[0];
     task.driver = "docker".to_owned();
@@ -59,12 +59,12 @@ fn report(w: &mut World, status: AllocClientStatus, started_at: Timestamp, only_
 }
 
 /// Schedules, and returns the nodes of the live allocations.
-fn nodes(w: &mut World) -> String {
+fn schedule_nodes(w: &mut World) -> String {
     w.settle();
-    w.wake();
+    w.unblock();
     let now = w.now;
     report(w, AllocClientStatus::Complete, now, true);
-    w.all_run("web", Some(true));
+    w.report_running("web", Some(true));
     w.state = State::decode(&w.state.encode()).unwrap();
     placed(w).into_iter().map(|(_, node)| node).collect::<Vec<_>>().join(" ")
 }
@@ -75,18 +75,18 @@ fn running_at(version: u32, job: &Job, node: fn(usize) -> Node) -> World {
     w.run(Command::SetClusterVersion { version });
     w.add(node(1));
     w.register(job);
-    assert_eq!(nodes(&mut w), "n1");
+    assert_eq!(schedule_nodes(&mut w), "n1");
     w.add(node(2));
     w
 }
 
 fn running(job: &Job) -> World {
-    running_at(DATA_CLAIMS, job, |i| machine(i, true))
+    running_at(DATA_CLAIMS, job, |i| volume_node(i, true))
 }
 
 fn update(w: &mut World, job: &Job) -> String {
     w.register(&changed(job, "next"));
-    nodes(w)
+    schedule_nodes(w)
 }
 
 fn drain(w: &mut World) -> String {
@@ -98,25 +98,25 @@ fn drain(w: &mut World) -> String {
     })));
     let allocs = w.live("web").iter().map(|a| a.id.clone()).collect();
     w.run(Command::Drain(Box::new(DrainChange::Move { allocs })));
-    nodes(w)
+    schedule_nodes(w)
 }
 
-fn lose(w: &mut World) -> String {
-    w.node_status("n1", NodeStatus::Disconnected);
+fn lose_node(w: &mut World) -> String {
+    w.set_node_status("n1", NodeStatus::Disconnected);
     w.settle();
     w.wait(3_600);
     w.run(Command::ExpireDisconnected { node: "n1".into() });
-    nodes(w)
+    schedule_nodes(w)
 }
 
-fn fail(w: &mut World, started_at: Timestamp) -> String {
+fn fail_alloc(w: &mut World, started_at: Timestamp) -> String {
     report(w, AllocClientStatus::Failed, started_at, false);
     w.settle();
     w.wait(3_600);
-    nodes(w)
+    schedule_nodes(w)
 }
 
-fn release(w: &mut World) {
+fn release_claim(w: &mut World) {
     let id = w.state.volume_claims().next().unwrap().id.clone();
     w.run(Command::HostVolume(Box::new(HostVolumeChange::DeleteClaim { id })));
 }
@@ -136,62 +136,62 @@ fn warnings(w: &World, job: &Job) -> Vec<String> {
 
 #[test]
 fn a_replacement_stays_or_waits() {
-    for job in [database(), named(), Job { job_type: JobType::Batch, ..database() }] {
+    for job in [database(), named_volume_job(), Job { job_type: JobType::Batch, ..database() }] {
         assert_eq!(update(&mut running(&job), &job), "n1");
         let mut w = running(&job);
         let now = w.now;
-        assert_eq!(fail(&mut w, now), "n1");
+        assert_eq!(fail_alloc(&mut w, now), "n1");
 
         let mut w = running(&job);
         assert_eq!(drain(&mut w), "");
         assert!(w.log.contains("(the data is on node node-1, which is draining; to start without it, run `floe volume claim"), "{}", w.log);
         assert!(w.state.node(&"n1".into()).unwrap().events.iter().any(|event| event.message.contains("cannot move")));
-        release(&mut w);
-        assert_eq!(nodes(&mut w), "n2");
+        release_claim(&mut w);
+        assert_eq!(schedule_nodes(&mut w), "n2");
 
         let mut w = running(&job);
-        assert_eq!(lose(&mut w), "");
-        w.add(machine(1, true));
-        assert_eq!(nodes(&mut w), "n1");
+        assert_eq!(lose_node(&mut w), "");
+        w.add(volume_node(1, true));
+        assert_eq!(schedule_nodes(&mut w), "n1");
 
         let mut w = running(&job);
         w.deregister("web", false);
-        nodes(&mut w);
+        schedule_nodes(&mut w);
         collect(&mut w, "web");
-        w.node_status("n1", NodeStatus::Down);
+        w.set_node_status("n1", NodeStatus::Down);
         w.run(Command::DeleteNodes { ids: vec!["n1".into()] });
         assert_eq!(update(&mut w, &job), "");
         assert!(w.log.contains("node-1, which is gone"), "{}", w.log);
         // The machine is back under a new ID.
-        w.add(Node { id: "again".into(), ..machine(1, true) });
-        assert_eq!(nodes(&mut w), "");
+        w.add(Node { id: "again".into(), ..volume_node(1, true) });
+        assert_eq!(schedule_nodes(&mut w), "");
         w.run(Command::RefuseClient { id: "n1".to_owned() });
-        assert_eq!(nodes(&mut w), "again");
+        assert_eq!(schedule_nodes(&mut w), "again");
     }
 }
 
 #[test]
 fn work_without_local_data_moves() {
     let (mut reader, mut mounted_read_only) = (database(), database());
-    requesting(&mut reader).read_only = true;
+    volume_request(&mut reader).read_only = true;
     let mount = VolumeMount { volume: "v".to_owned(), read_only: Some(true), ..VolumeMount::default() };
     mounted_read_only.task_groups[0].tasks[0].volume_mounts.push(mount);
     for job in [reader, mounted_read_only, with_lost_after(0)] {
         assert_eq!(drain(&mut running(&job)), "n2");
     }
-    assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| machine(i, false))), "n2", "shared storage");
+    assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| volume_node(i, false))), "n2", "shared storage");
     assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| with_volume(i, "data"))), "n2", "an older client");
     let mut w = running(&database());
-    w.add(machine(1, false));
+    w.add(volume_node(1, false));
     assert_eq!(drain(&mut w), "n2", "declared as shared later");
     assert_eq!(running(&Job { job_type: JobType::System, affinities: Vec::new(), ..database() }).state.volume_claims().count(), 0);
 
-    let mut w = World::default().of_today();
-    w.add(machine(1, true));
+    let mut w = World::default().upgraded();
+    w.add(volume_node(1, true));
     w.register(&database());
     w.settle();
-    w.add(machine(2, true));
-    assert_eq!(fail(&mut w, Timestamp::NEVER), "n2", "it never started");
+    w.add(volume_node(2, true));
+    assert_eq!(fail_alloc(&mut w, Timestamp::NEVER), "n2", "it never started");
 }
 
 #[test]
@@ -200,17 +200,17 @@ fn a_disconnect_block_allows_a_failover_and_nothing_else() {
     assert_eq!(drain(&mut running(&job)), "");
     let mut w = running(&job);
     assert!(warnings(&w, &job).concat().contains("set replace = false"));
-    assert_eq!(warnings(&running_at(DATA_CLAIMS, &job, |i| machine(i, false)), &job), [""; 0], "shared storage");
+    assert_eq!(warnings(&running_at(DATA_CLAIMS, &job, |i| volume_node(i, false)), &job), [""; 0], "shared storage");
     assert_eq!(w.find("web.g[0]").desired_description, "");
-    assert_eq!(lose(&mut w), "n2");
+    assert_eq!(lose_node(&mut w), "n2");
     assert_eq!(w.find("web.g[0]").desired_description, "started without the data in host volume \"data\" on node node-1");
     // The original returns and stays, and so does the claim.
     let mut w = running(&job);
-    w.node_status("n1", NodeStatus::Disconnected);
+    w.set_node_status("n1", NodeStatus::Disconnected);
     w.settle();
     assert_eq!(w.state.volume_claims().next().unwrap().node_id, "n2");
-    w.add(machine(1, true));
-    assert_eq!(nodes(&mut w), "n1");
+    w.add(volume_node(1, true));
+    assert_eq!(schedule_nodes(&mut w), "n1");
     assert_eq!(update(&mut w, &job), "n1");
 }
 
@@ -220,7 +220,7 @@ fn released_data_is_left_only_when_it_must_be_and_with_a_warning() {
     let elsewhere = Job { constraints: vec![constraint("${node.unique.name}", "=", "node-2")], ..job.clone() };
     let mut w = running(&job);
     w.deregister("web", true);
-    nodes(&mut w);
+    schedule_nodes(&mut w);
     assert_eq!(warnings(&w, &job), [""; 0]);
     assert_eq!(warnings(&w, &elsewhere), ["web.g[0] leaves node node-1 without the data in host volume \"data\", which stays there"]);
     assert_eq!(update(&mut w, &job), "n1");
@@ -229,13 +229,16 @@ fn released_data_is_left_only_when_it_must_be_and_with_a_warning() {
     let mut renamed = job.clone();
     "other".clone_into(&mut renamed.task_groups[0].name);
     assert_eq!(update(&mut running(&job), &renamed), "n1");
-    assert_eq!(warnings(&w, &named()), ["group \"g\" changes from host volume \"data\" to named volume \"data\"; the data is not copied"]);
+    assert_eq!(
+        warnings(&w, &named_volume_job()),
+        ["group \"g\" changes from host volume \"data\" to named volume \"data\"; the data is not copied"]
+    );
 }
 
 #[test]
 fn cluster_version_13_claims_no_data_and_14_claims_what_runs() {
-    for job in [database(), named()] {
-        let old = || running_at(DATA_CLAIMS - 1, &job, |i| machine(i, true));
+    for job in [database(), named_volume_job()] {
+        let old = || running_at(DATA_CLAIMS - 1, &job, |i| volume_node(i, true));
         let mut w = old();
         assert_eq!((drain(&mut w).as_str(), w.state.volume_claims().count()), ("n2", 0));
         let mut w = old();
@@ -243,16 +246,16 @@ fn cluster_version_13_claims_no_data_and_14_claims_what_runs() {
         assert_eq!(drain(&mut w), "");
     }
     let mut w = running_at(DATA_CLAIMS, &database(), |i| with_volume(i, "data"));
-    w.add(machine(1, true));
+    w.add(volume_node(1, true));
     assert_eq!(drain(&mut w), "", "the client was upgraded");
 }
 
 #[test]
 fn claims_of_removed_jobs_are_bounded() {
-    let mut w = World::default().of_today();
-    w.add(machine(1, true));
+    let mut w = World::default().upgraded();
+    w.add(volume_node(1, true));
     for (id, claims) in [("first", MAX_RETAINED_CLAIMS), ("second", 1)] {
-        let mut job = Job { id: id.into(), ..named() };
+        let mut job = Job { id: id.into(), ..named_volume_job() };
         let mount = |n: usize| [("source", format!("v{n}"))].into_iter().collect::<floe_model::Value>();
         job.task_groups[0].tasks[0].config.insert("mount".to_owned(), (0..claims).map(mount).collect());
         w.register(&job);

@@ -17,22 +17,23 @@ use support::{BUCKET, CA_CERT, Fake, Fault, KEY_ID, REGION, SECRET, Stored};
 const CLUSTER: &str = "0123456789abcdef";
 const RETAIN: usize = 2;
 
-struct World {
+struct Fixture {
     target: Target,
     fake: Fake,
-    own: Own,
-    _folder: tempfile::TempDir,
+    scope: BackupScope,
+    _dir: tempfile::TempDir,
 }
 
-fn world() -> World {
-    let (fake, folder) = (Fake::start(), tempfile::tempdir().unwrap());
+fn fixture() -> Fixture {
+    let (fake, dir) = (Fake::start(), tempfile::tempdir().unwrap());
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = dir.path().join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         path
     };
-    let tuning = Tuning { in_parts_above: 1000, part_bytes: 400, tries: 2, backoff: Duration::from_millis(1), ..Tuning::default() };
+    let tuning =
+        Tuning { multipart_threshold: 1000, part_bytes: 400, max_attempts: 2, backoff: Duration::from_millis(1), ..Tuning::default() };
     let config = Config {
         bucket: BUCKET.to_owned(),
         region: REGION.to_owned(),
@@ -41,20 +42,20 @@ fn world() -> World {
         key_prefix: "floe/".to_owned(),
         ca_cert: Some(file("ca", CA_CERT)),
         sse_customer_key_file: None,
-        credentials: CredentialFiles::Two { access_key_id: file("id", KEY_ID), secret_access_key: file("secret", SECRET) },
+        credentials: CredentialFiles::Separate { access_key_id: file("id", KEY_ID), secret_access_key: file("secret", SECRET) },
         tuning,
     };
-    let own = Own { schedule: Schedule { retain: RETAIN, ..Schedule::default() }, cluster: CLUSTER.to_owned() };
-    World { target: Target::Bucket(Box::new(config)), fake, own, _folder: folder }
+    let scope = BackupScope { schedule: Schedule { retain: RETAIN, ..Schedule::default() }, cluster: CLUSTER.to_owned() };
+    Fixture { target: Target::Bucket(Box::new(config)), fake, scope, _dir: dir }
 }
 
 fn at(round: usize) -> Timestamp {
     Timestamp(1_700_000_000_000_000_000).plus(Nanos::from_secs(i64::try_from(round).unwrap() * 3600))
 }
 
-impl World {
+impl Fixture {
     fn name(&self, round: usize) -> String {
-        self.own.schedule.name(CLUSTER, at(round), 7)
+        self.scope.schedule.name(CLUSTER, at(round), 7)
     }
 
     /// The backup content for a round. Every second one is large enough for a multipart upload.
@@ -64,43 +65,43 @@ impl World {
     }
 
     /// Runs the agent's steps for each round, checking every listing.
-    async fn rounds(&self, rounds: std::ops::Range<usize>) {
-        for round in rounds {
-            let Ok(kept) = self.target.list(&self.own).await else { continue };
-            self.newest_is_whole(&kept);
-            if self.target.keep(&self.name(round), Self::content(round)).await.is_ok()
-                && let Ok(kept) = self.target.tidy(&self.own, at(round)).await
+    async fn run_rounds(&self, run_rounds: std::ops::Range<usize>) {
+        for round in run_rounds {
+            let Ok(backups) = self.target.list(&self.scope).await else { continue };
+            self.assert_newest_complete(&backups);
+            if self.target.store(&self.name(round), Self::content(round)).await.is_ok()
+                && let Ok(backups) = self.target.prune(&self.scope, at(round)).await
             {
-                self.newest_is_whole(&kept);
-                assert_eq!(kept.last().map(|k| &k.name), Some(&self.name(round)));
+                self.assert_newest_complete(&backups);
+                assert_eq!(backups.last().map(|k| &k.name), Some(&self.name(round)));
             }
         }
     }
 
     #[track_caller]
-    fn newest_is_whole(&self, kept: &[Kept]) {
-        let Some(newest) = kept.last() else { return };
+    fn assert_newest_complete(&self, backups: &[Backup]) {
+        let Some(newest) = backups.last() else { return };
         let round = (0..100).find(|round| self.name(*round) == newest.name).unwrap();
         let key = format!("floe/{}", newest.name);
-        assert!(self.fake.state().objects[&key].bytes == Self::content(round), "{} is not whole", newest.name);
+        assert!(self.fake.state().objects[&key].bytes == Self::content(round), "{} is incomplete", newest.name);
     }
 }
 
 /// Keys of unrelated objects, one for each way of mistaking an object for this cluster's backup.
-fn foreign(own: &Own) -> Vec<String> {
-    let other = own.schedule.name("ffffffffffffffff", at(0), 1);
-    let stem = own.schedule.stem(CLUSTER);
-    vec![other.clone(), format!("floe/{other}"), format!("floe/{stem}notes.txt"), own.schedule.name(CLUSTER, at(0), 1)]
+fn foreign_keys(scope: &BackupScope) -> Vec<String> {
+    let other = scope.schedule.name("ffffffffffffffff", at(0), 1);
+    let stem = scope.schedule.stem(CLUSTER);
+    vec![other.clone(), format!("floe/{other}"), format!("floe/{stem}notes.txt"), scope.schedule.name(CLUSTER, at(0), 1)]
 }
 
 fn fault() -> impl Strategy<Value = (&'static str, Fault)> {
     let operations = ["list", "put", "head", "delete", "begin", "part", "complete", "abort", "uploads", "*"];
     let faults = [
-        Fault::Refuse(403, "AccessDenied"),
-        Fault::Refuse(503, "SlowDown"),
-        Fault::CutBefore,
-        Fault::CutAfter,
-        Fault::HalfAnswer,
+        Fault::Reject(403, "AccessDenied"),
+        Fault::Reject(503, "SlowDown"),
+        Fault::DisconnectBefore,
+        Fault::DisconnectAfter,
+        Fault::PartialResponse,
         Fault::Truncate,
         Fault::LateError,
     ];
@@ -114,43 +115,43 @@ fn runtime() -> tokio::runtime::Runtime {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 32, ..ProptestConfig::default() })]
     #[test]
-    fn the_newest_that_is_listed_is_whole(faults in prop::collection::vec(fault(), 0..25)) {
-        let world = world();
-        for key in foreign(&world.own) {
-            world.fake.state().objects.insert(key, Stored::default());
+    fn newest_listed_snapshot_is_complete(faults in prop::collection::vec(fault(), 0..25)) {
+        let fixture = fixture();
+        for key in foreign_keys(&fixture.scope) {
+            fixture.fake.state().objects.insert(key, Stored::default());
         }
-        world.fake.state().faults.extend(faults);
+        fixture.fake.state().faults.extend(faults);
         runtime().block_on(async {
-            world.rounds(0..12).await;
-            world.fake.state().faults.clear();
+            fixture.run_rounds(0..12).await;
+            fixture.fake.state().faults.clear();
             // With the faults cleared, the bucket must converge to exactly the expected objects.
-            world.rounds(12..15).await;
+            fixture.run_rounds(12..15).await;
         });
-        let mut expected = foreign(&world.own);
-        expected.extend([13, 14].map(|round| format!("floe/{}", world.name(round))));
+        let mut expected = foreign_keys(&fixture.scope);
+        expected.extend([13, 14].map(|round| format!("floe/{}", fixture.name(round))));
         expected.sort();
-        assert_eq!(world.fake.keys(), expected);
-        assert!(world.fake.state().uploads.is_empty());
+        assert_eq!(fixture.fake.keys(), expected);
+        assert!(fixture.fake.state().uploads.is_empty());
     }
 }
 
 #[test]
 fn an_upload_of_another_cluster_is_left_alone() {
-    let world = world();
-    let (ours, theirs) = (world.name(0), world.own.schedule.name("ffffffffffffffff", at(0), 1));
+    let fixture = fixture();
+    let (ours, theirs) = (fixture.name(0), fixture.scope.schedule.name("ffffffffffffffff", at(0), 1));
     for (id, name) in [("1", &ours), ("2", &theirs)] {
-        let begun = support::Begun { key: format!("floe/{name}"), ..support::Begun::default() };
-        world.fake.state().uploads.insert(id.to_owned(), begun);
+        let upload = support::MultipartUpload { key: format!("floe/{name}"), ..support::MultipartUpload::default() };
+        fixture.fake.state().uploads.insert(id.to_owned(), upload);
     }
-    runtime().block_on(world.target.tidy(&world.own, at(1))).unwrap();
-    assert_eq!(world.fake.state().uploads.keys().collect::<Vec<_>>(), ["2"]);
+    runtime().block_on(fixture.target.prune(&fixture.scope, at(1))).unwrap();
+    assert_eq!(fixture.fake.state().uploads.keys().collect::<Vec<_>>(), ["2"]);
 }
 
 #[test]
-fn a_failure_names_bucket_endpoint_and_reason_and_no_key() {
-    let world = world();
-    world.fake.fail("list", Fault::Refuse(403, "AccessDenied"));
-    let why = runtime().block_on(world.target.list(&world.own)).unwrap_err().to_string();
-    assert!(why.contains("bucket backups at http://127.0.0.1:") && why.contains("403 AccessDenied"), "{why}");
-    assert!(!why.contains(SECRET) && !why.contains(KEY_ID), "{why}");
+fn error_names_bucket_and_reason_but_no_credentials() {
+    let fixture = fixture();
+    fixture.fake.fail("list", Fault::Reject(403, "AccessDenied"));
+    let error = runtime().block_on(fixture.target.list(&fixture.scope)).unwrap_err().to_string();
+    assert!(error.contains("bucket backups at http://127.0.0.1:") && error.contains("403 AccessDenied"), "{error}");
+    assert!(!error.contains(SECRET) && !error.contains(KEY_ID), "{error}");
 }

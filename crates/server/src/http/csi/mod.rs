@@ -6,9 +6,9 @@ pub(super) use volumes::{delete, deregister, detach, put};
 
 use super::{
     Ctx,
-    answer::{Failure, Reply},
     blocking::linearizable,
     page::{Key, Order, Row},
+    reply::{Failure, Reply},
 };
 use crate::csi::{call, with_secrets};
 use axum::{extract::Request, http::StatusCode};
@@ -26,7 +26,7 @@ use floe_state::{State, Table};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The object name in "not found" errors, which clients match on.
-const WHAT: &str = "volume";
+const OBJECT: &str = "volume";
 const TABLES: &[Table] = &[Table::CsiVolumes, Table::Nodes];
 
 impl Row for Arc<CsiVolume> {
@@ -98,8 +98,9 @@ pub(super) fn all_plugins(state: &State) -> BTreeMap<String, CsiPlugin> {
 fn details(volume: &CsiVolume, plugins: &BTreeMap<String, CsiPlugin>) -> CsiVolumeDetails {
     let none = CsiPlugin::default();
     let plugin = plugins.get(&volume.plugin_id).unwrap_or(&none);
-    let claims = |writes: bool| volume.attachments.values().flat_map(|held| held.claims.values()).filter(|w| **w == writes).count();
-    let modes = volume.attachments.values().next().map(|held| held.capability);
+    let claims =
+        |writes: bool| volume.attachments.values().flat_map(|attachment| attachment.claims.values()).filter(|w| **w == writes).count();
+    let modes = volume.attachments.values().next().map(|attachment| attachment.capability);
     let status = CsiVolumeStatus {
         schedulable: volume.is_ready() && plugin.nodes_healthy > 0 && (!volume.controller_required || plugin.controllers_healthy > 0),
         access_mode: modes.map(|modes| modes.access_mode.to_string()).unwrap_or_default(),
@@ -126,27 +127,27 @@ fn stubs<'a>(ctx: &Ctx, state: &State, ids: impl Iterator<Item = &'a floe_model:
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let filter = |name: &str| ctx.query.get(name).filter(|value| !value.is_empty());
-    let wanted = |v: &&Arc<CsiVolume>| {
+    let matches = |v: &&Arc<CsiVolume>| {
         filter("plugin_id").is_none_or(|id| id == v.plugin_id)
             && filter("node_id").is_none_or(|id| v.attachments.contains_key(id))
-            && ctx.wants_namespace(&v.namespace)
-            && ctx.wants_id(&v.id)
+            && ctx.selects_namespace(&v.namespace)
+            && ctx.matches_prefix(&v.id)
     };
     let plugins = std::sync::OnceLock::new();
     // Listing needs less permission than reading.
-    let show = |state: &State, volume: &Arc<CsiVolume>| {
+    let to_stub = |state: &State, volume: &Arc<CsiVolume>| {
         let volume = CsiVolume { parameters: StringMap::new(), context: StringMap::new(), ..(**volume).clone() };
         details(&volume, plugins.get_or_init(|| all_plugins(state)))
     };
-    ctx.list(TABLES, Order::Id, |state| Ok(state.csi_volumes().filter(wanted).cloned().collect()), show).await
+    ctx.list(TABLES, Order::Id, |state| Ok(state.csi_volumes().filter(matches).cloned().collect()), to_stub).await
 }
 
 pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let key = (ctx.query.namespace(), id);
-    ctx.read_across(TABLES, WHAT, |state| {
+    ctx.read_across(TABLES, OBJECT, |state| {
         let volume = state.csi_volume(&key)?;
         let mut found = details(volume, &all_plugins(state));
-        found.status.allocations = stubs(ctx, state, volume.attachments.values().flat_map(|held| held.claims.keys()));
+        found.status.allocations = stubs(ctx, state, volume.attachments.values().flat_map(|attachment| attachment.claims.keys()));
         Some((volume.modify_index.max(state.table_index(Table::Nodes)), found))
     })
     .await
@@ -154,9 +155,9 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 pub(super) async fn plugins(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_csi = ctx.query.get("type").is_none_or(|kind| kind.is_empty() || kind == CSI);
-    let rows = |state: &State| Ok(all_plugins(state).into_values().filter(|plugin| is_csi && ctx.wants_id(&plugin.id)).collect());
-    let show = |_: &State, plugin: &CsiPlugin| CsiPlugin { controllers: BTreeMap::new(), nodes: BTreeMap::new(), ..plugin.clone() };
-    ctx.list(&[Table::Nodes], Order::Id, rows, show).await
+    let rows = |state: &State| Ok(all_plugins(state).into_values().filter(|plugin| is_csi && ctx.matches_prefix(&plugin.id)).collect());
+    let to_stub = |_: &State, plugin: &CsiPlugin| CsiPlugin { controllers: BTreeMap::new(), nodes: BTreeMap::new(), ..plugin.clone() };
+    ctx.list(&[Table::Nodes], Order::Id, rows, to_stub).await
 }
 
 pub(super) async fn plugin(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
@@ -173,17 +174,17 @@ fn required<'c>(ctx: &'c Ctx, name: &str) -> Result<&'c str, Failure> {
 }
 
 pub(super) async fn create_snapshot(ctx: &Ctx) -> Result<Reply, Failure> {
-    let Ok([wanted]) = <[CsiSnapshot; 1]>::try_from(ctx.decode::<CsiSnapshots>()?.value.snapshots) else {
+    let Ok([request]) = <[CsiSnapshot; 1]>::try_from(ctx.decode::<CsiSnapshots>()?.value.snapshots) else {
         return Err(Failure::bad("Snapshots must have exactly one entry"));
     };
-    let (server, key) = (ctx.server()?, (ctx.query.namespace(), wanted.source_volume_id));
+    let (server, key) = (ctx.server()?, (ctx.query.namespace(), request.source_volume_id));
     let state = linearizable(server).await?;
-    let volume = state.csi_volume(&key).filter(|volume| volume.is_ready()).ok_or_else(|| Failure::not_found(WHAT))?;
+    let volume = state.csi_volume(&key).filter(|volume| volume.is_ready()).ok_or_else(|| Failure::not_found(OBJECT))?;
     let mut volume = with_secrets(server, &state, volume).await?;
-    volume.secrets.extend(wanted.secrets);
-    let name = if wanted.name.is_empty() { format!("{}-{}", volume.name, uuid::Uuid::new_v4()) } else { wanted.name };
+    volume.secrets.extend(request.secrets);
+    let name = if request.name.is_empty() { format!("{}-{}", volume.name, uuid::Uuid::new_v4()) } else { request.name };
     let mut reply =
-        call(&ctx.agent, &state, &volume, CsiOperation::CreateSnapshot { name: name.clone(), parameters: wanted.parameters }).await?;
+        call(&ctx.agent, &state, &volume, CsiOperation::CreateSnapshot { name: name.clone(), parameters: request.parameters }).await?;
     reply.snapshots.iter_mut().for_each(|snapshot| snapshot.name.clone_from(&name));
     Reply::read(&CsiSnapshots { snapshots: reply.snapshots, next_token: String::new() }, ctx.meta(state.index())?)
 }
@@ -200,8 +201,8 @@ pub(super) async fn delete_snapshot(ctx: &Ctx) -> Result<Reply, Failure> {
 
 /// Snapshots belong to a plugin, not to a namespace.
 async fn on_snapshots(ctx: &Ctx, operation: CsiOperation) -> Result<Reply, Failure> {
-    if !ctx.who.has(|rights| rights.may_area(Area::Plugin, Level::Read)) {
-        return Err(ctx.who.denied("plugin:read"));
+    if !ctx.principal.has(|rights| rights.allows_area(Area::Plugin, Level::Read)) {
+        return Err(ctx.principal.denied("plugin:read"));
     }
     let state = linearizable(ctx.server()?).await?;
     let volume = CsiVolume { plugin_id: required(ctx, "plugin_id")?.to_owned(), ..CsiVolume::default() };

@@ -3,11 +3,11 @@
 //! A row is written before the provider creates its volume and removed after the provider has deleted it. So an interrupted request leaves
 //! a row, and repeating it finishes the work.
 
-use super::{Ctx, Failure, Reply, WHAT, all_plugins, details, linearizable, required};
+use super::{Ctx, Failure, OBJECT, Reply, all_plugins, details, linearizable, required};
 use crate::{
     Server,
     csi::{call, call_node, controller, with_secrets},
-    http::{Agent, variables::seal, volumes::finish},
+    http::{Agent, variables::encrypt, volumes::run_detached},
 };
 use floe_api::{
     rpc::CsiOperation,
@@ -17,7 +17,7 @@ use floe_model::{
     StringMap,
     csi::{CsiKey, CsiVolume},
     fields::Fields,
-    host_volume::Wish,
+    host_volume::VolumeOperation,
 };
 use floe_state::{
     State,
@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 const IGNORED: &[&str] =
     &["Region", "Namespace", "SecretID", "Headers", "PolicyOverride", "ReadAllocs", "WriteAllocs", "ResourceExhausted", "ExtraKeysHCL"];
 
-pub(in crate::http) async fn put(ctx: &Ctx, id: String, wish: Wish) -> Result<Reply, Failure> {
+pub(in crate::http) async fn put(ctx: &Ctx, id: String, operation: VolumeOperation) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<CsiVolumes>()?;
     let is_known =
         |path: &String| path.rsplit('.').next().is_some_and(|name| IGNORED.contains(&name) || CsiVolumeStatus::FIELDS.contains(&name));
@@ -51,7 +51,7 @@ pub(in crate::http) async fn put(ctx: &Ctx, id: String, wish: Wish) -> Result<Re
     }
     check_clone_source(ctx, &volume).await?;
     let (server, agent) = (ctx.server()?.clone(), ctx.agent.clone());
-    let (index, mut volume) = finish(async move { apply(&server, &agent, volume, wish).await }).await?;
+    let (index, mut volume) = run_detached(async move { apply(&server, &agent, volume, operation).await }).await?;
     volume.secrets.clear();
     Reply::written(&CsiVolumes { volumes: vec![details(&volume, &BTreeMap::new()).volume], warnings: warnings.join("\n") }, index)
 }
@@ -73,39 +73,41 @@ async fn check_clone_source(ctx: &Ctx, volume: &CsiVolume) -> Result<(), Failure
 async fn store(server: &Server, volume: &CsiVolume) -> Result<u64, Failure> {
     let secrets = match volume.secrets.is_empty() {
         true => None,
-        false => {
-            Some(seal(server, &secrets_key(&volume.key()), &volume.secrets).await.map_err(|why| Failure::bad(format!("secrets: {why}")))?)
-        }
+        false => Some(
+            encrypt(server, &secrets_key(&volume.key()), &volume.secrets)
+                .await
+                .map_err(|error| Failure::bad(format!("secrets: {error}")))?,
+        ),
     };
     let row = Box::new(CsiVolume { secrets: StringMap::new(), ..volume.clone() });
     Ok(server.propose(CsiAction::Put { volume: row, secrets }.on(volume.key())).await?.0)
 }
 
-async fn apply(server: &Server, agent: &Agent, wanted: CsiVolume, wish: Wish) -> Result<(u64, CsiVolume), Failure> {
+async fn apply(server: &Server, agent: &Agent, requested: CsiVolume, operation: VolumeOperation) -> Result<(u64, CsiVolume), Failure> {
     let state = linearizable(server).await?;
-    if all_plugins(&state).get(&wanted.plugin_id).is_none_or(|plugin| plugin.nodes_healthy + plugin.controllers_healthy == 0) {
+    if all_plugins(&state).get(&requested.plugin_id).is_none_or(|plugin| plugin.nodes_healthy + plugin.controllers_healthy == 0) {
         return Err(Failure::bad(format!(
             "plugin {:?} has no healthy task: run its job first, and see floe plugin status",
-            wanted.plugin_id
+            requested.plugin_id
         )));
     }
     let mut volume = CsiVolume {
-        topologies: wanted.requested_topologies.as_ref().map(|request| request.required.clone()).unwrap_or_default(),
+        topologies: requested.requested_topologies.as_ref().map(|request| request.required.clone()).unwrap_or_default(),
         capacity_bytes: 0,
-        controller_required: state.csi_plugin_attaches(&wanted.plugin_id),
+        controller_required: state.csi_plugin_attaches(&requested.plugin_id),
         attachments: BTreeMap::new(),
         deleting: false,
         expand_on_node: false,
-        ..wanted
+        ..requested
     };
     let old = state.csi_volume(&volume.key());
-    let index = match (old.filter(|old| !old.external_id.is_empty()), wish) {
+    let index = match (old.filter(|old| !old.external_id.is_empty()), operation) {
         (Some(old), _) => update(server, agent, &state, old, &mut volume).await?,
-        (None, Wish::Create) => create(server, agent, &state, &mut volume).await?,
-        (None, Wish::Register) if volume.external_id.is_empty() => {
+        (None, VolumeOperation::Create) => create(server, agent, &state, &mut volume).await?,
+        (None, VolumeOperation::Register) if volume.external_id.is_empty() => {
             return Err(Failure::bad("external_id is missing: set the provider's ID of the volume, or use floe volume create"));
         }
-        (None, Wish::Register) => {
+        (None, VolumeOperation::Register) => {
             validate(agent, &state, &volume).await?;
             store(server, &volume).await?
         }
@@ -129,8 +131,8 @@ async fn create(server: &Server, agent: &Agent, state: &State, volume: &mut CsiV
         return Err(Failure::bad("name cannot change while the volume is pending: delete it first"));
     }
     store(server, volume).await?;
-    let made = match call_node(agent, node, volume, CsiOperation::Create).await {
-        Ok(made) => made,
+    let created = match call_node(agent, node, volume, CsiOperation::Create).await {
+        Ok(created) => created,
         Err(error) if !error.in_doubt && pending.is_none() => {
             server.propose(CsiAction::Remove { force: false }.on(volume.key())).await?;
             return Err(error.into());
@@ -140,16 +142,16 @@ async fn create(server: &Server, agent: &Agent, state: &State, volume: &mut CsiV
             return Err(error.into());
         }
     };
-    (volume.external_id, volume.capacity_bytes) = (made.external_id, made.capacity_bytes);
-    volume.context.extend(made.context);
-    if !made.topologies.is_empty() {
-        volume.topologies = made.topologies;
+    (volume.external_id, volume.capacity_bytes) = (created.external_id, created.capacity_bytes);
+    volume.context.extend(created.context);
+    if !created.topologies.is_empty() {
+        volume.topologies = created.topologies;
     }
     store(server, volume).await
 }
 
 async fn update(server: &Server, agent: &Agent, state: &State, old: &CsiVolume, volume: &mut CsiVolume) -> Result<u64, Failure> {
-    let fixed = [
+    let immutable = [
         ("name", volume.name == old.name),
         ("plugin_id", volume.plugin_id == old.plugin_id),
         ("external_id", volume.external_id.is_empty() || volume.external_id == old.external_id),
@@ -158,7 +160,7 @@ async fn update(server: &Server, agent: &Agent, state: &State, old: &CsiVolume, 
         ("clone_id", volume.clone_id == old.clone_id),
         ("snapshot_id", volume.snapshot_id == old.snapshot_id),
     ];
-    if let Some((field, _)) = fixed.iter().find(|(_, is_same)| !is_same) {
+    if let Some((field, _)) = immutable.iter().find(|(_, is_same)| !is_same) {
         return Err(Failure::bad(format!("{field} of volume {:?} cannot change: deregister it first, or create another", old.id)));
     }
     if volume.max_bytes > 0 && volume.max_bytes < old.capacity_bytes {
@@ -173,9 +175,9 @@ async fn update(server: &Server, agent: &Agent, state: &State, old: &CsiVolume, 
     }
     // The capacity of a registered volume is unknown.
     if volume.min_bytes > old.capacity_bytes.max(old.min_bytes) {
-        let grown = call(agent, state, volume, CsiOperation::Expand).await?;
-        volume.capacity_bytes = grown.capacity_bytes;
-        volume.expand_on_node |= grown.expand_on_node;
+        let expanded = call(agent, state, volume, CsiOperation::Expand).await?;
+        volume.capacity_bytes = expanded.capacity_bytes;
+        volume.expand_on_node |= expanded.expand_on_node;
     }
     let index = store(server, volume).await?;
     if volume.expand_on_node {
@@ -191,28 +193,28 @@ async fn update(server: &Server, agent: &Agent, state: &State, old: &CsiVolume, 
     Ok(index)
 }
 
-async fn act(ctx: &Ctx, id: String, action: CsiAction) -> Result<Reply, Failure> {
+async fn propose_action(ctx: &Ctx, id: String, action: CsiAction) -> Result<Reply, Failure> {
     let (index, _) = ctx.server()?.propose(action.on((ctx.query.namespace(), id))).await?;
     Reply::written(&serde_json::json!({}), index)
 }
 
 pub(in crate::http) async fn deregister(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    act(ctx, id, CsiAction::Remove { force: ctx.query.flag("force").map_err(Failure::bad)? }).await
+    propose_action(ctx, id, CsiAction::Remove { force: ctx.query.flag("force").map_err(Failure::bad)? }).await
 }
 
 pub(in crate::http) async fn detach(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    act(ctx, id, CsiAction::Revoke { node: required(ctx, "node")?.into(), force: true }).await
+    propose_action(ctx, id, CsiAction::Revoke { node: required(ctx, "node")?.into(), force: true }).await
 }
 
 pub(in crate::http) async fn delete(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let (server, agent, key) = (ctx.server()?.clone(), ctx.agent.clone(), (ctx.query.namespace(), id));
-    let index = finish(async move { destroy(&server, &agent, key).await }).await?;
+    let index = run_detached(async move { destroy(&server, &agent, key).await }).await?;
     Reply::written(&serde_json::json!({}), index)
 }
 
 async fn destroy(server: &Server, agent: &Agent, key: CsiKey) -> Result<u64, Failure> {
     let state = linearizable(server).await?;
-    let row = state.csi_volume(&key).ok_or_else(|| Failure::not_found(WHAT))?;
+    let row = state.csi_volume(&key).ok_or_else(|| Failure::not_found(OBJECT))?;
     let (node, mut volume) = (controller(&state, row)?, with_secrets(server, &state, row).await?);
     if volume.external_id.is_empty() {
         // Repeating the creation is the only way to learn the ID. Storing it refuses one that belongs to another row.

@@ -71,12 +71,12 @@ impl<'s> Entry<'s> {
             Change::Eval(id) => {
                 let eval = self.after.eval(id)?;
                 let keys = [id.as_str(), eval.job_id.as_str(), eval.deployment_id.as_str()];
-                self.push(("Evaluation", "EvaluationUpdated"), &eval.namespace, &keys, whole("Evaluation", eval));
+                self.push(("Evaluation", "EvaluationUpdated"), &eval.namespace, &keys, row_payload("Evaluation", eval));
             }
             Change::Deployment(id) => {
                 let new = self.after.deployment(id)?;
                 let kind = self.before.deployment(id).map_or("PlanResult", |old| deployment_kind(old, new));
-                self.push(("Deployment", kind), &new.namespace, &[id.as_str(), new.job_id.as_str()], whole("Deployment", new));
+                self.push(("Deployment", kind), &new.namespace, &[id.as_str(), new.job_id.as_str()], row_payload("Deployment", new));
             }
             Change::Service { namespace, name } => self.services(namespace, name),
             Change::HostVolume(id) => {
@@ -86,17 +86,18 @@ impl<'s> Entry<'s> {
                     ("HostVolume", kind),
                     &volume.namespace,
                     &[id.as_str(), &volume.name, &volume.plugin_id],
-                    whole("Volume", &volume),
+                    row_payload("Volume", &volume),
                 );
             }
             // Variables without a namespace are internal.
             Change::Variable(key) if !key.namespace.is_empty() => {
                 let (row, deleted) = self.row(|state| state.variable(key))?;
                 // Copy the metadata, so that the event log does not keep the items alive.
-                let (own, created, modified) = (key.clone(), (row.create_index, row.create_time), (row.modify_index, row.modify_time));
+                let (owned_key, created, modified) =
+                    (key.clone(), (row.create_index, row.create_time), (row.modify_index, row.modify_time));
                 let payload = move || {
                     json!({"Deleted": deleted, "Metadata": {
-                        "Namespace": own.namespace, "Path": own.path,
+                        "Namespace": owned_key.namespace, "Path": owned_key.path,
                         "CreateIndex": created.0, "CreateTime": created.1, "ModifyIndex": modified.0, "ModifyTime": modified.1,
                     }})
                 };
@@ -113,7 +114,7 @@ impl<'s> Entry<'s> {
         let new = after.service(namespace, name).filter(|row| old.remove(&row.id).is_none_or(|was| !Arc::ptr_eq(was, row) && was != *row));
         let registered: Vec<_> = new.map(|row| ("ServiceRegistration", row)).collect();
         for (kind, row) in old.into_values().map(|row| ("ServiceDeregistration", row)).chain(registered) {
-            self.push(("Service", kind), namespace, &[&row.id, row.job_id.as_str(), name], whole("Service", row));
+            self.push(("Service", kind), namespace, &[&row.id, row.job_id.as_str(), name], row_payload("Service", row));
         }
     }
 
@@ -134,7 +135,7 @@ impl<'s> Entry<'s> {
                 let find = |state: &State| state.node_pools().remove(name.as_str());
                 let new = find(self.after);
                 let (deleted, pool) = (new.is_none(), new.or_else(|| find(self.before))?);
-                self.upserted("NodePool", deleted, &[name], whole("NodePool", &pool));
+                self.upserted("NodePool", deleted, &[name], row_payload("NodePool", &pool));
             }
             Change::Policy(name) => {
                 let (policy, deleted) = self.row(|state| state.policy(name))?;
@@ -142,20 +143,20 @@ impl<'s> Entry<'s> {
             }
             Change::Token(accessor) => {
                 let (token, deleted) = self.row(|state| state.token(accessor))?;
-                let token = Arc::new(crate::http::acl::shown(self.after, &token));
-                self.upserted("ACLToken", deleted, &[accessor], whole("ACLToken", &token));
+                let token = Arc::new(crate::http::acl::to_api_token(self.after, &token));
+                self.upserted("ACLToken", deleted, &[accessor], row_payload("ACLToken", &token));
             }
             Change::Role(id) => {
                 let (role, deleted) = self.row(|state| state.role(id))?;
-                self.upserted("ACLRole", deleted, &[id, &role.name], whole("ACLRole", &role));
+                self.upserted("ACLRole", deleted, &[id, &role.name], row_payload("ACLRole", &role));
             }
             Change::AuthMethod(name) => {
                 let (method, deleted) = self.row(|state| state.auth_method(name))?;
-                self.upserted("ACLAuthMethod", deleted, &[name], whole("AuthMethod", &method));
+                self.upserted("ACLAuthMethod", deleted, &[name], row_payload("AuthMethod", &method));
             }
             Change::BindingRule(id) => {
                 let (rule, deleted) = self.row(|state| state.binding_rule(id))?;
-                self.upserted("ACLBindingRule", deleted, &[id, &rule.auth_method], whole("ACLBindingRule", &rule));
+                self.upserted("ACLBindingRule", deleted, &[id, &rule.auth_method], row_payload("ACLBindingRule", &rule));
             }
             _ => {}
         }
@@ -170,7 +171,7 @@ impl<'s> Entry<'s> {
 
 type Payload = Box<dyn Fn() -> Value + Send + Sync>;
 
-fn whole<T: serde::Serialize + Send + Sync + 'static>(name: &'static str, row: &Arc<T>) -> Payload {
+fn row_payload<T: serde::Serialize + Send + Sync + 'static>(name: &'static str, row: &Arc<T>) -> Payload {
     let row = row.clone();
     Box::new(move || json!({name: *row}))
 }

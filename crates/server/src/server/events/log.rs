@@ -10,7 +10,7 @@ use std::{
 use tokio::sync::Notify;
 
 /// How many events are kept.
-const KEPT_EVENTS: usize = 4096;
+const MAX_EVENTS: usize = 4096;
 /// How many entries are retained regardless of their event count, and replayed to a reader that gives no index.
 const RECENT_ENTRIES: usize = 100;
 
@@ -95,7 +95,7 @@ impl EventLog {
         }
         log.events += events.len();
         log.entries.push_back((index, events.into()));
-        while log.events > KEPT_EVENTS
+        while log.events > MAX_EVENTS
             && log.entries.len() > RECENT_ENTRIES
             && let Some((index, events)) = log.entries.pop_front()
         {
@@ -189,8 +189,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_reader_that_lost_selected_events_is_told() {
-        let (log, kept) = (EventLog::after(0), KEPT_EVENTS as u64);
+    fn only_a_reader_that_missed_selected_events_is_notified() {
+        let (log, kept) = (EventLog::after(0), MAX_EVENTS as u64);
         let (slow, unrelated) = (reader(&log, "Job", Start::Recent), reader(&log, "Node", Start::Recent));
         assert_eq!((take(&slow), take(&unrelated)), (None, None));
         (1..=kept).for_each(|index| log.append(index, vec![event("Job")]));

@@ -8,7 +8,7 @@ use floe_model::{
     service::{
         Service,
         ingress::{self, wildcard_of},
-        needs::of_group,
+        requirements::group_services,
         routes::{self, INGRESS_ROUTES, route_name},
     },
 };
@@ -27,7 +27,7 @@ enum Hold {
 
 /// The routes of a submitted job.
 #[derive(Default)]
-struct Wanted<'a> {
+struct RequestedRoutes<'a> {
     routes: BTreeMap<(&'a str, &'a str), &'a Service>,
     hosts: BTreeSet<&'a str>,
     /// The wildcards that cover `hosts`.
@@ -45,21 +45,21 @@ fn differs(name: &str, owner: &Job) -> RolloutRefusal {
     ))
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> RequestedRoutes<'a> {
     fn of(job: &'a Job) -> Result<Self, RolloutRefusal> {
-        let mut wanted = Self::default();
+        let mut requested = Self::default();
         for service in routes::services(job).filter(|_| !job.stop) {
             for (host, path) in service.routes() {
-                match wanted.routes.insert((host, path), service) {
+                match requested.routes.insert((host, path), service) {
                     Some(other) if other.name != service.name => return Err(taken(&route_name(host, path), job)),
                     Some(other) if !other.has_settings_of(service) => return Err(differs(&route_name(host, path), job)),
                     _ => {}
                 }
-                wanted.hosts.insert(host);
-                wanted.wildcards.extend(wildcard_of(host));
+                requested.hosts.insert(host);
+                requested.wildcards.extend(wildcard_of(host));
             }
         }
-        Ok(wanted)
+        Ok(requested)
     }
 
     fn overlaps(&self, host: &str) -> bool {
@@ -68,10 +68,10 @@ impl<'a> Wanted<'a> {
 
     /// Checks these routes against one service of another job.
     fn check(&self, job: &Job, (owner, service, hold): (&Job, &Service, Hold)) -> Result<(), RolloutRefusal> {
-        let held = |name: &str, why: &str| {
+        let held = |name: &str, reason: &str| {
             let (id, namespace, version) = (&owner.id, &owner.namespace, owner.version);
             RolloutRefusal::Route(format!(
-                "host name {name:?} belongs to version {version} of job {id:?} in namespace {namespace:?}, {why}; \
+                "host name {name:?} belongs to version {version} of job {id:?} in namespace {namespace:?}, {reason}; \
                  wait until that job is updated or has stopped"
             ))
         };
@@ -111,19 +111,19 @@ impl Writer<'_> {
         if self.state.cluster_version() < INGRESS_ROUTES {
             return self.refuse_declared_hostname(job);
         }
-        let wanted = Wanted::of(job)?;
-        if wanted.routes.is_empty() {
+        let requested = RequestedRoutes::of(job)?;
+        if requested.routes.is_empty() {
             return Ok(());
         }
         let is_other = |other: &Job| (&other.id, &other.namespace) != (&job.id, &job.namespace);
-        let check = |owner: &Job, hold| routes::services(owner).try_for_each(|service| wanted.check(job, (owner, service, hold)));
+        let check = |owner: &Job, hold| routes::services(owner).try_for_each(|service| requested.check(job, (owner, service, hold)));
         let others = || self.state.jobs().filter(|other| !other.stop && is_other(other));
         others().try_for_each(|other| check(other, Hold::Declared))?;
         for alloc in self.state.allocs().filter(|alloc| !alloc.client_status.is_terminal()) {
             let Some(owner) = alloc.job.as_deref().filter(|owner| is_other(owner)) else { continue };
             if alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc) {
-                let mut services = owner.group(&alloc.task_group).into_iter().flat_map(of_group);
-                services.try_for_each(|service| wanted.check(job, (owner, service, Hold::Served)))?;
+                let mut services = owner.group(&alloc.task_group).into_iter().flat_map(group_services);
+                services.try_for_each(|service| requested.check(job, (owner, service, Hold::Served)))?;
             }
         }
         others().filter_map(|other| revert_target(self.state, other)).try_for_each(|old| check(&old, Hold::Revertible))
@@ -131,19 +131,19 @@ impl Writer<'_> {
 
     /// The rule before [`INGRESS_ROUTES`], which looks only at each job's newest version.
     fn refuse_declared_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
-        let mut wanted = BTreeMap::new();
+        let mut requested = BTreeMap::new();
         for (host, service) in ingress::claims(job).filter(|_| !job.stop) {
-            if wanted.insert(host, service).is_some_and(|other| other != service) {
+            if requested.insert(host, service).is_some_and(|other| other != service) {
                 return Err(taken(host, job));
             }
         }
-        if wanted.is_empty() {
+        if requested.is_empty() {
             return Ok(());
         }
         for other in self.state.jobs().filter(|other| !other.stop && (&other.id, &other.namespace) != (&job.id, &job.namespace)) {
             let differs = |service: &str, own: &str| service != own || other.namespace != job.namespace;
             if let Some((host, _)) =
-                ingress::claims(other).find(|(host, service)| wanted.get(host).is_some_and(|own| differs(service, own)))
+                ingress::claims(other).find(|(host, service)| requested.get(host).is_some_and(|own| differs(service, own)))
             {
                 return Err(taken(host, other));
             }

@@ -17,12 +17,12 @@ pub const NODE: &str = "11111111-1111-4111-8111-111111111111";
 
 /// A state machine with a deterministic clock and seeds. The clock advances by one second per command.
 #[derive(Clone, Default)]
-pub struct Machine {
+pub struct StateMachine {
     pub state: State,
     pub log: Vec<(u64, Entry)>,
 }
 
-impl Machine {
+impl StateMachine {
     pub fn run(&mut self, command: Command) -> Applied {
         let index = self.state.log_index() + 1;
         let stamp = Stamp { now: Timestamp(1_700_000_000_000_000_000 + index.cast_signed() * 1_000_000_000), seed: (index, 7) };
@@ -35,8 +35,8 @@ impl Machine {
             .outcome
     }
     /// A cluster with one node, and `jobs` jobs that each have a running allocation.
-    pub fn busy(jobs: usize) -> Self {
-        let mut m = Machine::with_node();
+    pub fn with_jobs(jobs: usize) -> Self {
+        let mut m = StateMachine::with_node();
         m.run(Command::SetClusterVersion { version: 1 });
         for i in 0..jobs {
             let j = job(&format!("j{i}"), JobType::Service);
@@ -47,7 +47,7 @@ impl Machine {
         m
     }
     pub fn with_node() -> Self {
-        let mut m = Machine::default();
+        let mut m = StateMachine::default();
         m.run(Command::RegisterNode { node: Box::new(node(NODE)) });
         m
     }
@@ -98,10 +98,10 @@ pub fn job(id: &str, job_type: JobType) -> Job {
 }
 
 pub fn alloc(id: &str, job: &Job, index: u32) -> Allocation {
-    let mut held = AllocatedTaskResources::default();
-    held.cpu.cpu_shares = 400;
-    held.memory.memory_mb = 100;
-    let mut resources = AllocatedResources { tasks: [("server".to_owned(), held)].into(), ..AllocatedResources::default() };
+    let mut task_resources = AllocatedTaskResources::default();
+    task_resources.cpu.cpu_shares = 400;
+    task_resources.memory.memory_mb = 100;
+    let mut resources = AllocatedResources { tasks: [("server".to_owned(), task_resources)].into(), ..AllocatedResources::default() };
     resources.shared.ports =
         vec![PortMapping { label: "http".to_owned(), value: 20_000 + i64::from(index), to: 80, host_ip: "10.0.0.1".to_owned() }];
     Allocation {

@@ -1,7 +1,7 @@
 //! Blocking wrappers around the log's asynchronous writes.
 #![allow(dead_code, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, unreachable_pub)]
 
-use floe_store::{LogError, LogRecord, LogStore, Position, log::Done, twin::Disk};
+use floe_store::{LogError, LogRecord, LogStore, Position, fake_disk::Disk, log::WriteCallback};
 use std::{
     future::Future,
     sync::mpsc,
@@ -22,7 +22,7 @@ pub fn records(term: u64, indexes: std::ops::RangeInclusive<u64>) -> Vec<LogReco
 }
 
 /// Busy-polls a future that waits only for queue capacity.
-pub fn now<T>(future: impl Future<Output = T>) -> T {
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     loop {
         if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
@@ -32,33 +32,33 @@ pub fn now<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-pub type Answer = mpsc::Receiver<Result<(), LogError>>;
+pub type Ack = mpsc::Receiver<Result<(), LogError>>;
 
-pub fn done() -> (Done, Answer) {
+pub fn ack_channel() -> (WriteCallback, Ack) {
     let (send, receive) = mpsc::channel();
     (Box::new(move |result| send.send(result).unwrap()), receive)
 }
 
 /// Appends entries and waits until they are durable.
 pub fn append(log: &LogStore, records: Vec<LogRecord>) -> Result<(), LogError> {
-    let (done, answer) = done();
-    now(log.append(records, done))?;
-    answer.recv().unwrap()
+    let (callback, ack) = ack_channel();
+    block_on(log.append(records, callback))?;
+    ack.recv().unwrap()
 }
 pub fn vote(log: &LogStore, vote: &[u8]) -> Result<(), LogError> {
-    let (done, answer) = done();
-    now(log.save_vote(vote.to_vec(), done))?;
-    answer.recv().unwrap()
+    let (callback, ack) = ack_channel();
+    block_on(log.save_vote(vote.to_vec(), callback))?;
+    ack.recv().unwrap()
 }
 pub fn truncate(log: &LogStore, last: Option<Position>) -> Result<(), LogError> {
-    let (done, answer) = done();
-    now(log.truncate_after(last, done))?;
-    answer.recv().unwrap()
+    let (callback, ack) = ack_channel();
+    block_on(log.truncate_after(last, callback))?;
+    ack.recv().unwrap()
 }
 pub fn purge(log: &LogStore, upto: Position) -> Result<(), LogError> {
-    let (done, answer) = done();
-    now(log.purge(upto, done))?;
-    answer.recv().unwrap()
+    let (callback, ack) = ack_channel();
+    block_on(log.purge(upto, callback))?;
+    ack.recv().unwrap()
 }
 
 pub fn open(disk: &Disk, tail_bytes: usize) -> LogStore {

@@ -6,33 +6,37 @@ use floe_model::alloc::TaskPhase;
 
 /// A generated task: its hook, restart attempts and `after` dependency.
 #[derive(Clone, Debug)]
-struct Shape {
+struct TaskShape {
     hook: u8,
     attempts: i64,
-    waits: Option<(usize, u8)>,
+    depends_on: Option<(usize, u8)>,
 }
 
-fn shape() -> impl Strategy<Value = Shape> {
-    (0u8..9, 0i64..3, proptest::option::of((0usize..5, 0u8..3))).prop_map(|(hook, attempts, waits)| Shape { hook, attempts, waits })
+fn shape() -> impl Strategy<Value = TaskShape> {
+    (0u8..9, 0i64..3, proptest::option::of((0usize..5, 0u8..3))).prop_map(|(hook, attempts, depends_on)| TaskShape {
+        hook,
+        attempts,
+        depends_on,
+    })
 }
 
-fn group(job_type: JobType, shapes: &[Shape], leads: Option<usize>) -> Allocation {
+fn group(job_type: JobType, shapes: &[TaskShape], leader_index: Option<usize>) -> Allocation {
     let mut tasks = vec![task("t0", None, 1)];
     for (i, s) in shapes.iter().enumerate() {
-        let hook = [None, None, None, PRE, PRE_SIDECAR, POST, POST_SIDECAR, STOP, STOP][usize::from(s.hook)];
+        let hook = [None, None, None, PRESTART, PRESTART_SIDECAR, POSTSTART, POSTSTART_SIDECAR, POSTSTOP, POSTSTOP][usize::from(s.hook)];
         // Poststop tasks get no restarts, so that any start after the first is a bug.
-        let mut t = task(&format!("t{}", i + 1), hook, if hook == STOP { 0 } else { s.attempts });
-        if let Some((other, state)) = s.waits
+        let mut t = task(&format!("t{}", i + 1), hook, if hook == POSTSTOP { 0 } else { s.attempts });
+        if let Some((other, state)) = s.depends_on
             && t.lifecycle.is_none()
             && let Some(other) = tasks.get(other).filter(|o: &&Task| o.lifecycle.is_none())
         {
             let state = [AfterState::Started, AfterState::Healthy, AfterState::Exited][usize::from(state)];
-            let met = state != AfterState::Exited || job_type.is_batch();
-            t = after(t, &other.name.clone(), if met { state } else { AfterState::Started });
+            let is_satisfiable = state != AfterState::Exited || job_type.is_batch();
+            t = after(t, &other.name.clone(), if is_satisfiable { state } else { AfterState::Started });
         }
         tasks.push(t);
     }
-    if let Some(leader) = leads.and_then(|l| tasks.get_mut(l)).filter(|t| t.lifecycle.is_none()) {
+    if let Some(leader) = leader_index.and_then(|l| tasks.get_mut(l)).filter(|t| t.lifecycle.is_none()) {
         leader.leader = true;
         // A task that waits for the leader to exit would never start; validation rejects that.
         let name = leader.name.clone();
@@ -57,11 +61,11 @@ struct Node {
     processes: BTreeMap<String, Process>,
     /// Starts that were requested and have no result yet.
     pending: BTreeSet<String>,
-    after_all: BTreeSet<String>,
+    poststop_starts: BTreeSet<String>,
     /// Every reported status. The persisted one may lag behind, but not behind `flushed`.
     reports: Vec<BTreeMap<String, floe_model::TaskState>>,
     flushed: usize,
-    ended: bool,
+    is_cleaned_up: bool,
 }
 
 impl Node {
@@ -74,13 +78,13 @@ impl Node {
             now: 0,
             processes,
             pending: BTreeSet::new(),
-            after_all: BTreeSet::new(),
+            poststop_starts: BTreeSet::new(),
             reports: Vec::new(),
             flushed: 0,
-            ended: false,
+            is_cleaned_up: false,
         };
         node.reports.push(node.machine.task_states());
-        node.tell(Input::Prepared);
+        node.send(Input::Prepared);
         node.flushed = node.reports.len() - 1;
         node
     }
@@ -91,100 +95,100 @@ impl Node {
     fn names(&self) -> Vec<String> {
         self.processes.keys().cloned().collect()
     }
-    fn hooked(&self, hook: Option<(LifecycleHook, bool)>) -> Vec<String> {
+    fn tasks_with_hook(&self, hook: Option<(LifecycleHook, bool)>) -> Vec<String> {
         let is = |t: &Task| t.lifecycle.as_ref().map(|l| (l.hook, l.sidecar)) == hook;
         self.names().into_iter().filter(|n| is(self.spec(n))).collect()
     }
     /// Whether the task has a process or a pending start.
-    fn lives(&self, name: &str) -> bool {
+    fn is_live(&self, name: &str) -> bool {
         self.processes[name].running || self.pending.contains(name)
     }
 
-    fn tell(&mut self, input: Input) {
-        let steps = self.machine.handle(input, at(self.now), 0);
-        self.act(steps);
+    fn send(&mut self, input: Input) {
+        let actions = self.machine.handle(input, at(self.now), 0);
+        self.execute(actions);
     }
 
-    fn act(&mut self, steps: Vec<Step>) {
-        if steps.contains(&Step::Report) {
+    fn execute(&mut self, actions: Vec<Action>) {
+        if actions.contains(&Action::Report) {
             self.reports.push(self.machine.task_states());
         }
-        for step in steps {
-            match step {
-                Step::Start(name) => {
+        for action in actions {
+            match action {
+                Action::Start(name) => {
                     self.check_start(&name);
                     assert!(self.pending.insert(name), "started twice");
                 }
-                Step::StartAfterAll(name) => {
-                    self.check_after_all(&name);
-                    self.after_all.insert(name.clone());
+                Action::StartPoststop(name) => {
+                    self.check_poststop_start(&name);
+                    self.poststop_starts.insert(name.clone());
                     assert!(self.pending.insert(name), "started twice");
                 }
-                Step::Signal(name) => {
-                    self.check_turn(&name);
+                Action::Signal(name) => {
+                    self.check_stop_order(&name);
                     self.processes.get_mut(&name).unwrap().signalled = true;
                 }
-                Step::Kill(name) => {
+                Action::Kill(name) => {
                     if self.processes[&name].running {
                         self.exit(&name, 137);
                     }
                 }
-                Step::CleanUp => {
-                    assert!(!self.ended, "cleaned up twice");
-                    assert!(self.names().iter().all(|n| !self.lives(n)), "cleaned up under a process");
-                    self.ended = true;
+                Action::CleanUp => {
+                    assert!(!self.is_cleaned_up, "cleaned up twice");
+                    assert!(self.names().iter().all(|n| !self.is_live(n)), "cleaned up while a process is live");
+                    self.is_cleaned_up = true;
                 }
-                Step::Report | Step::WakeAt(_) => {}
+                Action::Report | Action::WakeAt(_) => {}
             }
         }
     }
 
     fn check_start(&self, name: &str) {
-        assert!(!self.ended && !self.lives(name));
+        assert!(!self.is_cleaned_up && !self.is_live(name));
         let states = self.machine.task_states();
         let leader_dead = self.names().iter().any(|n| self.spec(n).leader && states[n].state == TaskPhase::Dead);
         let failed = self.names().iter().any(|n| self.spec(n).hook() != Some(LifecycleHook::Poststop) && states[n].failed);
         if self.spec(name).hook() == Some(LifecycleHook::Poststop) {
             panic!("a poststop task without restarts is started again");
         }
-        assert!(!leader_dead && !failed, "{name} starts although the group ends");
+        assert!(!leader_dead && !failed, "{name} starts although the group is shutting down");
         if self.processes[name].starts > 0 {
             return;
         }
-        let ended_well = |n: &String| !self.lives(n) && self.processes[n].last.as_ref().is_some_and(Exit::is_success);
+        let has_succeeded = |n: &String| !self.is_live(n) && self.processes[n].last.as_ref().is_some_and(Exit::is_success);
         if self.spec(name).lifecycle.is_none() {
-            assert!(self.hooked(PRE).iter().all(ended_well), "{name} starts before its prestart tasks ended well");
-            assert!(self.hooked(PRE_SIDECAR).iter().all(|n| self.processes[n].starts > 0));
+            assert!(self.tasks_with_hook(PRESTART).iter().all(has_succeeded), "{name} starts before its prestart tasks succeeded");
+            assert!(self.tasks_with_hook(PRESTART_SIDECAR).iter().all(|n| self.processes[n].starts > 0));
         }
         if self.spec(name).hook() == Some(LifecycleHook::Poststart) {
-            assert!(self.hooked(None).iter().all(|n| self.processes[n].starts > 0));
+            assert!(self.tasks_with_hook(None).iter().all(|n| self.processes[n].starts > 0));
         }
         for wait in &self.spec(name).after {
             assert!(self.processes[&wait.task].starts > 0, "{name} did not wait");
-            assert!(wait.state != AfterState::Exited || ended_well(&wait.task), "{name} did not wait for an end");
+            assert!(wait.state != AfterState::Exited || has_succeeded(&wait.task), "{name} did not wait for an exit");
         }
     }
 
-    fn check_after_all(&self, name: &str) {
+    fn check_poststop_start(&self, name: &str) {
         assert_eq!(self.spec(name).hook(), Some(LifecycleHook::Poststop));
-        assert_eq!(self.processes[name].starts, 0, "{name} is to run once");
+        assert_eq!(self.processes[name].starts, 0, "{name} must run only once");
         let others = || self.names().into_iter().filter(|n| self.spec(n).hook() != Some(LifecycleHook::Poststop));
-        assert!(others().all(|n| !self.lives(&n)), "{name} runs beside others");
-        assert!(others().any(|n| self.processes[&n].starts > 0), "{name} runs after nothing");
+        assert!(others().all(|n| !self.is_live(&n)), "{name} runs concurrently with other tasks");
+        assert!(others().any(|n| self.processes[&n].starts > 0), "{name} runs although no other task ran");
     }
 
     /// Checks the stop order: the leader, then the other non-sidecar tasks, then the sidecars.
-    fn check_turn(&self, name: &str) {
-        let step = |n: &str| if self.spec(n).leader { 0 } else { 1 + u8::from(self.spec(n).is_sidecar()) };
+    fn check_stop_order(&self, name: &str) {
+        let stage = |n: &str| if self.spec(n).leader { 0 } else { 1 + u8::from(self.spec(n).is_sidecar()) };
         assert_ne!(self.spec(name).hook(), Some(LifecycleHook::Poststop), "a poststop task is asked to stop");
-        let mine = step(name);
+        let own_stage = stage(name);
         for other in self.names().iter().filter(|n| self.spec(n).hook() != Some(LifecycleHook::Poststop)) {
-            assert!(step(other) >= mine || !self.lives(other), "{name} is asked to stop before {other}");
+            assert!(stage(other) >= own_stage || !self.is_live(other), "{name} is asked to stop before {other}");
         }
     }
 
     fn spawn(&mut self, name: &str) {
-        if self.after_all.contains(name) {
+        if self.poststop_starts.contains(name) {
             self.flushed = self.reports.len() - 1;
         }
         let process = self.processes.get_mut(name).unwrap();
@@ -194,7 +198,7 @@ impl Node {
     fn started(&mut self, name: &str) {
         if self.pending.remove(name) {
             self.spawn(name);
-            self.tell(Input::Started { task: name.to_owned(), at: at(self.now) });
+            self.send(Input::Started { task: name.to_owned(), at: at(self.now) });
         }
     }
 
@@ -208,7 +212,7 @@ impl Node {
 
     fn exit(&mut self, name: &str, code: i32) {
         let exit = self.end_process(name, code);
-        self.tell(Input::Exited { task: name.to_owned(), exit });
+        self.send(Input::Exited { task: name.to_owned(), exit });
     }
 
     /// Crashes the agent: pending starts may or may not complete, processes exit unobserved, and the newest reports may be lost.
@@ -223,7 +227,7 @@ impl Node {
             }
         }
         self.pending.clear();
-        self.after_all.clear();
+        self.poststop_starts.clear();
         // The next agent's machine decides which tasks to signal: with stale records it may not know that the group was shutting down.
         self.processes.values_mut().for_each(|p| p.signalled = false);
         self.now += 1;
@@ -231,13 +235,13 @@ impl Node {
         // Lost reports never come back.
         self.reports.truncate(newest + 1);
         let saved = self.reports[newest].clone();
-        let (machine, steps) = AllocMachine::recover(&self.alloc, &saved, self.found(), at(self.now), 0);
+        let (machine, actions) = AllocMachine::recover(&self.alloc, &saved, self.recovered(), at(self.now), 0);
         self.machine = machine;
         self.reports.push(self.machine.task_states());
-        self.act(steps);
+        self.execute(actions);
     }
 
-    fn found(&self) -> BTreeMap<String, Recovered> {
+    fn recovered(&self) -> BTreeMap<String, Recovered> {
         let record = |p: &Process| match &p.last {
             _ if p.running => Some(Recovered::Running),
             Some(exit) => Some(Recovered::Exited(exit.clone())),
@@ -248,26 +252,31 @@ impl Node {
 
     /// Checks that recovering from the records reproduces the machine's state.
     fn check_replay(&self) {
-        if !self.pending.is_empty() || self.ended {
+        if !self.pending.is_empty() || self.is_cleaned_up {
             return;
         }
-        let (again, steps) = AllocMachine::recover(&self.alloc, &self.machine.task_states(), self.found(), at(self.now), 0);
+        let (replayed, actions) = AllocMachine::recover(&self.alloc, &self.machine.task_states(), self.recovered(), at(self.now), 0);
         let phases = |m: &AllocMachine| m.task_states().into_iter().map(|(n, s)| (n, (s.state, s.failed))).collect::<BTreeMap<_, _>>();
-        assert_eq!(phases(&again), phases(&self.machine));
-        assert_eq!(again.status().0, self.machine.status().0);
-        let starts: Vec<&Step> = steps.iter().filter(|s| matches!(s, Step::Start(_) | Step::StartAfterAll(_))).collect();
-        assert_eq!(starts, Vec::<&Step>::new(), "it starts what was not started before");
-        let signals: BTreeSet<&str> = steps.iter().filter_map(|s| if let Step::Signal(t) = s { Some(t.as_str()) } else { None }).collect();
-        let asked = |n: &&String| self.processes[*n].running && self.processes[*n].signalled;
-        assert_eq!(signals, self.names().iter().filter(asked).map(String::as_str).collect(), "those that it had asked to stop");
+        assert_eq!(phases(&replayed), phases(&self.machine));
+        assert_eq!(replayed.status().0, self.machine.status().0);
+        let starts: Vec<&Action> = actions.iter().filter(|s| matches!(s, Action::Start(_) | Action::StartPoststop(_))).collect();
+        assert_eq!(starts, Vec::<&Action>::new(), "recovery starts additional tasks");
+        let signals: BTreeSet<&str> =
+            actions.iter().filter_map(|s| if let Action::Signal(t) = s { Some(t.as_str()) } else { None }).collect();
+        let is_signalled = |n: &&String| self.processes[*n].running && self.processes[*n].signalled;
+        assert_eq!(
+            signals,
+            self.names().iter().filter(is_signalled).map(String::as_str).collect(),
+            "recovery signals the same tasks again"
+        );
     }
 
     /// Stops the allocation and executes the requested actions until it is cleaned up.
     fn finish(&mut self) {
         self.alloc.desired_status = floe_model::AllocDesiredStatus::Stop;
-        self.tell(Input::Stop { reason: "the test ends".to_owned() });
+        self.send(Input::Stop { reason: "the test ends".to_owned() });
         for _ in 0..200 {
-            if self.ended {
+            if self.is_cleaned_up {
                 return;
             }
             let pending: Vec<String> = self.pending.iter().cloned().collect();
@@ -279,39 +288,39 @@ impl Node {
                 }
             }
             self.now += 1;
-            self.tell(Input::Tick);
+            self.send(Input::Tick);
         }
-        panic!("it does not end: {:?}", self.machine);
+        panic!("the allocation does not finish: {:?}", self.machine);
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
     #[test]
-    fn the_order_is_kept_whatever_happens(
+    fn lifecycle_order_holds_under_random_events(
         batch in any::<bool>(),
         shapes in proptest::collection::vec(shape(), 0..6),
-        leads in proptest::option::of(0usize..6),
-        happenings in proptest::collection::vec((0u8..10, 0usize..6, any::<u64>()), 0..60),
+        leader_index in proptest::option::of(0usize..6),
+        operations in proptest::collection::vec((0u8..10, 0usize..6, any::<u64>()), 0..60),
     ) {
         let job_type = if batch { JobType::Batch } else { JobType::Service };
-        let mut node = Node::new(group(job_type, &shapes, leads));
-        for (kind, which, bits) in happenings {
+        let mut node = Node::new(group(job_type, &shapes, leader_index));
+        for (kind, which, bits) in operations {
             node.now += i64::try_from(bits % 7).unwrap();
-            node.tell(Input::Tick);
+            node.send(Input::Tick);
             let names = node.names();
             let name = names[which % names.len()].clone();
             match kind {
                 0..=2 => node.started(&name),
                 3 if node.pending.remove(&name) => {
-                    node.tell(Input::StartFailed { task: name, error: "no such command".to_owned(), fatal: bits % 3 == 0 });
+                    node.send(Input::StartFailed { task: name, error: "no such command".to_owned(), fatal: bits % 3 == 0 });
                 }
                 4 | 5 if node.processes[&name].running => node.exit(&name, 0),
                 6 if node.processes[&name].running => node.exit(&name, 1),
-                7 if !node.ended => node.crash(bits, usize::try_from((bits >> 32) % 4).unwrap()),
+                7 if !node.is_cleaned_up => node.crash(bits, usize::try_from((bits >> 32) % 4).unwrap()),
                 8 if bits % 8 == 0 => {
                     node.alloc.desired_status = floe_model::AllocDesiredStatus::Stop;
-                    node.tell(Input::Stop { reason: "the job was stopped".to_owned() });
+                    node.send(Input::Stop { reason: "the job was stopped".to_owned() });
                 }
                 _ => {}
             }
@@ -323,11 +332,11 @@ proptest! {
             let is = |n: &&String| (node.spec(n).hook() == Some(LifecycleHook::Poststop)) == hook_is_stop;
             node.processes.keys().filter(is).map(|n| node.processes[n].starts).collect::<Vec<_>>()
         };
-        let anything = ran(false).iter().any(|starts| *starts > 0);
+        let any_ran = ran(false).iter().any(|starts| *starts > 0);
         // A failed start is an attempt, but does not count as a start.
         let tried = |n: &String| node.machine.task_states()[n].events.iter().any(|e| e.event_type == event::DRIVER_FAILURE);
-        for name in node.hooked(STOP) {
-            let wanted = usize::from(anything && !tried(&name));
+        for name in node.tasks_with_hook(POSTSTOP) {
+            let wanted = usize::from(any_ran && !tried(&name));
             prop_assert_eq!(node.processes[&name].starts, wanted, "{}: {:?}", name, node.machine);
         }
     }

@@ -2,9 +2,9 @@
 //! the host is healthy.
 
 use super::{
-    POLL,
+    POLL_INTERVAL,
     health::{Services, member_problem},
-    run::{REBOOT, Run, journal},
+    run::{REBOOT_TIMEOUT, Run, journal},
 };
 use crate::commands::cluster::{
     remote::{GUARD_SCRIPT, Remote, Trial, View},
@@ -24,12 +24,12 @@ const GUARD_GRACE: Duration = Duration::from_secs(10);
 const UNREACHABLE: &str = "it was unreachable over SSH";
 
 /// Rolls back a host's trial generation and waits for the rollback to finish.
-pub(super) fn abandon(remote: Remote<'_>) -> anyhow::Result<()> {
+pub(super) fn roll_back(remote: Remote<'_>) -> anyhow::Result<()> {
     remote.run(&["verdict", "roll-back"])?;
-    let began = Instant::now();
-    while !Trial::read(remote).is_ok_and(|trial| trial.is_over) {
-        ensure!(began.elapsed() < REBOOT, "{}: its rollback did not finish: check its console", remote.0.name);
-        std::thread::sleep(POLL);
+    let started = Instant::now();
+    while !Trial::read(remote).is_ok_and(|trial| trial.is_finished) {
+        ensure!(started.elapsed() < REBOOT_TIMEOUT, "{}: its rollback did not finish: check its console", remote.0.name);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -38,14 +38,14 @@ impl Run<'_> {
     pub(super) fn activate(&self, activation: &Activation) -> anyhow::Result<()> {
         let (host, machine) = self.host(&activation.host)?;
         let (remote, name) = (Remote(host), &host.name);
-        let before = if activation.id.is_some() { Services::of(&self.view()?) } else { Services::default() };
+        let before = if activation.id.is_some() { Services::from_view(&self.view()?) } else { Services::default() };
         let is_resumed = machine.facts.on_trial.is_some();
         let mut is_drained = machine.facts.is_drained;
         if !is_resumed {
             if let Some(id) = &activation.id {
-                is_drained |= self.make_way(host, id, activation).with_context(|| format!("{name}: it was not changed"))?;
+                is_drained |= self.prepare_host(host, id, activation).with_context(|| format!("{name}: it was not changed"))?;
             }
-            self.arm(host, machine, activation)?;
+            self.arm_guard(host, machine, activation)?;
         }
         // Services may need this node to recover, so it accepts allocations as soon as it is a healthy member.
         let mut drained = activation.id.as_deref().filter(|_| is_drained && host.role.is_client());
@@ -56,7 +56,7 @@ impl Run<'_> {
                 self.undrain(host, id)?;
                 (drained, view) = (None, self.apply.api.view()?);
             }
-            Services::of(&view).worse_than(&before).map_or(Ok(()), |problem| Err(anyhow!(problem)))
+            Services::from_view(&view).worse_than(&before).map_or(Ok(()), |problem| Err(anyhow!(problem)))
         };
         let (status, problem) = self.supervise(remote, is_healthy)?;
         let undrained = drained.map_or(Ok(()), |id| self.undrain(host, id));
@@ -76,7 +76,7 @@ impl Run<'_> {
     }
 
     /// Drains the node and waits until the cluster can spare the server. Returns whether the node must be made eligible afterwards.
-    fn make_way(&self, host: &Host, id: &str, activation: &Activation) -> anyhow::Result<bool> {
+    fn prepare_host(&self, host: &Host, id: &str, activation: &Activation) -> anyhow::Result<bool> {
         let mut was_eligible = false;
         if activation.drain {
             was_eligible = self.apply.api.node(id)?.scheduling_eligibility == SchedulingEligibility::Eligible && host.role.is_client();
@@ -95,7 +95,7 @@ impl Run<'_> {
         Ok(was_eligible)
     }
 
-    fn arm(&self, host: &Host, Machine { facts, target }: &Machine, activation: &Activation) -> anyhow::Result<()> {
+    fn arm_guard(&self, host: &Host, Machine { facts, target }: &Machine, activation: &Activation) -> anyhow::Result<()> {
         secrets::copy(&self.apply.store, host, self.uploads(host)?)?;
         let mode = if activation.reboot { "boot" } else { "switch" };
         let seconds = (self.timeout() + GUARD_GRACE).as_secs().to_string();
@@ -126,17 +126,20 @@ impl Run<'_> {
     fn supervise(&self, remote: Remote<'_>, mut is_healthy: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<(String, String)> {
         let (required, name) = (self.apply.args.min_healthy_time.to_std(), &remote.0.name);
         let mut problem = "the activation failed".to_owned();
-        let (mut reached, mut waiting_since, mut healthy_since, mut has_verdict) = (Instant::now(), None, None, false);
+        let (mut last_contact, mut waiting_since, mut healthy_since, mut has_verdict) = (Instant::now(), None, None, false);
         loop {
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
             let trial = match Trial::read(remote) {
-                Ok(trial) if trial.is_over && trial.has_expired && waiting_since.is_none() => {
+                Ok(trial) if trial.is_finished && trial.has_expired && waiting_since.is_none() => {
                     return Ok((trial.status, UNREACHABLE.to_owned()));
                 }
-                Ok(trial) if trial.is_over => return Ok((trial.status, problem)),
+                Ok(trial) if trial.is_finished => return Ok((trial.status, problem)),
                 Ok(trial) => trial,
                 Err(error) => {
-                    ensure!(reached.elapsed() < REBOOT + self.timeout(), "{name}: it did not come back; check its console: {error:#}");
+                    ensure!(
+                        last_contact.elapsed() < REBOOT_TIMEOUT + self.timeout(),
+                        "{name}: it did not come back; check its console: {error:#}"
+                    );
                     if !has_verdict && waiting_since.is_some() {
                         UNREACHABLE.clone_into(&mut problem);
                     }
@@ -145,7 +148,7 @@ impl Run<'_> {
                     continue;
                 }
             };
-            reached = Instant::now();
+            last_contact = Instant::now();
             if trial.status != "waiting" || has_verdict {
                 self.apply.report.waiting(&trial.status);
                 continue;

@@ -7,21 +7,21 @@ use floe_model::{AllocClientStatus, AllocDesiredStatus, JobType, NodeStatus, dec
 use std::collections::BTreeMap;
 
 /// A task group: namespace, job and name.
-type Group = (String, String, String);
+type GroupKey = (String, String, String);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Count {
+struct GroupCounts {
     healthy: i64,
     /// Allocations that should be running, including unplaced ones.
-    wanted: i64,
+    desired: i64,
 }
 
 /// Allocation counts for the task groups of all running service and system jobs.
 #[derive(Debug, Default)]
-pub(super) struct Services(BTreeMap<Group, Count>);
+pub(super) struct Services(BTreeMap<GroupKey, GroupCounts>);
 
 impl Services {
-    pub(super) fn of(view: &View) -> Self {
+    pub(super) fn from_view(view: &View) -> Self {
         Self::count(view, |_| true, |_, _| true)
     }
 
@@ -30,21 +30,25 @@ impl Services {
         Self::count(view, |job| job.meta.as_ref().and_then(owner_of) == Some(owner), |job, alloc| alloc.job_version == job.version)
     }
 
-    fn count(view: &View, is_wanted: impl Fn(&JobListStub) -> bool, counts: impl Fn(&JobListStub, &AllocationListStub) -> bool) -> Self {
-        let runs = |job: &&JobListStub| !job.stop && matches!(job.job_type, JobType::Service | JobType::System) && is_wanted(job);
-        let jobs: BTreeMap<_, _> = view.jobs.iter().filter(runs).map(|job| ((&job.namespace, &job.id), job)).collect();
+    fn count(
+        view: &View,
+        include_job: impl Fn(&JobListStub) -> bool,
+        counts_as_healthy: impl Fn(&JobListStub, &AllocationListStub) -> bool,
+    ) -> Self {
+        let is_active = |job: &&JobListStub| !job.stop && matches!(job.job_type, JobType::Service | JobType::System) && include_job(job);
+        let jobs: BTreeMap<_, _> = view.jobs.iter().filter(is_active).map(|job| ((&job.namespace, &job.id), job)).collect();
         let key = |job: &JobListStub, group: &str| (job.namespace.to_string(), job.id.to_string(), group.to_owned());
-        let mut groups: BTreeMap<Group, Count> = BTreeMap::new();
+        let mut groups: BTreeMap<GroupKey, GroupCounts> = BTreeMap::new();
         for job in jobs.values() {
             for (name, summary) in job.job_summary.iter().flat_map(|summary| &summary.summary) {
-                groups.entry(key(job, name)).or_default().wanted += summary.queued;
+                groups.entry(key(job, name)).or_default().desired += summary.queued;
             }
         }
         for alloc in view.allocs.iter().filter(|alloc| should_run(alloc)) {
             let Some(job) = jobs.get(&(&alloc.namespace, &alloc.job_id)) else { continue };
             let count = groups.entry(key(job, &alloc.task_group)).or_default();
-            count.wanted += 1;
-            count.healthy += i64::from(is_healthy(alloc) && counts(job, alloc));
+            count.desired += 1;
+            count.healthy += i64::from(is_healthy(alloc) && counts_as_healthy(job, alloc));
         }
         Self(groups)
     }
@@ -52,15 +56,15 @@ impl Services {
     /// Describes the first group whose healthy count is below both its count `before` and its desired count. Existing failures are thus
     /// ignored.
     pub(super) fn worse_than(&self, before: &Services) -> Option<String> {
-        self.first_below(|group, count| before.0.get(group).map_or(0, |old| old.healthy).min(count.wanted))
+        self.first_below(|group, count| before.0.get(group).map_or(0, |old| old.healthy).min(count.desired))
     }
 
     /// Describes the first group whose healthy count is below its desired count.
     pub(super) fn incomplete(&self) -> Option<String> {
-        self.first_below(|_, count| count.wanted)
+        self.first_below(|_, count| count.desired)
     }
 
-    fn first_below(&self, required: impl Fn(&Group, &Count) -> i64) -> Option<String> {
+    fn first_below(&self, required: impl Fn(&GroupKey, &GroupCounts) -> i64) -> Option<String> {
         let (group, count) = self.0.iter().find(|(group, count)| count.healthy < required(group, count))?;
         let (_, job, name) = group;
         Some(format!("group {name} of job {job} has {} of {} healthy allocations", count.healthy, required(group, count)))
@@ -104,11 +108,11 @@ mod tests {
         };
         let job = json!([{ "ID": "web", "Type": "service", "JobSummary": { "Summary": { "g": { "Queued": queued } } } }]);
         let allocs = serde_json::from_value(states.iter().map(alloc).collect()).expect("allocations");
-        Services::of(&View { allocs, jobs: serde_json::from_value(job).expect("jobs"), ..View::default() })
+        Services::from_view(&View { allocs, jobs: serde_json::from_value(job).expect("jobs"), ..View::default() })
     }
 
     #[test]
-    fn only_what_got_worse_counts() {
+    fn only_regressions_are_reported() {
         let before = services(&["running", "running", "failed"], 0);
         assert_eq!(services(&["running", "running", "failed"], 0).worse_than(&before), None);
         assert_eq!(services(&["running"], 0).worse_than(&before), None, "it was scaled down");

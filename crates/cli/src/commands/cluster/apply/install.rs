@@ -1,6 +1,6 @@
 //! Installs NixOS on an empty machine with nixos-anywhere, whose messages go to standard error.
 
-use super::{POLL, tools::nix};
+use super::{POLL_INTERVAL, tools::nix};
 use crate::commands::cluster::remote::{Remote, ssh_options};
 use anyhow::{Context, bail, ensure};
 use floe_inventory::Host;
@@ -15,7 +15,7 @@ use std::{
 };
 
 /// Time limit for an installation. nixos-anywhere itself retries a failed login forever.
-const INSTALL_DEADLINE: Duration = Duration::from_secs(60 * 60);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// SSH settings that nixos-anywhere always overrides.
 const IGNORED_SETTINGS: [&str; 3] = ["userknownhostsfile", "globalknownhostsfile", "stricthostkeychecking"];
 
@@ -31,10 +31,10 @@ pub(super) fn run(flake: &Path, host: &Host, partitioner: &str, system: &str, ex
     command.args(["--store-paths", partitioner, system, "--build-on", "local", "--copy-host-keys", "--extra-files"]).arg(extra);
     command.args(["--target-host", &destination]).args(settings.iter().flat_map(|setting| ["--ssh-option", setting]));
     let child = command.current_dir(flake).stdin(Stdio::null()).stdout(std::io::stderr()).spawn().context("run nixos-anywhere")?;
-    let Some(status) = wait_at_most(child, INSTALL_DEADLINE).context("wait for nixos-anywhere")? else {
+    let Some(status) = wait_with_timeout(child, INSTALL_TIMEOUT).context("wait for nixos-anywhere")? else {
         bail!(
             "{name}: nixos-anywhere did not finish in {} minutes, and was stopped: check that `ssh {destination}` works, and run this command again",
-            INSTALL_DEADLINE.as_secs() / 60
+            INSTALL_TIMEOUT.as_secs() / 60
         );
     };
     ensure!(status.success(), "{name}: nixos-anywhere failed ({status}): fix the error above, and run this command again");
@@ -42,13 +42,13 @@ pub(super) fn run(flake: &Path, host: &Host, partitioner: &str, system: &str, ex
 }
 
 /// Returns `None` if the child had to be terminated.
-fn wait_at_most(mut child: Child, limit: Duration) -> anyhow::Result<Option<ExitStatus>> {
-    let began = Instant::now();
-    while began.elapsed() < limit {
+fn wait_with_timeout(mut child: Child, timeout: Duration) -> anyhow::Result<Option<ExitStatus>> {
+    let started = Instant::now();
+    while started.elapsed() < timeout {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
         }
-        std::thread::sleep(POLL.min(limit));
+        std::thread::sleep(POLL_INTERVAL.min(timeout));
     }
     // Not SIGKILL, so that it deletes its temporary SSH key.
     kill(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGTERM)?;
@@ -65,8 +65,8 @@ fn ssh_settings(flags: &str, destination: &str) -> anyhow::Result<Vec<String>> {
         ensure!(output.status.success(), "ssh rejects its options: {}", String::from_utf8_lossy(&output.stderr).trim());
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
-    let (given, usual) = (resolve(flags)?, resolve("")?);
-    let changed = given.lines().filter(|line| !usual.lines().any(|other| other == *line)).filter_map(|line| line.split_once(' '));
+    let (given, defaults) = (resolve(flags)?, resolve("")?);
+    let changed = given.lines().filter(|line| !defaults.lines().any(|other| other == *line)).filter_map(|line| line.split_once(' '));
     let setting = |(key, value): (&str, &str)| {
         // nixos-anywhere passes them to Nix as one string, which is split at spaces.
         ensure!(
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_with_spaces_is_refused_by_name() {
+    fn setting_with_spaces_is_rejected() {
         let config = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&config, "ProxyCommand nc %h %p\n").expect("write");
         let error = ssh_settings(&format!("-F {}", config.path().display()), "root@host.invalid").expect_err("it has spaces");
@@ -102,9 +102,9 @@ mod tests {
     }
 
     #[test]
-    fn an_installer_is_stopped_at_the_deadline() {
-        let run = |seconds, limit| wait_at_most(Command::new("sleep").arg(seconds).spawn().expect("sleep"), limit).expect("wait");
+    fn installer_is_stopped_on_timeout() {
+        let run = |seconds, timeout| wait_with_timeout(Command::new("sleep").arg(seconds).spawn().expect("sleep"), timeout).expect("wait");
         assert_eq!(run("600", Duration::from_millis(50)), None);
-        assert!(run("0", INSTALL_DEADLINE).is_some_and(|status| status.success()));
+        assert!(run("0", INSTALL_TIMEOUT).is_some_and(|status| status.success()));
     }
 }

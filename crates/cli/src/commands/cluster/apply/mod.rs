@@ -17,7 +17,7 @@ use super::{
 use crate::args::ApplyArgs;
 use anyhow::{Context, ensure};
 use floe_inventory::{
-    Declared, Host,
+    DeclaredCluster, Host,
     deploy::{DeployError, Deployment, Facts, Machine, Step, Target, deploy},
 };
 use report::Report;
@@ -27,7 +27,7 @@ use tools::Nix;
 /// Number of planning attempts before a possibly transient refusal is reported.
 const PLAN_ATTEMPTS: u32 = 3;
 /// Interval between polls of a host or the cluster.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A deployment plan and the inputs of its steps.
 struct Prepared {
@@ -57,14 +57,14 @@ pub(super) fn command(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
 
 fn apply(args: &ApplyArgs, report: &Report) -> anyhow::Result<ExitCode> {
     let project = Project::open(&args.project)?;
-    let (declared, store) = (&project.declared, Store::of(&project, &args.project)?);
+    let (declared, store) = (&project.declared, Store::for_project(&project, &args.project)?);
     check_arguments(declared, args)?;
     let hosts: Vec<&Host> = declared.hosts.values().filter(|host| !args.skip.contains(&host.name)).collect();
     let servers: Vec<&Host> = hosts.iter().copied().filter(|host| host.role.is_server()).collect();
     let apply = Apply { args, project: &project, store, hosts, api: Api::new(servers.clone()), report };
 
     let probes = apply.probe()?;
-    let mut locks = Locks::take(servers.into_iter().filter(|_| !args.dry_run))?;
+    let mut locks = Locks::acquire(servers.into_iter().filter(|_| !args.dry_run))?;
     if !args.dry_run {
         apply.create_secrets(&probes)?;
     }
@@ -78,16 +78,16 @@ fn apply(args: &ApplyArgs, report: &Report) -> anyhow::Result<ExitCode> {
     let steps = &prepared.deployment.steps;
     report.plan(&prepared.machines, steps, prepared.is_first_start);
     if args.dry_run || steps.is_empty() {
-        return Ok(if steps.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(super::DIFFERENT) });
+        return Ok(if steps.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(super::EXIT_DIFFERENT) });
     }
     report::confirm(steps, args.yes, &args.erase)?;
     apply.copy_systems(&prepared)?;
-    run::Run { apply: &apply, prepared: &prepared }.all(&mut locks)?;
+    run::Run { apply: &apply, prepared: &prepared }.run_all(&mut locks)?;
     report.finished(&declared.cluster.name);
     Ok(ExitCode::SUCCESS)
 }
 
-fn check_arguments(declared: &Declared, args: &ApplyArgs) -> anyhow::Result<()> {
+fn check_arguments(declared: &DeclaredCluster, args: &ApplyArgs) -> anyhow::Result<()> {
     super::check_names(declared, "-skip", &args.skip)?;
     super::check_names(declared, "-erase", &args.erase)?;
     ensure!(args.timeout > args.min_healthy_time, "-timeout must be longer than -min-healthy-time, or every host would be rolled back");
@@ -108,7 +108,7 @@ impl Apply<'_> {
         let is_new =
             probes.values().all(|probe| !probe.facts.has_joined && probe.digests.is_empty()) && !secrets::has_encrypted(self.project);
         let mut written = if is_new { self.store.create_shared()? } else { Vec::new() };
-        written.extend(self.store.complete_encrypted(self.project)?);
+        written.extend(self.store.update_encrypted(self.project)?);
         written.iter().for_each(|path| self.report.preparing("secrets", &format!("wrote {}", path.display())));
         Ok(())
     }
@@ -136,7 +136,7 @@ impl Apply<'_> {
         for ((host, probe), target) in self.hosts.iter().zip(probes.values()).zip(targets.values()) {
             if !self.args.dry_run && probe.facts.on_trial.as_ref().is_some_and(|system| *system != target.system.path) {
                 self.report.preparing(&host.name, "rolling back an unconfirmed generation");
-                activate::abandon(Remote(host))?;
+                activate::roll_back(Remote(host))?;
                 is_changed = true;
             }
         }
@@ -154,7 +154,7 @@ impl Apply<'_> {
                 return planned;
             }
             attempt += 1;
-            std::thread::sleep(2 * POLL);
+            std::thread::sleep(2 * POLL_INTERVAL);
         }
     }
 
@@ -176,7 +176,7 @@ impl Apply<'_> {
 
     /// Runs a server's `floe cluster jobs`; returns whether it succeeded, and its output.
     fn run_jobs(&self, flag: &str) -> anyhow::Result<(bool, String)> {
-        let text = self.api.any(|host| Remote(host).run(&["cluster_jobs", flag])).context("submit the declared jobs")?;
+        let text = self.api.try_servers(|host| Remote(host).run(&["cluster_jobs", flag])).context("submit the declared jobs")?;
         let (output, code) = text.trim_end().rsplit_once('\n').unwrap_or(("", text.trim_end()));
         Ok((code == "0", output.to_owned()))
     }

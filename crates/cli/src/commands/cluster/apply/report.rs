@@ -27,8 +27,8 @@ impl Report {
     }
 
     /// Reports work done before the first step, such as `building`.
-    pub(super) fn preparing(&self, host: &str, what: &str) {
-        self.print(&json!({ "Event": "preparing", "Host": host, "Message": what }), &format!("{host}: {what}"));
+    pub(super) fn preparing(&self, host: &str, message: &str) {
+        self.print(&json!({ "Event": "preparing", "Host": host, "Message": message }), &format!("{host}: {message}"));
     }
 
     pub(super) fn plan(&self, machines: &BTreeMap<String, Machine>, steps: &[Step], is_first_start: bool) {
@@ -57,28 +57,28 @@ impl Report {
         self.print(&event, &format!("\n{}\n\n{}{list}\n", columns(&rows), output::bold(title)));
     }
 
-    pub(super) fn begin(&self, step: &Step, number: usize, total: usize) {
+    pub(super) fn start_step(&self, step: &Step, number: usize, total: usize) {
         self.print(&json!({ "Event": "started", "Step": step }), &format!("[{number}/{total}] {step}"));
         self.current.replace(Some((Progress::new(), String::new())));
     }
 
     /// Reports what the current step is waiting for. Consecutive duplicates are not printed.
-    pub(super) fn waiting(&self, what: &str) {
+    pub(super) fn waiting(&self, message: &str) {
         let mut current = self.current.borrow_mut();
-        let Some((progress, last)) = current.as_mut().filter(|(_, last)| last != what) else { return };
-        what.clone_into(last);
+        let Some((progress, last)) = current.as_mut().filter(|(_, last)| last != message) else { return };
+        message.clone_into(last);
         if output::is_terminal() && !self.is_json {
-            progress.waiting(what);
+            progress.waiting(message);
         } else {
-            self.print(&json!({ "Event": "waiting", "Message": what }), &format!("      {what}"));
+            self.print(&json!({ "Event": "waiting", "Message": message }), &format!("      {message}"));
         }
     }
 
-    pub(super) fn end(&self, step: &Step, is_done: bool) {
+    pub(super) fn end_step(&self, step: &Step, succeeded: bool) {
         let Some((mut progress, _)) = self.current.take() else { return };
         let name = step.host().unwrap_or("jobs");
-        match (self.is_json, is_done) {
-            (true, _) => self.print(&json!({ "Event": if is_done { "done" } else { "failed" }, "Step": step }), ""),
+        match (self.is_json, succeeded) {
+            (true, _) => self.print(&json!({ "Event": if succeeded { "done" } else { "failed" }, "Step": step }), ""),
             (false, true) => progress.done(name),
             (false, false) => progress.failed(name),
         }
@@ -96,7 +96,7 @@ impl Report {
     }
 }
 
-fn ask(question: &str) -> anyhow::Result<String> {
+fn prompt(question: &str) -> anyhow::Result<String> {
     let mut answer = String::new();
     write!(anstream::stderr(), "{question}")?;
     std::io::stdin().read_line(&mut answer)?;
@@ -114,10 +114,13 @@ pub(super) fn confirm(steps: &[Step], yes: bool, erasable: &[String]) -> anyhow:
     }
     if !yes {
         ensure!(is_interactive, "no host was changed: use -yes to confirm the plan without a terminal");
-        ensure!(matches!(ask("Apply this plan? [y/N] ")?.as_str(), "y" | "Y" | "yes"), "cancelled; no host was changed");
+        ensure!(matches!(prompt("Apply this plan? [y/N] ")?.as_str(), "y" | "Y" | "yes"), "cancelled; no host was changed");
     }
     for host in unconfirmed {
-        ensure!(ask(&format!("All data on {host} will be erased. Type its name to confirm: "))? == host, "cancelled; no host was changed");
+        ensure!(
+            prompt(&format!("All data on {host} will be erased. Type its name to confirm: "))? == host,
+            "cancelled; no host was changed"
+        );
     }
     Ok(())
 }

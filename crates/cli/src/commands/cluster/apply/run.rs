@@ -1,7 +1,7 @@
 //! Performs the steps of a deployment.
 
 use super::{
-    Apply, POLL, Prepared,
+    Apply, POLL_INTERVAL, Prepared,
     health::{Services, member_problem},
     install,
 };
@@ -19,9 +19,9 @@ use floe_model::{StringMap, declared::MAX_OWNER_BYTES};
 use std::time::{Duration, Instant};
 
 /// How long a machine may take to reboot. Dedicated servers take minutes.
-pub(super) const REBOOT: Duration = Duration::from_secs(15 * 60);
+pub(super) const REBOOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a new server may take to become a voter, beyond `-timeout`.
-const PROMOTION: Duration = Duration::from_secs(30);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Run<'a> {
     pub(super) apply: &'a Apply<'a>,
@@ -29,13 +29,13 @@ pub(super) struct Run<'a> {
 }
 
 impl Run<'_> {
-    pub(super) fn all(&self, locks: &mut Locks<'_>) -> anyhow::Result<()> {
+    pub(super) fn run_all(&self, locks: &mut Locks<'_>) -> anyhow::Result<()> {
         let steps = &self.prepared.deployment.steps;
         for (step, number) in steps.iter().zip(1..) {
             locks.renew()?;
-            self.apply.report.begin(step, number, steps.len());
+            self.apply.report.start_step(step, number, steps.len());
             let result = self.step(step);
-            self.apply.report.end(step, result.is_ok());
+            self.apply.report.end_step(step, result.is_ok());
             result?;
         }
         // An interrupted run may have opened the firewalls, even if this one has not.
@@ -54,7 +54,7 @@ impl Run<'_> {
             Step::Remove { host, id, is_server, drain } => {
                 self.remove(id, *is_server, *drain).with_context(|| format!("{host}: remove it"))
             }
-            Step::Jobs => self.jobs(),
+            Step::Jobs => self.submit_jobs(),
         }
     }
 
@@ -68,22 +68,22 @@ impl Run<'_> {
     }
 
     /// Retries `check` until it succeeds or times out. Errors are shown as progress, and the last one is returned.
-    pub(super) fn wait<T>(&self, limit: Duration, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let began = Instant::now();
+    pub(super) fn wait<T>(&self, limit: Duration, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let started = Instant::now();
         loop {
-            match look() {
-                Err(error) if began.elapsed() < limit => self.apply.report.waiting(&format!("{error:#}")),
+            match check() {
+                Err(error) if started.elapsed() < limit => self.apply.report.waiting(&format!("{error:#}")),
                 result => return result,
             }
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// Wraps `check` so that it succeeds only after passing continuously for `-min-healthy-time`.
-    pub(super) fn steadily(&self, mut look: impl FnMut() -> anyhow::Result<()>) -> impl FnMut() -> anyhow::Result<()> {
+    pub(super) fn require_stable(&self, mut check: impl FnMut() -> anyhow::Result<()>) -> impl FnMut() -> anyhow::Result<()> {
         let (required, mut since) = (self.apply.args.min_healthy_time.to_std(), None);
         move || {
-            look().inspect_err(|_| since = None)?;
+            check().inspect_err(|_| since = None)?;
             ensure!(since.get_or_insert_with(Instant::now).elapsed() >= required, "healthy, but not yet for -min-healthy-time");
             Ok(())
         }
@@ -118,7 +118,7 @@ impl Run<'_> {
             Err(error) if error.to_string().contains("is unreachable") => bail!("it is rebooting"),
             Err(error) => Err(error),
         };
-        self.wait(REBOOT, has_booted).with_context(|| format!("{name}: it did not boot the installed system; check its console"))
+        self.wait(REBOOT_TIMEOUT, has_booted).with_context(|| format!("{name}: it did not boot the installed system; check its console"))
     }
 
     fn join(&self, host: &Host) -> anyhow::Result<()> {
@@ -132,7 +132,7 @@ impl Run<'_> {
             let id = Remote(host).healthy_agent()?;
             member_problem(&self.apply.api.view()?, &id, host.role).map_or(Ok(()), |problem| Err(anyhow!(problem)))
         };
-        self.wait(self.timeout() + PROMOTION, has_joined).map_err(|error| {
+        self.wait(self.timeout() + PROMOTION_TIMEOUT, has_joined).map_err(|error| {
             anyhow!("{}: it did not join: {error:#}. Check that it reaches the servers' addresses{}", host.name, journal(Remote(host)))
         })
     }
@@ -147,8 +147,8 @@ impl Run<'_> {
         self.wait(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
         self.wait(deadline.to_std() + self.timeout(), || {
             let view = self.apply.api.view()?;
-            let left = view.allocs.iter().filter(|alloc| alloc.node_id.as_str() == id && !alloc.client_status.is_terminal()).count();
-            ensure!(!view.nodes.iter().any(|node| node.id.as_str() == id && node.drain), "draining: {left} allocations are left");
+            let remaining = view.allocs.iter().filter(|alloc| alloc.node_id.as_str() == id && !alloc.client_status.is_terminal()).count();
+            ensure!(!view.nodes.iter().any(|node| node.id.as_str() == id && node.drain), "draining: {remaining} allocations are left");
             Ok(())
         })
     }
@@ -198,7 +198,7 @@ impl Run<'_> {
         })
     }
 
-    fn jobs(&self) -> anyhow::Result<()> {
+    fn submit_jobs(&self) -> anyhow::Result<()> {
         let (is_submitted, output) = self.apply.run_jobs("-force")?;
         ensure!(is_submitted, "the hosts are up to date, but the declared jobs were not all accepted:\n{output}");
         self.apply.report.waiting(output.lines().last().unwrap_or_default());
@@ -206,7 +206,7 @@ impl Run<'_> {
         let owner: &String = &format!("cluster.{}", self.apply.project.declared.cluster.name).chars().take(MAX_OWNER_BYTES).collect();
         let are_healthy =
             || Services::declared_by(&self.apply.api.view()?, owner).incomplete().map_or(Ok(()), |problem| Err(anyhow!(problem)));
-        self.wait(self.timeout(), self.steadily(are_healthy))
+        self.wait(self.timeout(), self.require_stable(are_healthy))
             .map_err(|error| anyhow!("the hosts are up to date and the jobs are submitted, but {error:#}: see floe job status on a server"))
     }
 }

@@ -1,10 +1,10 @@
 //! Calls the HTTP API through `curl` on a host. The API listens on loopback, and the host's local token never leaves the host.
 
 use super::Remote;
-use crate::commands::cluster::ask;
+use crate::commands::cluster::query;
 use anyhow::{Context, anyhow, bail};
 use floe_api::types::{AgentHealth, AgentSelf, AllocationListStub, JobListStub, NodeListStub, OperatorHealthReply};
-use floe_inventory::{Host, Running};
+use floe_inventory::{Host, RunningCluster};
 use floe_model::Node;
 use serde::{Serialize, de::DeserializeOwned};
 use std::cell::Cell;
@@ -48,13 +48,13 @@ fn get<const N: usize>(host: &Host, paths: [&str; N]) -> anyhow::Result<[Respons
 impl Remote<'_> {
     /// The ID of this host's agent, if it is healthy.
     pub(crate) fn healthy_agent(self) -> anyhow::Result<String> {
-        let [health, about] = get(self.0, ["/v1/agent/health", "/v1/agent/self"])?;
-        let about: AgentSelf = about.json()?;
+        let [health, agent] = get(self.0, ["/v1/agent/health", "/v1/agent/self"])?;
+        let agent: AgentSelf = agent.json()?;
         let AgentHealth { client, server } = health.json()?;
         if let Some(part) = client.into_iter().chain(server).find(|part| !part.ok) {
             bail!("{}", part.message);
         }
-        let id = about.stats.get("client").and_then(|client| client.get("node_id")).or(about.member.tags.get("id"));
+        let id = agent.stats.get("client").and_then(|client| client.get("node_id")).or(agent.member.tags.get("id"));
         id.cloned().context("the agent is not a member yet")
     }
 }
@@ -70,8 +70,8 @@ pub(crate) struct View {
 
 impl View {
     /// The servers, without the nodes.
-    pub(crate) fn servers(&self) -> Running {
-        Running { servers: self.health.servers.iter().cloned().map(ask::server).collect(), ..Running::default() }
+    pub(crate) fn servers(&self) -> RunningCluster {
+        RunningCluster { servers: self.health.servers.iter().cloned().map(query::to_server).collect(), ..RunningCluster::default() }
     }
 }
 
@@ -88,7 +88,7 @@ impl<'a> Api<'a> {
     }
 
     /// Tries each server in turn, and returns the first successful result.
-    pub(crate) fn any<T>(&self, attempt: impl Fn(&Host) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    pub(crate) fn try_servers<T>(&self, attempt: impl Fn(&Host) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut last = anyhow!("no server is available");
         for (n, host) in self.servers.iter().enumerate().cycle().skip(self.preferred.get()).take(self.servers.len()) {
             match attempt(host) {
@@ -109,39 +109,39 @@ impl<'a> Api<'a> {
             "/v1/allocations?namespace=*&task_states=false",
             "/v1/jobs?namespace=*&meta=true",
         ];
-        self.any(|host| {
+        self.try_servers(|host| {
             let [health, nodes, allocs, jobs] = get(host, paths)?;
             Ok(View { health: health.json()?, nodes: nodes.json()?, allocs: allocs.json()?, jobs: jobs.json()? })
         })
     }
 
     pub(crate) fn node(&self, id: &str) -> anyhow::Result<Node> {
-        self.any(|host| get(host, [format!("/v1/node/{id}").as_str()]).and_then(|[node]| node.json()))
+        self.try_servers(|host| get(host, [format!("/v1/node/{id}").as_str()]).and_then(|[node]| node.json()))
     }
 
     /// Fetches a node, failing unless a server can reach it now. The status alone stays `ready` for a while after the node is disconnected.
     pub(crate) fn responding_node(&self, id: &str) -> anyhow::Result<Node> {
         let paths = [format!("/v1/node/{id}"), format!("/v1/client/metadata?node_id={id}")];
         let (node, call) =
-            self.any(|host| get(host, paths.each_ref().map(String::as_str)).and_then(|[node, call]| Ok((node.json()?, call))))?;
+            self.try_servers(|host| get(host, paths.each_ref().map(String::as_str)).and_then(|[node, call]| Ok((node.json()?, call))))?;
         anyhow::ensure!(call.status == 200, "the servers cannot reach its node: {}", call.error());
         Ok(node)
     }
 
     /// The servers, and the nodes that the autoscaler did not create.
-    pub(crate) fn running(&self) -> anyhow::Result<Running> {
-        self.any(|host| {
+    pub(crate) fn running(&self) -> anyhow::Result<RunningCluster> {
+        self.try_servers(|host| {
             let [health, regions, stubs, pools] =
-                get(host, ["/v1/operator/autopilot/health", "/v1/regions", "/v1/nodes", ask::SCALING_POOLS])?;
-            let pools: Vec<_> = if ask::UNKNOWN_ROUTE.contains(&pools.status) { Vec::new() } else { pools.json()? };
-            let view = View { health: health.json()?, nodes: ask::without_autoscaled(stubs.json()?, &pools), ..View::default() };
+                get(host, ["/v1/operator/autopilot/health", "/v1/regions", "/v1/nodes", query::SCALING_POOLS])?;
+            let pools: Vec<_> = if query::UNKNOWN_ROUTE.contains(&pools.status) { Vec::new() } else { pools.json()? };
+            let view = View { health: health.json()?, nodes: query::without_autoscaled(stubs.json()?, &pools), ..View::default() };
             let paths: Vec<String> = view.nodes.iter().map(|stub| format!("/v1/node/{}", stub.id)).collect();
             let operation: Vec<&str> = ["request"].into_iter().chain(paths.iter().map(String::as_str)).collect();
             let full = if paths.is_empty() { Vec::new() } else { parse(&Remote(host).run(&operation)?) };
-            let node = |(stub, full): (&NodeListStub, &Response)| anyhow::Ok(ask::node_of(stub.clone(), &full.json()?));
+            let node = |(stub, full): (&NodeListStub, &Response)| anyhow::Ok(query::to_node(stub.clone(), &full.json()?));
             anyhow::ensure!(full.len() == view.nodes.len(), "{}: the list of nodes is incomplete", host.name);
             let nodes = view.nodes.iter().zip(&full).map(node).collect::<anyhow::Result<_>>()?;
-            Ok(Running { region: regions.json::<Vec<String>>()?.pop(), nodes, ..view.servers() })
+            Ok(RunningCluster { region: regions.json::<Vec<String>>()?.pop(), nodes, ..view.servers() })
         })
     }
 
@@ -153,6 +153,6 @@ impl<'a> Api<'a> {
             Some(response) => Err(response.error()),
             None => bail!("curl gave no response"),
         };
-        self.any(send).with_context(|| format!("{method} {path}"))
+        self.try_servers(send).with_context(|| format!("{method} {path}"))
     }
 }

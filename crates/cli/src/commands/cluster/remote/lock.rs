@@ -11,7 +11,7 @@ use std::{
 };
 
 /// Interval between keepalives on a session. `host.sh` times out after a minute.
-const KEEPALIVE: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Session(Child);
 
@@ -20,19 +20,19 @@ impl Session {
         let remote = Remote(host);
         let mut child = remote.start(&["lock", holder])?;
         let lines = child.stdout.take().into_iter().flat_map(|stdout| BufReader::new(stdout).lines().map_while(Result::ok));
-        let Some(answer) = lines.into_iter().find(|line| line == "locked" || line.starts_with("held by ")) else {
+        let Some(response) = lines.into_iter().find(|line| line == "locked" || line.starts_with("held by ")) else {
             let output = child.wait_with_output().context("wait for ssh")?;
             return Err(remote.failure(output.status.code(), &String::from_utf8_lossy(&output.stderr)));
         };
         let stdin = child.stdin.take();
         let session = Self(child);
-        if answer != "locked" {
-            bail!("{}: another floe cluster apply is running (lock {answer}): wait until it has ended", host.name);
+        if response != "locked" {
+            bail!("{}: another floe cluster apply is running (lock {response}): wait until it has ended", host.name);
         }
         if let Some(mut stdin) = stdin {
             std::thread::spawn(move || {
                 while stdin.write_all(b"\n").is_ok() {
-                    std::thread::sleep(KEEPALIVE);
+                    std::thread::sleep(KEEPALIVE_INTERVAL);
                 }
             });
         }
@@ -60,10 +60,10 @@ pub(crate) struct Locks<'a> {
 
 impl<'a> Locks<'a> {
     /// Locks the hosts in order, so that one of two concurrent operators gets all locks.
-    pub(crate) fn take(hosts: impl Iterator<Item = &'a Host>) -> anyhow::Result<Self> {
+    pub(crate) fn acquire(hosts: impl Iterator<Item = &'a Host>) -> anyhow::Result<Self> {
         let user = std::env::var("USER").unwrap_or_else(|_| nix::unistd::getuid().to_string());
         let machine = nix::unistd::gethostname().unwrap_or_default();
-        let holder = format!("{user}@{} since {}", machine.to_string_lossy(), crate::output::moment(crate::output::now_nanos()));
+        let holder = format!("{user}@{} since {}", machine.to_string_lossy(), crate::output::timestamp(crate::output::now_nanos()));
         let sessions = hosts.map(|host| Ok((host, Session::open(host, &holder)?))).collect::<anyhow::Result<_>>()?;
         Ok(Self { holder, sessions })
     }

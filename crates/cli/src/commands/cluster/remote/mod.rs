@@ -56,9 +56,9 @@ impl Remote<'_> {
         ssh.arg(if self.0.target_user == "root" { "sh -s" } else { "sudo -n sh -s" });
         let spawned = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = spawned.context("run ssh (is OpenSSH installed?)")?;
-        let words = Zeroizing::new(operation.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "));
+        let args = Zeroizing::new(operation.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" "));
         // The braces make the shell read the whole script first, so a dropped connection runs nothing.
-        let script = Zeroizing::new(format!("{{\nset -- {}\n{HOST_SCRIPT}\nexit\n}}\n", *words));
+        let script = Zeroizing::new(format!("{{\nset -- {}\n{HOST_SCRIPT}\nexit\n}}\n", *args));
         if let Some(stdin) = &mut child.stdin {
             // If ssh has already exited, its exit status reports the error.
             let _ = stdin.write_all(script.as_bytes());
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_reach_the_script_as_text() {
+    fn quoted_arguments_are_not_interpreted() {
         let word = "a 'b' \"c\" $(d) `e` \\ \n; f";
         let output = Command::new("sh").args(["-c", &format!("printf %s {}", quote(word))]).output().expect("sh");
         assert_eq!(String::from_utf8_lossy(&output.stdout), word);

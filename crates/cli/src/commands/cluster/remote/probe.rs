@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// How many hosts are contacted at once.
-const AT_A_TIME: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// Script output, split into sections that each start with a line `@@ NAME`.
 struct Sections<'a>(BTreeMap<&'a str, &'a str>);
@@ -81,7 +81,7 @@ pub(crate) fn probe_all(hosts: &[&Host], secrets: impl Fn(&Host) -> Vec<String> 
         Probe::parse(&text).ok_or_else(|| anyhow!("{}: unexpected output over SSH: the login must have a shell and coreutils", host.name))
     };
     let (mut probes, mut errors) = (BTreeMap::new(), Vec::new());
-    for batch in hosts.chunks(AT_A_TIME) {
+    for batch in hosts.chunks(CONCURRENCY) {
         std::thread::scope(|scope| {
             let threads: Vec<_> = batch.iter().map(|host| (host, scope.spawn(|| probe(host)))).collect();
             for (host, thread) in threads {
@@ -102,7 +102,7 @@ pub(crate) fn probe_all(hosts: &[&Host], secrets: impl Fn(&Host) -> Vec<String> 
 pub(crate) struct Trial {
     /// One of the statuses listed in `guard.sh`.
     pub(crate) status: String,
-    pub(crate) is_over: bool,
+    pub(crate) is_finished: bool,
     /// Whether the host timed out waiting for a verdict.
     pub(crate) has_expired: bool,
     /// The state of `floe.service`.
@@ -117,7 +117,7 @@ impl Trial {
         let sections = Sections::parse(&text);
         Ok(Self {
             status: sections.text("status").to_owned(),
-            is_over: !sections.has("trial"),
+            is_finished: !sections.has("trial"),
             has_expired: sections.has("expired"),
             agent: sections.text("agent").to_owned(),
             failed_units: sections.text("failed").lines().map(str::to_owned).collect(),

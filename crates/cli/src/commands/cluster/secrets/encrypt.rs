@@ -1,6 +1,6 @@
 //! Secrets that are encrypted into the flake, each for one host: `secrets/HOST/NAME.age` or `NAME.json`. nix/lib/secrets.nix refers to them.
 
-use super::{Kind, Store, of_host};
+use super::{Kind, Store, host_secrets};
 use crate::{commands::cluster::project::Project, files};
 use anyhow::{Context, ensure};
 use floe_inventory::{Host, SecretDelivery};
@@ -21,7 +21,7 @@ fn encrypted_files(project: &Project, host: &Host) -> Vec<(Kind, PathBuf)> {
         Some(SecretDelivery::SopsNix) => "json",
         Some(SecretDelivery::Files) | None => return Vec::new(),
     };
-    let kinds = of_host(&project.declared, host).into_iter().map(|(kind, _)| kind).filter(|kind| *kind != Kind::Wireguard);
+    let kinds = host_secrets(&project.declared, host).into_iter().map(|(kind, _)| kind).filter(|kind| *kind != Kind::Wireguard);
     kinds.map(|kind| (kind, directory(project, host).join(kind.name()).with_extension(extension))).collect()
 }
 
@@ -53,15 +53,15 @@ pub(super) fn write(store: &Store, project: &Project, host: &Host) -> anyhow::Re
     };
     let (stamp, text) = stamp(project, host);
     fs::create_dir_all(directory(project, host)).with_context(|| format!("create {}", directory(project, host).display()))?;
-    files::write_whole(&stamp, b"", true)?;
+    files::write_atomic(&stamp, b"", true)?;
     for (kind, path) in &encrypted {
         store.require(*kind, &host.name)?;
         let output = Command::new(program).args(flags).arg(recipient).arg(store.path(*kind, &host.name)).stdin(Stdio::null()).output();
         let output = output.with_context(|| format!("run {program} to encrypt the secrets (nix shell nixpkgs#{program})"))?;
-        let why = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{}: {program} failed; check hosts.{}.recipient: {}", host.name, host.name, why.trim());
-        files::write_whole(path, &output.stdout, true)?;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{}: {program} failed; check hosts.{}.recipient: {}", host.name, host.name, stderr.trim());
+        files::write_atomic(path, &output.stdout, true)?;
     }
-    files::write_whole(&stamp, text.as_bytes(), true)?;
+    files::write_atomic(&stamp, text.as_bytes(), true)?;
     Ok(encrypted.into_iter().map(|(_, path)| path).collect())
 }

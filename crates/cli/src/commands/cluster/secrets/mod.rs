@@ -19,7 +19,7 @@ use crate::{
     files, output,
 };
 use anyhow::{Context, bail};
-use floe_inventory::{Declared, Host, SecretDelivery};
+use floe_inventory::{DeclaredCluster, Host, SecretDelivery};
 use floe_pki::{BootstrapSecret, HostSecret, Role};
 use std::{
     fs,
@@ -54,7 +54,7 @@ impl Kind {
 }
 
 /// The secrets that a host gets, with their paths on it. Only servers get the shared ones.
-pub(super) fn of_host<'a>(declared: &'a Declared, host: &'a Host) -> Vec<(Kind, &'a str)> {
+pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> Vec<(Kind, &'a str)> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     let uses_bootstrap = cluster.secrets.is_some() || declared.servers().count() > 1;
     let paths = [
@@ -90,7 +90,7 @@ impl Store {
     }
 
     /// Locates a project's store, and checks that its flake contains no secrets.
-    pub(super) fn of(project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
+    pub(super) fn for_project(project: &Project, args: &ProjectArgs) -> anyhow::Result<Self> {
         let store = Self::locate(args.secrets_dir.as_deref(), &project.declared.cluster.name, &project.flake)?;
         let key = store.read(Kind::Keyring, "")?;
         let text = key.as_ref().and_then(|key| std::str::from_utf8(key).ok()).map(str::trim).filter(|text| !text.is_empty());
@@ -123,14 +123,14 @@ impl Store {
     fn write(&self, kind: Kind, host: &str, text: &str) -> anyhow::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
         // Only a host secret can be replaced without loss.
-        files::write_whole(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == Kind::Host)
+        files::write_atomic(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == Kind::Host)
     }
 
     /// Creates the servers' secrets that do not exist; returns their paths.
     pub(super) fn create_shared(&self) -> anyhow::Result<Vec<PathBuf>> {
-        let key = floe_keyring::draw_key_file().context("generate random numbers")?;
+        let key = floe_keyring::generate_key_file().context("generate random numbers")?;
         let mut created = Vec::new();
-        for (kind, text) in [(Kind::Bootstrap, BootstrapSecret::draw().text()), (Kind::Keyring, key)] {
+        for (kind, text) in [(Kind::Bootstrap, BootstrapSecret::generate().text()), (Kind::Keyring, key)] {
             if !self.path(kind, "").exists() {
                 self.write(kind, "", &text)?;
                 created.push(self.path(kind, ""));
@@ -141,19 +141,19 @@ impl Store {
 
     /// Issues a host's secret, unless it has a valid one and `renew` is false. Returns whether a secret was issued.
     pub(super) fn issue(&self, host: &Host, renew: bool) -> anyhow::Result<bool> {
-        let what = || format!("read {}", self.path(Kind::Bootstrap, "").display());
+        let context = || format!("read {}", self.path(Kind::Bootstrap, "").display());
         let bytes = self.require(Kind::Bootstrap, &host.name)?;
-        let cluster: BootstrapSecret = std::str::from_utf8(&bytes).with_context(what)?.parse().with_context(what)?;
+        let cluster: BootstrapSecret = std::str::from_utf8(&bytes).with_context(context)?.parse().with_context(context)?;
         let role = if host.role.is_server() { Role::Server } else { Role::Client };
-        let present = self.read(Kind::Host, &host.name)?.and_then(|bytes| std::str::from_utf8(&bytes).ok()?.parse::<HostSecret>().ok());
-        if !renew && present.is_some_and(|secret| secret.is_for(&cluster, &host.name, role)) {
+        let existing = self.read(Kind::Host, &host.name)?.and_then(|bytes| std::str::from_utf8(&bytes).ok()?.parse::<HostSecret>().ok());
+        if !renew && existing.is_some_and(|secret| secret.is_for(&cluster, &host.name, role)) {
             return Ok(false);
         }
         self.write(Kind::Host, &host.name, &HostSecret::issue(&cluster, &host.name, role).text()).map(|()| true)
     }
 
     /// Writes the encrypted secrets that are missing or outdated in the flake. The store is read only if there are any.
-    pub(super) fn complete_encrypted(&self, project: &Project) -> anyhow::Result<Vec<PathBuf>> {
+    pub(super) fn update_encrypted(&self, project: &Project) -> anyhow::Result<Vec<PathBuf>> {
         let mut written = Vec::new();
         for host in project.declared.hosts.values().filter(|host| encrypt::is_outdated(project, host)) {
             self.issue(host, false)?;
@@ -186,7 +186,7 @@ pub(super) fn has_encrypted(project: &Project) -> bool {
 /// `floe cluster secrets`.
 pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
     let project = Project::open(&args.project)?;
-    let (store, declared) = (Store::of(&project, &args.project)?, &project.declared);
+    let (store, declared) = (Store::for_project(&project, &args.project)?, &project.declared);
     let delivery =
         declared.cluster.secrets.context("the inventory has no host secrets: set cluster.secrets to files, agenix or sops-nix")?;
     super::check_names(declared, "-renew", &args.renew)?;
@@ -197,7 +197,7 @@ pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
             written.extend(encrypt::write(&store, &project, host)?);
         }
     }
-    written.extend(store.complete_encrypted(&project)?);
+    written.extend(store.update_encrypted(&project)?);
     written.iter().for_each(|path| output::line(format!("Wrote {}", path.display())));
     if args.copy {
         copy_all(&store, declared)?;
@@ -209,7 +209,7 @@ pub(super) fn command(args: &SecretsArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn copy_all(store: &Store, declared: &Declared) -> anyhow::Result<()> {
+fn copy_all(store: &Store, declared: &DeclaredCluster) -> anyhow::Result<()> {
     let hosts: Vec<&Host> = declared.hosts.values().collect();
     let probes = probe_all(&hosts, |host| paths(declared, host))?;
     let missing = |(host, probe)| anyhow::Ok((host, store.missing_on(declared, host, probe)?));

@@ -1,9 +1,9 @@
 //! Secrets that are copied to hosts as files.
 
-use super::{Kind, Store, of_host};
+use super::{Kind, Store, host_secrets};
 use crate::commands::cluster::remote::{Probe, Remote};
 use anyhow::{Context, bail, ensure};
-use floe_inventory::{Declared, Host};
+use floe_inventory::{DeclaredCluster, Host};
 use floe_pki::Fingerprint;
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use zeroize::Zeroizing;
@@ -17,12 +17,12 @@ pub(crate) struct Upload {
 
 /// The secrets that are copied as files. Those under `/run` would not survive a reboot, so agenix, sops-nix or a similar tool must provide
 /// them.
-fn copied<'a>(declared: &'a Declared, host: &'a Host) -> impl Iterator<Item = (Kind, &'a str)> {
-    of_host(declared, host).into_iter().filter(|(_, path)| !path.starts_with("/run/"))
+fn copied<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> impl Iterator<Item = (Kind, &'a str)> {
+    host_secrets(declared, host).into_iter().filter(|(_, path)| !path.starts_with("/run/"))
 }
 
 /// Paths of the server-only secrets if the host is not a server; otherwise empty.
-fn forbidden<'a>(declared: &'a Declared, host: &Host) -> impl Iterator<Item = &'a str> {
+fn forbidden<'a>(declared: &'a DeclaredCluster, host: &Host) -> impl Iterator<Item = &'a str> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     [&cluster.bootstrap_secret_file, &cluster.keyring_key_file, &cluster.hcloud_token_file]
         .into_iter()
@@ -32,13 +32,13 @@ fn forbidden<'a>(declared: &'a Declared, host: &Host) -> impl Iterator<Item = &'
 }
 
 /// The paths of the secrets that a host must have as files, or must not have.
-pub(crate) fn paths(declared: &Declared, host: &Host) -> Vec<String> {
+pub(crate) fn paths(declared: &DeclaredCluster, host: &Host) -> Vec<String> {
     copied(declared, host).map(|(_, path)| path).chain(forbidden(declared, host)).map(str::to_owned).collect()
 }
 
 impl Store {
     /// Returns the secrets that must be copied to a host. A key is never replaced, because the data that it encrypts would be lost.
-    pub(crate) fn missing_on(&self, declared: &Declared, host: &Host, probe: &Probe) -> anyhow::Result<Vec<Upload>> {
+    pub(crate) fn missing_on(&self, declared: &DeclaredCluster, host: &Host, probe: &Probe) -> anyhow::Result<Vec<Upload>> {
         let held: Vec<&str> = forbidden(declared, host).filter(|path| probe.digests.contains_key(*path)).collect();
         // A host that is still a server member is refused by the planner instead, with a more specific remedy.
         ensure!(
@@ -81,32 +81,32 @@ pub(crate) fn copy(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Re
     if uploads.is_empty() {
         return Ok(());
     }
-    let mut words = Zeroizing::new(vec!["put".to_owned()]);
+    let mut args = Zeroizing::new(vec!["put".to_owned()]);
     for upload in uploads {
         let escaped = store.require(upload.kind, &host.name)?.iter().map(|byte| format!("\\0{byte:03o}")).collect();
-        words.extend([upload.path.clone(), escaped]);
+        args.extend([upload.path.clone(), escaped]);
     }
-    Remote(host).run(&words.iter().map(String::as_str).collect::<Vec<_>>()).map(drop)
+    Remote(host).run(&args.iter().map(String::as_str).collect::<Vec<_>>()).map(drop)
 }
 
 /// A temporary file tree with a host's secrets, for `nixos-anywhere --extra-files`.
 pub(crate) fn stage(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Result<tempfile::TempDir> {
-    let what = || format!("prepare the secrets of {}", host.name);
+    let context = || format!("prepare the secrets of {}", host.name);
     // An interruption leaves the directory behind, so create it inside the secrets directory.
     let parent = if uploads.is_empty() { std::env::temp_dir() } else { store.dir.clone() };
     let root = tempfile::Builder::new()
         .prefix("floe-install-")
         .permissions(fs::Permissions::from_mode(0o700))
         .tempdir_in(parent)
-        .with_context(what)?;
+        .with_context(context)?;
     for upload in uploads {
         let relative = Path::new(upload.path.trim_start_matches('/'));
-        fs::create_dir_all(root.path().join(relative.parent().unwrap_or(relative))).with_context(what)?;
+        fs::create_dir_all(root.path().join(relative.parent().unwrap_or(relative))).with_context(context)?;
         // These become /etc and other directories on the host, so their mode must not depend on the local umask.
         for directory in relative.ancestors().skip(1).filter(|directory| !directory.as_os_str().is_empty()) {
-            fs::set_permissions(root.path().join(directory), fs::Permissions::from_mode(0o755)).with_context(what)?;
+            fs::set_permissions(root.path().join(directory), fs::Permissions::from_mode(0o755)).with_context(context)?;
         }
-        crate::files::write_whole(&root.path().join(relative), &store.require(upload.kind, &host.name)?, false)?;
+        crate::files::write_atomic(&root.path().join(relative), &store.require(upload.kind, &host.name)?, false)?;
     }
     Ok(root)
 }

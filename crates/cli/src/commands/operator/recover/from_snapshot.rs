@@ -8,20 +8,20 @@
 //! The log is written first and the identity last, so both the agent and the next run refuse what an interrupted run leaves behind.
 
 use crate::{
-    agent::{AgentConfig, Heir},
+    agent::{AgentConfig, RecoveredIdentity},
     args::{AgentArgs, RecoverArgs},
-    commands::operator::snapshot::whole,
+    commands::operator::snapshot::decode_verified,
     files::read_bounded,
     output,
 };
 use anyhow::{Context, bail};
-use floe_consensus::{Config, Consensus, DataFolder, ServerAddress, ServerId};
+use floe_consensus::{Config, Consensus, DataDir, ServerAddress, ServerId};
 use floe_keyring::Keks;
-use floe_pki::{Authority, Fingerprint};
+use floe_pki::{Ca, Fingerprint};
 use floe_state::{
     Command, Outcome, State,
     archive::{Archive, MAX_ARCHIVE_BYTES},
-    keyring::{SealedAuthority, authority_context},
+    keyring::{EncryptedCa, ca_key_context},
 };
 use std::{
     net::SocketAddr,
@@ -35,11 +35,11 @@ const NO_CA_KEY: &str = "it does not hold the CA key, because the cluster had no
 
 pub(super) async fn command(args: &RecoverArgs, file: &Path) -> anyhow::Result<ExitCode> {
     let config = AgentConfig::load(&AgentArgs { config: args.config.clone(), ..AgentArgs::default() })?;
-    let data = empty_folder(&config)?;
+    let data_dir = empty_data_dir(&config)?;
     let bytes = read_bounded(file, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", file.display()))?;
-    let archive = whole(&bytes).with_context(|| file.display().to_string())?;
-    let authorities = ca_keys(&config, &data, &archive).await.context("recover from the snapshot")?;
-    show(&archive, &authorities, &data);
+    let archive = decode_verified(&bytes).with_context(|| file.display().to_string())?;
+    let cas = ca_keys(&config, &data_dir, &archive).await.context("recover from the snapshot")?;
+    show(&archive, &cas, &data_dir);
     let now = floe_model::Timestamp(output::now_nanos());
     if let Some(tokens) = floe_server::restored_tokens_warning(&State::default(), &archive.state, now) {
         output::warning(&tokens);
@@ -48,76 +48,77 @@ pub(super) async fn command(args: &RecoverArgs, file: &Path) -> anyhow::Result<E
         output::line("Nothing was changed. To do it, run the same command with -confirm.");
         return Ok(ExitCode::SUCCESS);
     }
-    let heir = Heir::new(&config, &data, authorities)?;
-    let made = async {
-        fill(&config, &data, &heir, bytes, &given_up(&archive)).await?;
-        heir.save()
+    let identity = RecoveredIdentity::new(&config, &data_dir, cas)?;
+    let recovery = async {
+        create_log(&config, &data_dir, &identity, bytes, &refused_ids(&archive)).await?;
+        identity.save()
     };
-    made.await
-        .with_context(|| format!("recovery failed; run `floe operator reset -data-dir {} -confirm` and try again", data.display()))?;
+    recovery
+        .await
+        .with_context(|| format!("recovery failed; run `floe operator reset -data-dir {} -confirm` and try again", data_dir.display()))?;
     output::line(format!(
         "Done: this is server {} now, the only one. Start its agent; clients find it at the addresses that they have in client.servers. Then let \
          other servers join, with tokens (floe server token -server).",
-        heir.id()
+        identity.id()
     ));
     Ok(ExitCode::SUCCESS)
 }
 
 /// The configured data directory. It may hold host volumes, but no agent state.
-fn empty_folder(config: &AgentConfig) -> anyhow::Result<PathBuf> {
+fn empty_data_dir(config: &AgentConfig) -> anyhow::Result<PathBuf> {
     if !config.server || !config.tls {
         bail!(
             "the configuration is not that of a server with TLS: enable the server part (server {{ enabled = true }}), and leave out tls.rpc = false"
         );
     }
-    let data = config.data_dir.clone().context("the configuration names no data_dir")?;
-    let is_used = ["identity", "server", "client/state.redb"].iter().any(|name| data.join(name).exists());
+    let data_dir = config.data_dir.clone().context("the configuration names no data_dir")?;
+    let is_used = ["identity", "server", "client/state.redb"].iter().any(|name| data_dir.join(name).exists());
     if is_used {
         bail!(
             "the data directory {} is not empty. If its Raft log is intact, recover from that instead, with `floe operator recover -data-dir DIR`. \
              Otherwise run `floe operator reset -data-dir {}` first",
-            data.display(),
-            data.display()
+            data_dir.display(),
+            data_dir.display()
         );
     }
-    Ok(data)
+    Ok(data_dir)
 }
 
 /// The CA keys from the snapshot. A cluster without a keyring has them only in its servers' identity files.
-async fn ca_keys(config: &AgentConfig, data: &Path, archive: &Archive) -> anyhow::Result<Vec<Authority>> {
+async fn ca_keys(config: &AgentConfig, data_dir: &Path, archive: &Archive) -> anyhow::Result<Vec<Ca>> {
     if archive.metadata.redacted {
         bail!("it is redacted and holds no keys; use the original snapshot");
     }
-    if archive.state.sealed_authorities().next().is_none() {
-        return crate::agent::reset::former_ca_keys(data, &archive.metadata.servers).context(NO_CA_KEY);
+    if archive.state.encrypted_cas().next().is_none() {
+        return crate::agent::reset::former_ca_keys(data_dir, &archive.metadata.servers).context(NO_CA_KEY);
     }
-    let keks = config.open_keks(data)?.context(
+    let keks = config.open_keks(data_dir)?.context(
         "the configuration has no keyring block: add the key-encryption keys that decrypt the snapshot's root keys \
          (floe operator snapshot inspect lists them)",
     )?;
-    open(archive, &keks).await
+    decrypt_cas(archive, &keks).await
 }
 
 /// Decrypts the CAs in the snapshot, signing CA first.
-async fn open(archive: &Archive, keks: &Keks) -> anyhow::Result<Vec<Authority>> {
-    let mut authorities = Vec::new();
-    for sealed in in_order(&archive.state)? {
-        authorities.push(open_authority(&archive.state, &sealed, keks).await?);
+async fn decrypt_cas(archive: &Archive, keks: &Keks) -> anyhow::Result<Vec<Ca>> {
+    let mut cas = Vec::new();
+    for encrypted in encrypted_cas(&archive.state)? {
+        cas.push(decrypt_ca(&archive.state, &encrypted, keks).await?);
     }
-    Ok(authorities)
+    Ok(cas)
 }
 
 /// The encrypted CAs, signing CA first. A CA whose key is not encrypted yet is omitted, unless it is the signing CA, which is an error.
-fn in_order(state: &State) -> anyhow::Result<Vec<SealedAuthority>> {
-    let found: Vec<SealedAuthority> = match state.authorities() {
-        None => state.sealed_authorities().map(|sealed| (**sealed).clone()).collect(),
+fn encrypted_cas(state: &State) -> anyhow::Result<Vec<EncryptedCa>> {
+    let found: Vec<EncryptedCa> = match state.ca_state() {
+        None => state.encrypted_cas().map(|encrypted| (**encrypted).clone()).collect(),
         Some(known) => {
             let trusted = known.trusted();
-            let missing = |der: &&&[u8]| state.sealed_authority(der).is_none();
+            let missing = |der: &&&[u8]| state.encrypted_ca(der).is_none();
             if let Some(signer) = trusted.first().filter(missing) {
                 bail!("it does not hold the key of CA {}, which signs; take a later one", Fingerprint::of(signer));
             }
-            trusted.into_iter().filter_map(|der| state.sealed_authority(der)).map(|sealed| (**sealed).clone()).collect()
+            trusted.into_iter().filter_map(|der| state.encrypted_ca(der)).map(|encrypted| (**encrypted).clone()).collect()
         }
     };
     if found.is_empty() {
@@ -126,25 +127,25 @@ fn in_order(state: &State) -> anyhow::Result<Vec<SealedAuthority>> {
     Ok(found)
 }
 
-async fn open_authority(state: &State, sealed: &SealedAuthority, keks: &Keks) -> anyhow::Result<Authority> {
-    let id = &sealed.key.key;
+async fn decrypt_ca(state: &State, encrypted: &EncryptedCa, keks: &Keks) -> anyhow::Result<Ca> {
+    let id = &encrypted.key.key;
     let row = state.root_key(id).with_context(|| format!("root key {id}, which encrypts the CA key, is not in it"))?;
     let root = keks.unwrap(id, &row.wraps).await?;
-    let key = root.open(&authority_context(&sealed.certificate), &sealed.key).context("decrypt the CA key")?;
-    Ok(Authority::from_parts(&sealed.certificate, &key)?)
+    let key = root.decrypt(&ca_key_context(&encrypted.certificate), &encrypted.key).context("decrypt the CA key")?;
+    Ok(Ca::from_parts(&encrypted.certificate, &key)?)
 }
 
-fn show(archive: &Archive, authorities: &[Authority], data: &Path) {
+fn show(archive: &Archive, cas: &[Ca], data_dir: &Path) {
     let m = &archive.metadata;
-    let all = authorities.iter().map(|authority| authority.fingerprint().to_string()).collect::<Vec<_>>().join(", ");
+    let fingerprints = cas.iter().map(|ca| ca.fingerprint().to_string()).collect::<Vec<_>>().join(", ");
     output::line(format!(
-        "The snapshot is of cluster {}, from {}, index {}. The key of CA {all} is available.\n\n{} becomes the data directory of the only \
+        "The snapshot is of cluster {}, from {}, index {}. The key of CA {fingerprints} is available.\n\n{} becomes the data directory of the only \
          server of the recovered cluster. Changes made after the snapshot are lost. Clients reconnect by themselves if this server has an address \
          that they know (client.servers), and stop allocations that are not in the snapshot.\n",
         m.cluster_id,
-        output::moment(m.created.0),
+        output::timestamp(m.created.0),
         m.index,
-        data.display()
+        data_dir.display()
     ));
     if !m.servers.is_empty() {
         output::line(format!(
@@ -157,28 +158,34 @@ fn show(archive: &Archive, authorities: &[Authority], data: &Path) {
 
 /// The IDs to refuse after recovery: the old servers listed in the snapshot, and the old Raft cluster ID, which covers servers that joined
 /// after the snapshot.
-fn given_up(archive: &Archive) -> Vec<String> {
+fn refused_ids(archive: &Archive) -> Vec<String> {
     let metadata = &archive.metadata;
     metadata.servers.iter().chain(std::iter::once(&metadata.cluster_id)).cloned().collect()
 }
 
 /// Creates the Raft log of a single-server cluster with the restored state, without opening a port.
-async fn fill(config: &AgentConfig, data: &Path, heir: &Heir, bytes: Vec<u8>, given_up: &[String]) -> anyhow::Result<()> {
-    let folder = DataFolder::open(data)?;
+async fn create_log(
+    config: &AgentConfig,
+    data_dir: &Path,
+    identity: &RecoveredIdentity,
+    bytes: Vec<u8>,
+    refused_ids: &[String],
+) -> anyhow::Result<()> {
+    let dir = DataDir::open(data_dir)?;
     let rpc = config.advertised(SocketAddr::new(config.bind, config.rpc_port));
     let address = ServerAddress::new(config.name.clone(), rpc);
-    let consensus = Consensus::open(Config::single(ServerId::from(heir.id().to_string()), folder, address)).await?;
-    let filled = restore(&consensus, bytes, given_up).await;
+    let consensus = Consensus::open(Config::single(ServerId::from(identity.id().to_string()), dir, address)).await?;
+    let result = restore(&consensus, bytes, refused_ids).await;
     consensus.shutdown().await;
-    filled
+    result
 }
 
-async fn restore(consensus: &Consensus, bytes: Vec<u8>, given_up: &[String]) -> anyhow::Result<()> {
+async fn restore(consensus: &Consensus, bytes: Vec<u8>, refused_ids: &[String]) -> anyhow::Result<()> {
     floe_server::restore(consensus, bytes.into(), false).await?;
-    for id in given_up {
+    for id in refused_ids {
         let outcome = consensus.propose(Command::RefuseAgent { id: id.clone() }).await?.outcome;
-        if let Outcome::Refused(why) = outcome {
-            bail!("refuse {id} of the old cluster: {why}");
+        if let Outcome::Refused(reason) = outcome {
+            bail!("refuse {id} of the old cluster: {reason}");
         }
     }
     Ok(())
@@ -203,33 +210,33 @@ mod tests {
         run(state, Command::Keyring(Box::new(change)));
     }
 
-    fn seal(state: &mut State, certificate: &[u8]) {
+    fn store_encrypted_ca(state: &mut State, certificate: &[u8]) {
         let key = Sealed { key: KeyId::from("k"), nonce: vec![1], bytes: vec![1] };
-        change(state, KeyringChange::SealAuthority(SealedAuthority { certificate: certificate.to_vec(), key }));
+        change(state, KeyringChange::SealAuthority(EncryptedCa { certificate: certificate.to_vec(), key }));
     }
 
     fn certificates(state: &State) -> Vec<Vec<u8>> {
-        in_order(state).unwrap().into_iter().map(|sealed| sealed.certificate).collect()
+        encrypted_cas(state).unwrap().into_iter().map(|encrypted| encrypted.certificate).collect()
     }
 
     #[test]
-    fn the_authority_that_signs_is_the_first_in_every_step_of_its_replacement() {
+    fn signing_ca_is_first_in_every_rotation_step() {
         let mut state = State::default();
         let wraps = vec![Wrapped { kek: "a".to_owned(), bytes: vec![1] }];
         change(&mut state, KeyringChange::Put(NewKey { id: KeyId::from("k"), wraps, after: None, activation: Activation::Now }));
-        assert!(in_order(&state).unwrap_err().to_string().contains("does not hold the CA key"));
-        seal(&mut state, b"old");
+        assert!(encrypted_cas(&state).unwrap_err().to_string().contains("does not hold the CA key"));
+        store_encrypted_ca(&mut state, b"old");
         assert_eq!(certificates(&state), [b"old".to_vec()]);
         run(&mut state, Command::BeginRotation { present: b"old".to_vec(), next: b"new".to_vec() });
-        assert_eq!(certificates(&state), [b"old".to_vec()], "the next one is not sealed yet, and does not sign");
+        assert_eq!(certificates(&state), [b"old".to_vec()], "the next CA is not encrypted yet, and does not sign");
         let mut early = state.clone();
-        seal(&mut state, b"new");
+        store_encrypted_ca(&mut state, b"new");
         assert_eq!(certificates(&state), [b"old".to_vec(), b"new".to_vec()]);
         for state in [&mut state, &mut early] {
-            let round = state.authorities().unwrap().round;
+            let round = state.ca_state().unwrap().round;
             run(state, Command::AdvanceRotation { round });
         }
         assert_eq!(certificates(&state), [b"new".to_vec(), b"old".to_vec()]);
-        assert!(in_order(&early).unwrap_err().to_string().contains("which signs; take a later one"));
+        assert!(encrypted_cas(&early).unwrap_err().to_string().contains("which signs; take a later one"));
     }
 }

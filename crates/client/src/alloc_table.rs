@@ -1,0 +1,318 @@
+//! The allocation table: one async task that tracks the node's allocations, and starts, updates, stops and purges their runners as the
+//! servers direct.
+
+use crate::{
+    clock, crash,
+    db::Change,
+    forward::FLUSH_TIMEOUT,
+    paths::NodePaths,
+    reconcile::{AllocOp, KnownAlloc, due_after_disconnect, reconcile},
+    runner::{Event, Runner, RunnerHandle, Shared},
+    secrets,
+};
+use floe_api::rpc::Desired;
+use floe_model::{
+    AllocClientStatus, AllocId, Allocation, Nanos, Timestamp,
+    alloc::AllocUpdate,
+    host_volume::{AccessMode, used_by},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, PoisonError, RwLock},
+    time::Duration,
+};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+/// How much longer than the longest kill timeout stopping all allocations may take.
+const STOP_MARGIN: Duration = Duration::from_secs(15);
+
+/// An allocation on this node, with its runner.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub(crate) alloc: Arc<Allocation>,
+    pub(crate) runner: RunnerHandle,
+}
+
+/// The shared map of this node's allocations.
+#[derive(Clone, Default)]
+pub(crate) struct Registry {
+    entries: Arc<RwLock<BTreeMap<AllocId, Entry>>>,
+}
+
+impl Registry {
+    pub(crate) fn get(&self, id: &AllocId) -> Option<Entry> {
+        self.read().get(id).cloned()
+    }
+    pub(crate) fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<AllocId, Entry>> {
+        self.entries.read().unwrap_or_else(PoisonError::into_inner)
+    }
+    pub(crate) fn insert(&self, entry: Entry) {
+        self.entries.write().unwrap_or_else(PoisonError::into_inner).insert(entry.alloc.id.clone(), entry);
+    }
+    fn remove(&self, id: &AllocId) {
+        self.entries.write().unwrap_or_else(PoisonError::into_inner).remove(id);
+    }
+    /// The chain of allocations that this one replaces, newest first, as far as this node knows it.
+    fn ancestors(&self, alloc: &Allocation) -> Vec<AllocId> {
+        let entries = self.read();
+        let previous = |id: &AllocId| Some(entries.get(id)?.alloc.previous_allocation.clone());
+        let chain = std::iter::successors(Some(alloc.previous_allocation.clone()), previous);
+        chain.take_while(|id| !id.is_empty()).take(entries.len() + 1).collect()
+    }
+    /// The allocation that holds the ephemeral disk data of `id`: itself, or a local successor that was stopped while inheriting the data,
+    /// which the servers never learn.
+    pub(crate) fn data_holder(&self, id: &AllocId, paths: &NodePaths) -> Option<Entry> {
+        let finished: Vec<Entry> = self.read().values().filter(|e| e.runner.is_finished()).cloned().collect();
+        let successors =
+            finished.into_iter().filter(|e| self.ancestors(&e.alloc).contains(id) && crate::disk::has_data(&paths.alloc(&e.alloc.id)));
+        successors.max_by_key(|e| e.alloc.create_index).or_else(|| self.get(id))
+    }
+    /// The `alloc_modify_index` of each allocation.
+    pub(crate) fn indexes(&self) -> BTreeMap<AllocId, u64> {
+        self.read().iter().map(|(id, e)| (id.clone(), e.alloc.alloc_modify_index)).collect()
+    }
+}
+
+/// A request to stop all allocations.
+pub(crate) struct StopAll {
+    pub(crate) reason: String,
+    pub(crate) done: oneshot::Sender<()>,
+}
+
+pub(crate) struct AllocTable {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) registry: Registry,
+    pub(crate) frames: mpsc::Receiver<Desired>,
+    pub(crate) stops: mpsc::Receiver<StopAll>,
+    pub(crate) known: watch::Sender<BTreeMap<AllocId, u64>>,
+    /// When the node's lease expires.
+    pub(crate) lease_expiry: watch::Receiver<Timestamp>,
+    /// Allocations that are being stopped because of `stop_on_client_after`.
+    pub(crate) disconnected: BTreeSet<AllocId>,
+}
+
+impl AllocTable {
+    /// Runs until it is cancelled or receives [`StopAll`].
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        loop {
+            let next_deadline = self.stop_disconnected().await;
+            let timer = async {
+                match next_deadline {
+                    Some(at) => tokio::time::sleep_until(clock::instant(at)).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = timer => {}
+                () = stop.cancelled() => return,
+                Some(request) = self.stops.recv() => {
+                    self.stop_all(&request.reason).await;
+                    let _ = request.done.send(());
+                    return;
+                }
+                Some(desired) = self.frames.recv() => self.apply(desired).await,
+                else => return,
+            }
+        }
+    }
+
+    /// Stops allocations whose `stop_on_client_after` has elapsed since the lease expired. Returns the next deadline.
+    async fn stop_disconnected(&mut self) -> Option<Timestamp> {
+        let lease_expiry = *self.lease_expiry.borrow();
+        let entries: Vec<Entry> = self.registry.read().values().filter(|e| !e.runner.is_finished()).cloned().collect();
+        self.disconnected.retain(|id| entries.iter().any(|e| e.alloc.id == *id));
+        let limit = |e: &Entry| Some((e.alloc.id.clone(), stop_on_client_after(&e.alloc)?));
+        let limits: BTreeMap<AllocId, Nanos> =
+            entries.iter().filter(|e| !self.disconnected.contains(&e.alloc.id)).filter_map(limit).collect();
+        let (due, next) = due_after_disconnect(&limits, lease_expiry, clock::now());
+        for entry in entries.into_iter().filter(|e| due.contains(&e.alloc.id)) {
+            if let Some(after) = limits.get(&entry.alloc.id) {
+                tracing::warn!(alloc = %entry.alloc.id, %after, "stopping the allocation: no server was reachable within \
+                    stop_on_client_after");
+                let _ = entry.runner.events.send(Event::Disconnected(*after)).await;
+                self.disconnected.insert(entry.alloc.id.clone());
+            }
+        }
+        next
+    }
+
+    async fn apply(&mut self, desired: Desired) {
+        let known = self
+            .registry
+            .read()
+            .iter()
+            .map(|(id, e)| (id.clone(), KnownAlloc { alloc_modify_index: e.alloc.alloc_modify_index, is_finished: e.runner.is_finished() }))
+            .collect();
+        for op in reconcile(&known, desired) {
+            match op {
+                AllocOp::Run(alloc) => self.start(alloc),
+                AllocOp::Update(alloc) => self.update(alloc).await,
+                AllocOp::Stop(alloc, reason) => self.stop(alloc, reason),
+                AllocOp::ReportMissing(alloc) => self.report_missing(&alloc),
+                AllocOp::Purge(id) => self.purge(id),
+            }
+        }
+        self.known.send_replace(self.registry.indexes());
+    }
+
+    fn start(&self, alloc: Arc<Allocation>) {
+        tracing::info!(alloc = %alloc.id, name = %alloc.name, "allocation received");
+        let ancestors = self.registry.ancestors(&alloc);
+        let mut blockers = self.blockers(&alloc, &ancestors);
+        blockers.extend(crate::disk_monitor::reclaim_before_start(&self.shared, &self.registry));
+        let runner = Runner::start(self.shared.clone(), alloc.clone(), blockers, ancestors);
+        self.registry.insert(Entry { alloc, runner });
+        crash::point("start: received");
+    }
+
+    /// The allocations that must finish before `new` may start: its ancestors, those it preempts, and those that hold its ports, devices or
+    /// cores, or a single-writer volume. The servers consider those resources free as soon as they decide to stop the holder.
+    fn blockers(&self, new: &Allocation, ancestors: &[AllocId]) -> Vec<watch::Receiver<bool>> {
+        let node = self.shared.node();
+        let ports = |a: &Allocation| {
+            let held = a.allocated_resources.shared.ports.iter();
+            held.map(|p| (p.value, floe_model::host_network::current_address(a, &node, p).to_owned())).collect::<Vec<_>>()
+        };
+        let volumes = |a: &Allocation| a.job.as_deref().map(|job| used_by(job, a)).unwrap_or_default();
+        let cores = |a: &Allocation| a.allocated_resources.tasks.values().flat_map(|t| t.cpu.reserved_cores.clone()).collect::<Vec<_>>();
+        let wanted = (ports(new), devices(new), volumes(new), cores(new));
+        let entries = self.registry.read();
+        let others = entries.values().filter(|e| !e.runner.is_finished());
+        let volume_conflicts = |(name, held_mode): &(String, AccessMode)| {
+            wanted.2.iter().any(|(wanted_name, mode)| wanted_name == name && mode.conflicts_with(*held_mode))
+        };
+        let has_conflict = |a: &Allocation| {
+            ports(a).iter().any(|p| wanted.0.contains(p))
+                || devices(a).iter().any(|d| wanted.1.contains(d))
+                || volumes(a).iter().any(volume_conflicts)
+                || cores(a).iter().any(|c| wanted.3.contains(c))
+        };
+        let blockers =
+            others.filter(|e| ancestors.contains(&e.alloc.id) || new.preempted_allocations.contains(&e.alloc.id) || has_conflict(&e.alloc));
+        blockers.map(|e| e.runner.finished.clone()).collect()
+    }
+
+    async fn update(&self, alloc: Arc<Allocation>) {
+        let Some(entry) = self.registry.get(&alloc.id) else { return };
+        self.registry.insert(Entry { alloc: alloc.clone(), runner: entry.runner.clone() });
+        let _ = entry.runner.events.send(Event::Updated(alloc)).await;
+    }
+
+    /// Persists the stop first, so that an agent restarted after a crash neither treats the exit as a failure nor restarts the allocation.
+    fn stop(&self, alloc: Arc<Allocation>, reason: String) {
+        let Some(entry) = self.registry.get(&alloc.id) else { return };
+        tracing::info!(alloc = %alloc.id, %reason, "stopping allocation");
+        self.registry.insert(Entry { alloc: alloc.clone(), runner: entry.runner.clone() });
+        let db = self.shared.db.clone();
+        let skips_delay = alloc.desired_transition.no_shutdown_delay == Some(true);
+        tokio::spawn(async move {
+            crash::point("stop: received");
+            if let Err(error) = db.write(vec![Change::Allocation(alloc)]).await {
+                tracing::warn!(%error, "failed to persist an allocation stop");
+            }
+            crash::point("stop: remembered");
+            if skips_delay {
+                // The runner may already have finished.
+                let _ = entry.runner.events.send(Event::SkipShutdownDelay).await;
+            }
+            let _ = entry.runner.events.send(Event::Deregistered).await;
+            entry.runner.stop(reason).await;
+        });
+    }
+
+    /// Reports as complete an allocation that the servers are waiting on but this node does not have, because its database was lost.
+    fn report_missing(&self, alloc: &Arc<Allocation>) {
+        let status = AllocUpdate {
+            id: alloc.id.clone(),
+            node_id: self.shared.node().id.clone(),
+            client_status: AllocClientStatus::Complete,
+            client_description: "the node has no state for it".to_owned(),
+            task_states: alloc.task_states.clone(),
+            ..AllocUpdate::default()
+        };
+        // Keep the entry: its successor follows the chain through it to find the earlier data.
+        if crate::disk::is_sticky(alloc) {
+            self.shared.db.write_deferred(vec![Change::Allocation(alloc.clone()), Change::Status(status.clone())]);
+            self.registry.insert(Entry { alloc: alloc.clone(), runner: RunnerHandle::already_finished() });
+        }
+        self.shared.reporter.report_once(status);
+    }
+
+    /// Removes an allocation and its directories, stopping it first if it is still running.
+    fn purge(&self, id: AllocId) {
+        let Some(entry) = self.registry.get(&id) else { return };
+        let (shared, registry) = (self.shared.clone(), self.registry.clone());
+        tokio::spawn(async move {
+            if !entry.runner.is_finished() {
+                entry.runner.stop("the servers garbage-collected it".to_owned()).await;
+                let _ = entry.runner.finished.clone().wait_for(|e| *e).await;
+            }
+            shared.forwarders.finish(std::slice::from_ref(&id), FLUSH_TIMEOUT).await;
+            remove(&shared, &id).await;
+            registry.remove(&id);
+            shared.reporter.remove(&id);
+        });
+    }
+
+    /// Stops all allocations and waits for them to finish.
+    async fn stop_all(&self, reason: &str) {
+        let entries: Vec<Entry> = self.registry.read().values().cloned().collect();
+        let longest = entries.iter().filter_map(|e| e.alloc.job.as_ref()).map(|j| j.max_stop_duration()).max().unwrap_or_default();
+        for entry in &entries {
+            entry.runner.stop(reason.to_owned()).await;
+        }
+        let deadline = tokio::time::Instant::now() + longest.to_std() + STOP_MARGIN;
+        for entry in entries {
+            let mut finished = entry.runner.finished.clone();
+            if tokio::time::timeout_at(deadline, finished.wait_for(|e| *e)).await.is_err() {
+                tracing::error!(alloc = %entry.alloc.id, "the allocation did not stop in time; its tasks will be killed when the agent \
+                    restarts");
+            }
+        }
+    }
+}
+
+/// The devices that an allocation holds, as vendor, type and ID. These identify a device regardless of its model name.
+fn devices(alloc: &Allocation) -> Vec<(&str, &str, &str)> {
+    let held = alloc.allocated_resources.tasks.values().flat_map(|t| &t.devices);
+    held.flat_map(|d| d.device_ids.iter().map(move |id| (d.vendor.as_str(), d.device_type.as_str(), id.as_str()))).collect()
+}
+
+/// How long the allocation may keep running while the node cannot reach a server.
+fn stop_on_client_after(alloc: &Allocation) -> Option<Nanos> {
+    alloc.job.as_deref()?.group(&alloc.task_group)?.stop_on_client_after()
+}
+
+/// Removes an allocation's directories and database records.
+pub(crate) async fn remove(shared: &Arc<Shared>, id: &AllocId) {
+    let (paths, alloc) = (shared.paths.clone(), id.clone());
+    crash::point("removal: begun");
+    let dirs_guard = shared.dirs_lock.lock().await;
+    let removed = tokio::task::spawn_blocking(move || remove_dirs(&paths, &alloc));
+    if let Ok(Err(error)) = removed.await {
+        tracing::warn!(alloc = %id, error = %floe_errors::chain(&error), "failed to remove the allocation's directories");
+    }
+    drop(dirs_guard);
+    crash::point("removal: folders are gone");
+    if let Err(error) = shared.db.write(vec![Change::RemoveAllocation(id.clone())]).await {
+        tracing::error!(alloc = %id, %error, "failed to write the client state");
+    }
+    crash::point("removal: forgotten");
+}
+
+/// Removes an allocation's directories and the mounts in them. Returns whether they existed.
+pub(crate) fn remove_dirs(paths: &NodePaths, alloc: &AllocId) -> std::io::Result<bool> {
+    secrets::unmount(paths, alloc);
+    let root = paths.alloc(alloc).root;
+    crate::disk::quota::clear_limit(&root);
+    match std::fs::remove_dir_all(root) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        removed => removed.map(|()| true),
+    }
+}
+
+/// The timestamp to record as the agent's start time.
+pub(crate) fn started_at() -> floe_model::Timestamp {
+    clock::now()
+}

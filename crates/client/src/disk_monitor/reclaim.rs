@@ -1,0 +1,92 @@
+//! Reclaims space on a nearly full disk by removing the directories of terminal allocations, before running allocations are affected.
+//! Otherwise
+//! the directories stay until the servers garbage-collect the allocation.
+
+use super::{POLL_INTERVAL, pressure::Pressure};
+use crate::{
+    alloc_table::{Entry, Registry},
+    disk::Space,
+    forward, gc,
+    runner::Shared,
+};
+use floe_model::AllocId;
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::watch, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+/// How often directories are collected while free space is not low.
+const GC_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Reclaims space periodically until the agent stops.
+pub(crate) async fn reclaim_space(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
+    let (mut pressure, mut collected_at) = (Pressure::default(), Instant::now());
+    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+        let space = Space::of(shared.paths.allocs());
+        if space.is_low() || space.problem().is_some() || collected_at.elapsed() >= GC_INTERVAL {
+            let live = registry.read().values().filter(|entry| !entry.runner.is_finished()).cloned().collect();
+            collect(&shared, &registry, &stop).await;
+            collected_at = Instant::now();
+            stop.run_until_cancelled(pressure.relieve(&shared, live)).await;
+        }
+    }
+}
+
+/// Collects directories before a new allocation starts, if space or inodes are scarce: short jobs can use up the rest between two checks.
+/// The channel closes when that is done.
+pub(crate) fn reclaim_before_start(shared: &Arc<Shared>, registry: &Registry) -> Option<watch::Receiver<bool>> {
+    let space = Space::of(shared.paths.allocs());
+    if !space.is_low() && !space.inodes.is_above(shared.config.gc_disk_percent) {
+        return None;
+    }
+    let (shared, registry, (done, waiting)) = (shared.clone(), registry.clone(), watch::channel(false));
+    tokio::spawn(async move {
+        collect(&shared, &registry, &CancellationToken::new()).await;
+        drop(done);
+    });
+    Some(waiting)
+}
+
+/// Removes the directories of terminal allocations until usage is below the threshold.
+async fn collect(shared: &Shared, registry: &Registry, stop: &CancellationToken) {
+    let mut logs_flushed = false;
+    while let Some(reason) = reason_to_collect(shared).filter(|_| !stop.is_cancelled()) {
+        let Some(id) = next_to_collect(shared, registry) else { break };
+        if !std::mem::replace(&mut logs_flushed, true) {
+            // Wait once for the log forwarders of all terminal allocations to finish.
+            stop.run_until_cancelled(forward::flush(&shared.forwarders, registry, None)).await;
+        }
+        let guard = shared.dirs_lock.lock().await;
+        shared.collected.record(registry, &shared.paths, Some(&id), &reason);
+        let removed = gc::collect(registry.clone(), shared.paths.clone(), Some(id.clone())).await;
+        drop(guard);
+        if let Err(error) = removed {
+            tracing::warn!(alloc = %id, %error, "the disk is nearly full, and terminal allocations could not be removed");
+            break;
+        }
+        sync_disk(shared).await;
+    }
+}
+
+fn reason_to_collect(shared: &Shared) -> Option<String> {
+    let (space, percent) = (Space::of(shared.paths.allocs()), shared.config.gc_disk_percent);
+    let (resource, _) =
+        [("disk space", space.bytes), ("inodes", space.inodes)].into_iter().find(|(_, capacity)| capacity.is_above(percent))?;
+    Some(format!("the node used more than {percent}% of its {resource} (client.gc_disk_usage_threshold)"))
+}
+
+/// Syncs the file system. Some release freed space only on their next commit, and report the old usage until then.
+async fn sync_disk(shared: &Shared) {
+    let dir = shared.paths.allocs().to_owned();
+    let synced = tokio::task::spawn_blocking(move || nix::unistd::syncfs(std::fs::File::open(dir)?).map_err(std::io::Error::from)).await;
+    if let Ok(Err(error)) = synced {
+        tracing::warn!(%error, "failed to sync the disk after garbage collection");
+    }
+}
+
+/// The oldest terminal allocation that still has a directory. Sticky disks are excluded, because a successor may need their data.
+fn next_to_collect(shared: &Shared, registry: &Registry) -> Option<AllocId> {
+    let entries = registry.read();
+    let is_collectable =
+        |e: &&Entry| e.runner.is_finished() && !crate::disk::is_sticky(&e.alloc) && shared.paths.alloc(&e.alloc.id).root.exists();
+    entries.values().filter(is_collectable).min_by_key(|e| e.alloc.create_time).map(|e| e.alloc.id.clone())
+}

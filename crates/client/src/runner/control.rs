@@ -1,0 +1,90 @@
+//! Operator requests to restart or signal running tasks.
+
+use super::{Event, Runner, RunnerHandle, task_names};
+use floe_api::node::{ActError, ActRequest, RESTART_WAIT, TaskAction};
+use floe_runtime::Signal;
+use floe_tasks::Input;
+use tokio::sync::oneshot;
+
+/// The restart reason in the task's events.
+const RESTART_REASON: &str = "User requested task to restart";
+
+impl RunnerHandle {
+    /// Restarts or signals tasks. A restart returns when the old processes have exited.
+    pub(crate) async fn act(&self, request: ActRequest) -> Result<(), ActError> {
+        let terminal = ActError::NotRunning(format!("allocation {:?} is terminal", request.alloc.as_str()));
+        let (reply, response) = oneshot::channel();
+        match self.events.send(Event::Act(request, reply)).await {
+            Ok(()) => response.await.unwrap_or(Err(terminal)),
+            Err(_) => Err(terminal),
+        }
+    }
+}
+
+impl Runner {
+    /// Starts the action without blocking the runner.
+    pub(super) fn handle_request(&mut self, request: ActRequest, reply: oneshot::Sender<Result<(), ActError>>) {
+        let tasks = match self.select_tasks(&request) {
+            Ok(tasks) => tasks,
+            Err(error) => return drop(reply.send(Err(error))),
+        };
+        match request.action {
+            TaskAction::Restart => {
+                self.reply_after_exit(&tasks, reply);
+                self.dispatch(Input::RestartTasks { tasks, reason: RESTART_REASON.to_owned() });
+            }
+            TaskAction::RestartAll if !self.machine.can_restart_all() => {
+                drop(reply.send(Err(ActError::NotRunning("a task is starting or stopping; try again shortly".to_owned()))));
+            }
+            TaskAction::RestartAll => {
+                self.reply_after_exit(&tasks, reply);
+                self.dispatch(Input::RestartAll(RESTART_REASON.to_owned()));
+            }
+            TaskAction::Signal(name) => match name.parse::<Signal>() {
+                Ok(signal) if !name.is_empty() => self.send_signal(tasks, signal, reply),
+                _ => drop(reply.send(Err(ActError::InvalidSignal(name)))),
+            },
+        }
+    }
+
+    /// Replies when the current processes of these tasks have exited, so that a caller who restarts allocations in batches keeps the others up.
+    fn reply_after_exit(&mut self, tasks: &[String], reply: oneshot::Sender<Result<(), ActError>>) {
+        let running = tasks.iter().filter(|task| self.running.contains_key(*task));
+        let exits: Vec<_> = running.map(|task| self.awaited_exits.entry(task.clone()).or_default().clone().cancelled_owned()).collect();
+        tokio::spawn(async move {
+            // The restart continues after the timeout.
+            let _ = tokio::time::timeout(RESTART_WAIT, futures::future::join_all(exits)).await;
+            drop(reply.send(Ok(())));
+        });
+    }
+
+    /// The requested tasks that are running; for a restart, also those in restart backoff.
+    fn select_tasks(&self, request: &ActRequest) -> Result<Vec<String>, ActError> {
+        let names = task_names(&self.alloc);
+        if let Some(task) = request.task.as_ref().filter(|task| !names.contains(task)) {
+            return Err(ActError::UnknownTask { alloc: request.alloc.clone(), task: task.clone(), tasks: names.join(", ") });
+        }
+        let is_selected = |name: &&str| request.task.as_ref().is_none_or(|task| task == name);
+        let waiting = self.machine.backing_off().filter(|_| !matches!(request.action, TaskAction::Signal(_)));
+        let running: Vec<String> = self.machine.running().chain(waiting).filter(is_selected).map(str::to_owned).collect();
+        match (&request.task, running.is_empty()) {
+            (_, false) => Ok(running),
+            (Some(task), true) => Err(ActError::NotRunning(format!("task {task:?} is not running"))),
+            (None, true) => Err(ActError::NotRunning(format!("no task of allocation {:?} is running", request.alloc.as_str()))),
+        }
+    }
+
+    fn send_signal(&mut self, tasks: Vec<String>, signal: Signal, reply: oneshot::Sender<Result<(), ActError>>) {
+        let processes: Vec<_> = tasks.iter().filter_map(|task| Some((task.clone(), self.running.get(task)?.clone()))).collect();
+        for task in tasks {
+            self.dispatch(Input::Signaled { task, signal: signal.to_string(), reason: "User requested signal".to_owned() });
+        }
+        tokio::task::spawn_blocking(move || {
+            let failed = processes.into_iter().find_map(|(task, process)| {
+                let error = process.signal(signal).err()?;
+                Some(ActError::Signal { task, why: error.to_string() })
+            });
+            drop(reply.send(failed.map_or(Ok(()), Err)));
+        });
+    }
+}

@@ -1,0 +1,65 @@
+//! Prefetches an allocation's images, packages and artifacts while its predecessor keeps running. The servers stop the predecessor once
+//! they learn that prefetching is done ([`floe_model::Allocation::needs_prefetch`]).
+
+use super::{
+    Event, Shared, artifacts, image,
+    launch::{LaunchError, LaunchFailure},
+    packages, send, spec,
+};
+use crate::fingerprint::NIX;
+use floe_model::{Allocation, Nanos, Task};
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+/// The delay before a retry. There is no hurry, because the predecessor is still running.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// How long to retry if the group has no `progress_deadline`.
+const DEFAULT_DEADLINE: Nanos = Nanos::from_mins(10);
+/// Added to the deadline, so that a failing deployment auto-reverts first and the old allocation is not stopped needlessly.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(60);
+
+/// Fetches the images, packages and artifacts of all tasks, if the allocation prefetches, then sends [`Event::Prefetched`].
+///
+/// # Errors
+/// If fetching still fails after the deployment's progress deadline.
+pub(super) async fn fetch(shared: &Arc<Shared>, alloc: &Allocation, events: &mpsc::Sender<Event>) -> Result<(), String> {
+    let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).filter(|_| alloc.needs_prefetch(true));
+    let Some(group) = group else { return Ok(()) };
+    let timeout =
+        group.update.as_ref().and_then(|update| update.progress_deadline).filter(|d| *d > Nanos::ZERO).unwrap_or(DEFAULT_DEADLINE);
+    let deadline = Instant::now() + timeout.to_std() + DEADLINE_MARGIN;
+    for task in &group.tasks {
+        while let Err(failure) = fetch_task(shared, alloc, task, events).await {
+            let (LaunchError { message, .. }, is_artifact) = match failure {
+                LaunchFailure::Download(error) => (error, true),
+                LaunchFailure::Start(error) => (error, false),
+            };
+            if Instant::now() + RETRY_INTERVAL >= deadline {
+                return Err(message);
+            }
+            let error = format!("{message}. The previous allocation keeps running; retrying in {} s", RETRY_INTERVAL.as_secs());
+            send(events, Event::PrefetchFailed { task: task.name.clone(), error, is_artifact }).await;
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+    send(events, Event::Prefetched).await;
+    Ok(())
+}
+
+async fn fetch_task(shared: &Arc<Shared>, alloc: &Allocation, task: &Task, events: &mpsc::Sender<Event>) -> Result<(), LaunchFailure> {
+    // Its image and artifacts may refer to secrets and tokens, which the task gets only when it starts.
+    if !task.secrets.is_empty() || (task.needs_credentials() && !task.artifacts.is_empty()) {
+        return Ok(());
+    }
+    // Configuration errors are reported when the task starts.
+    let Ok(resolved) = spec::resolve(shared, alloc, &task.name) else { return Ok(()) };
+    match task.needs_fetch() {
+        true if task.driver == NIX => packages::prefetch(shared, alloc, &resolved, events).await?,
+        true => image::prefetch(shared, alloc, &resolved, events).await?,
+        false => {}
+    }
+    artifacts::prefetch(shared, &alloc.id, &resolved, events).await.map_err(LaunchFailure::Download)
+}

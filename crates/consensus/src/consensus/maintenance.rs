@@ -1,0 +1,110 @@
+//! Background maintenance: raises the cluster version, keeps this server's address current in the membership, and reports its state digest.
+
+use super::Consensus;
+use crate::{ChangeError, ProposeError, leadership::server_of, membership::members_of, network::wire::Change, raft_types::WatchReceiver};
+use floe_state::Command;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Delay before retrying a failed step.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Consensus {
+    /// Runs maintenance until this server stops.
+    pub(super) async fn run_maintenance(self) {
+        let stop = self.stop().clone();
+        tokio::select! {
+            biased;
+            _ = stop.wait() => {}
+            () = self.maintenance_loop() => {}
+        }
+    }
+
+    async fn maintenance_loop(&self) {
+        let mut metrics = self.raft().server_metrics();
+        let mut leadership = self.leadership();
+        let mut pending = self.inner.pending_report.clone();
+        loop {
+            let is_done = self.reconcile().await;
+            let changed = tokio::select! {
+                biased;
+                changed = metrics.changed() => changed.is_ok(),
+                changed = leadership.changed() => changed.is_ok(),
+                changed = pending.changed() => changed.is_ok(),
+                () = sleep(RETRY_INTERVAL), if !is_done => true,
+            };
+            if !changed {
+                return;
+            }
+        }
+    }
+
+    /// Runs all pending steps and returns whether they all succeeded.
+    async fn reconcile(&self) -> bool {
+        let leadership = self.leadership().borrow().clone();
+        if leadership.is_leader
+            && let Err(error) = self.raise_version().await
+        {
+            tracing::warn!("the cluster version is not committed yet: {error}");
+            return false;
+        }
+        if leadership.leader.is_none() {
+            return true;
+        }
+        let is_reported = self.report().await;
+        match self.announce_address().await {
+            Ok(()) => is_reported,
+            Err(error) => {
+                tracing::info!("the membership has an old address of this server: {error}");
+                false
+            }
+        }
+    }
+
+    /// As leader, raises the cluster version to the highest that all members support. This is a new cluster's first command.
+    pub(super) async fn raise_version(&self) -> Result<(), ProposeError> {
+        // Prevent servers from being added in the meantime.
+        let _guard = self.membership_lock().lock().await;
+        let own = self.inner.address.known_version();
+        let known = if self.is_sole_voter() { own } else { self.common_version().unwrap_or(0).min(own) };
+        if known > self.view().cluster_version() {
+            self.propose_as_leader(Command::SetClusterVersion { version: known }).await?;
+            tracing::info!("the cluster runs version {known} from now on");
+        }
+        Ok(())
+    }
+
+    /// The highest version that every member has reported support for.
+    fn common_version(&self) -> Option<u32> {
+        let metrics = self.raft().metrics().borrow_watched().clone();
+        members_of(&metrics.membership_config).iter().map(|member| member.address.known_version()).min()
+    }
+
+    /// Proposes this server's pending digest report if there are other voters to compare with. Returns false if a retry is needed.
+    async fn report(&self) -> bool {
+        let pending = self.inner.pending_report.borrow().clone();
+        let is_voter_with_peers = !self.is_sole_voter() && self.raft().voter_ids().any(|id| id == *self.id());
+        let Some(report) = pending.filter(|_| is_voter_with_peers) else { return true };
+        let report = Command::ReportDigest(Box::new(report));
+        if report.since() > self.view().cluster_version() {
+            return true;
+        }
+        match self.propose(report).await {
+            Ok(_) => true,
+            Err(error) => {
+                tracing::debug!("the digest of this server's state is not reported yet: {error}");
+                false
+            }
+        }
+    }
+
+    /// Updates this server's name and address in the membership if they have changed.
+    pub(super) async fn announce_address(&self) -> Result<(), ChangeError> {
+        let metrics = self.raft().metrics().borrow_watched().clone();
+        let own = &self.inner.address;
+        match server_of(&metrics.committed_membership_config, self.id()) {
+            Some(known) if known.address != *own => self.change(Change::Move { id: self.id().clone(), address: own.clone() }).await,
+            _ => Ok(()),
+        }
+    }
+}

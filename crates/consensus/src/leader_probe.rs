@@ -1,0 +1,133 @@
+//! Detects that the leader's process has exited before its lease expires.
+//!
+//! A follower that has not heard from the leader for 1.5 heartbeats probes it. The leader is absent if nothing listens at its address, or
+//! if the server there reports that it is not the leader of that term. The lease then protects nothing, and waiting for it to expire only
+//! costs time. A machine that is powered off or partitioned does not respond at all, which is inconclusive, so the lease and the election
+//! timeout apply as usual.
+//!
+//! A follower that finds the leader absent asks the other voters whether they agree and would vote for it. With a majority it starts an
+//! election that ignores leases, as in a leadership transfer. A follower that alone cannot reach the leader therefore has no effect.
+//! Followers try in ID order, half a heartbeat apart, so that two rarely campaign at once.
+
+use crate::{
+    Consensus, Rpc, Server,
+    leadership::server_of,
+    network::{peers::CallError, wire::Candidacy},
+    raft_types::{TransferRequest, Vote, WatchReceiver, log_id, position},
+};
+use futures::future::join_all;
+use tokio::time::sleep;
+
+/// Time without a heartbeat after which the leader is probed, in half heartbeat intervals.
+const OVERDUE_HALF_BEATS: u32 = 3;
+
+/// An overdue leader, identified by its vote.
+struct OverdueLeader {
+    vote: Vote,
+    leader: Server,
+    /// Total number of voters.
+    voters: usize,
+    /// This server's position among the voters, not counting the leader.
+    rank: usize,
+    /// All voters except the leader and this server.
+    others: Vec<Server>,
+}
+
+/// Monitors the leader until this server stops.
+pub(crate) async fn watch(server: Consensus) {
+    let stop = server.stop().clone();
+    tokio::select! {
+        biased;
+        _ = stop.wait() => {}
+        () = monitor(&server) => {}
+    }
+}
+
+async fn monitor(server: &Consensus) {
+    let interval = server.timings().heartbeat / 2;
+    // The absent leader's vote, and the number of rounds since its absence was detected.
+    let mut absent: Option<(Vote, usize)> = None;
+    let mut metrics = server.raft().server_metrics();
+    loop {
+        // A leader has no leader to watch.
+        while metrics.borrow_watched().state.is_leader() {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+        sleep(interval).await;
+        let previous = absent.take();
+        let Some(overdue) = overdue_leader(server) else { continue };
+        if !is_absent(server, &overdue).await {
+            continue;
+        }
+        let rounds = previous.filter(|(vote, _)| *vote == overdue.vote).map_or(0, |(_, rounds)| rounds.saturating_add(1));
+        // Round-robin over all followers, including this server.
+        if rounds % (overdue.others.len() + 1) == overdue.rank {
+            campaign(server, &overdue).await;
+        }
+        absent = Some((overdue.vote, rounds));
+    }
+}
+
+/// Starts an election if a majority of voters agrees.
+async fn campaign(server: &Consensus, overdue: &OverdueLeader) {
+    let request = Candidacy { absent: overdue.vote.clone(), last: server.log_end().map(log_id) };
+    let calls = overdue.others.iter().map(|other| server.peers().call(other, Rpc::Candidacy, &request, server.timings().heartbeat));
+    let responses: Vec<Result<bool, CallError>> = join_all(calls).await;
+    let agree = 1 + responses.iter().filter(|response| matches!(response, Ok(true))).count();
+    let voters = overdue.voters;
+    if agree <= voters / 2 {
+        return;
+    }
+    tracing::info!(leader = %overdue.leader.id, agree, voters, "the leader's process has exited; starting an election");
+    let request = TransferRequest::new(overdue.vote.clone(), server.id().clone(), None);
+    // Fails only if the Raft core has stopped. Has no effect if this server follows another leader by now.
+    let _stopped = server.raft().handle_transfer_leader(request).await;
+}
+
+/// Handles [`Rpc::Candidacy`]. Returns true if this server also finds the leader absent and the caller's log is recent enough for its vote.
+pub(crate) async fn handle_candidacy(server: &Consensus, request: &Candidacy) -> bool {
+    let Some(overdue) = overdue_leader(server).filter(|f| f.vote == request.absent) else { return false };
+    request.last.as_ref().map(position) >= server.log_end() && is_absent(server, &overdue).await
+}
+
+/// Returns the current leader if this server is a voter that follows it and its heartbeat is overdue.
+fn overdue_leader(server: &Consensus) -> Option<OverdueLeader> {
+    let timings = server.timings();
+    let since_contact = server.peers().since_leader_contact()?;
+    if since_contact < timings.heartbeat / 2 * OVERDUE_HALF_BEATS {
+        return None;
+    }
+    let metrics = server.raft().metrics().borrow_watched().clone();
+    let vote = metrics.vote.clone();
+    let leader = vote.leader_id.voted_for.clone();
+    if !vote.committed || leader == *server.id() || metrics.state.is_leader() {
+        return None;
+    }
+    let membership = &metrics.membership_config;
+    let voters = membership.membership().voter_ids().count();
+    let followers: Vec<_> = membership.membership().voter_ids().filter(|id| *id != leader).collect();
+    let rank = followers.iter().position(|id| id == server.id())?;
+    let others = followers.iter().filter(|id| *id != server.id()).filter_map(|id| server_of(membership, id)).collect();
+    let leader = server_of(membership, &leader)?;
+    Some(OverdueLeader { vote, leader, voters, rank, others })
+}
+
+/// Probes the leader for at most half a heartbeat. A live leader responds sooner, and so does a machine on which the process has exited.
+async fn is_absent(server: &Consensus, overdue: &OverdueLeader) -> bool {
+    let term = overdue.vote.leader_id.term;
+    match server.peers().call::<_, Option<u64>>(&overdue.leader, Rpc::Leads, &(), server.timings().heartbeat / 2).await {
+        Ok(leader_term) => leader_term != Some(term),
+        Err(CallError::Absent(_)) => true,
+        Err(CallError::Refused(_) | CallError::Unknown(_) | CallError::Removed) => false,
+    }
+}
+
+impl Consensus {
+    /// The term in which this server believes it is the leader, if any.
+    pub(crate) fn leader_term(&self) -> Option<u64> {
+        let metrics = self.raft().metrics().borrow_watched().clone();
+        metrics.state.is_leader().then_some(metrics.vote.leader_id.term)
+    }
+}

@@ -1,0 +1,263 @@
+//! The task that runs one pull: resolves the manifest, downloads the layers, and unpacks each on top of the previous ones.
+
+use crate::{
+    archive,
+    config::{self, ImageConfig},
+    digest::Digest,
+    error::ImageError,
+    fetch::{blocking, fetch},
+    layout,
+    limits::MAX_UNPACKED_BYTES,
+    manifest::{self, Document, LayerFormat, Manifest},
+    pull::{Inner, Progress, PullState},
+    reference::{Reference, Source},
+    registry::Repository,
+    settings::Credentials,
+    store::{ImageRecord, Layer, Pin, PinTarget, now_ms},
+    unpack::{UnpackOptions, unpack},
+};
+use std::{collections::HashMap, fmt, io::Read, path::PathBuf, sync::Arc};
+use tokio::sync::{Semaphore, watch};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+/// Maximum concurrent layer downloads per image.
+const MAX_CONCURRENT_DOWNLOADS: usize = 3;
+/// Maximum nesting depth of image indexes.
+const MAX_INDEX_DEPTH: usize = 4;
+
+/// A reader of a layer blob, and the blob's format.
+type LayerSource = (Box<dyn Read + Send>, LayerFormat);
+
+fn open_file(path: PathBuf, format: LayerFormat) -> impl FnOnce(&str) -> Result<LayerSource, ImageError> {
+    move |image| layout::open(image, &path).map(|file| (Box::new(file) as Box<dyn Read + Send>, format))
+}
+
+/// A running pull.
+pub(crate) struct PullTask {
+    pub(crate) inner: Arc<Inner>,
+    pub(crate) name: String,
+    pub(crate) key: String,
+    pub(crate) stop: CancellationToken,
+    pub(crate) state: watch::Sender<PullState>,
+}
+
+/// Computes a chain ID: the digest of a layer and all layers below it.
+fn chain_id(parent: Option<Digest>, diff_id: Digest) -> Digest {
+    parent.map_or(diff_id, |parent| Digest::of(format!("{parent} {diff_id}").as_bytes()))
+}
+
+fn chain_ids(ids: &[Digest]) -> Vec<Digest> {
+    ids.iter()
+        .scan(None, |parent, id| {
+            let next = chain_id(*parent, *id);
+            *parent = Some(next);
+            Some(next)
+        })
+        .collect()
+}
+
+impl PullTask {
+    /// Pulls the image until done or cancelled, and publishes the result.
+    pub(crate) async fn run(self, source: Source, credentials: Option<Credentials>) {
+        let stop = self.stop.clone();
+        let outcome = match stop.run_until_cancelled(self.pull(source, credentials)).await {
+            Some(outcome) => outcome,
+            None => Err(ImageError::Cancelled { image: self.name.clone() }),
+        };
+        self.state.send_modify(|s| s.outcome = Some(outcome.map_err(Arc::new)));
+    }
+
+    async fn pull(&self, source: Source, credentials: Option<Credentials>) -> Result<(), ImageError> {
+        match source {
+            Source::Registry(reference) => self.pull_registry(&reference, credentials.as_ref()).await,
+            Source::Layout { dir, tag } => self.pull_layout(dir, tag).await,
+            Source::Archive { file } => self.pull_archive(file).await,
+        }
+    }
+
+    async fn pull_registry(&self, reference: &Reference, credentials: Option<&Credentials>) -> Result<(), ImageError> {
+        let mut last_error = None;
+        for mut endpoint in self.inner.settings.endpoints(&reference.registry, credentials) {
+            if endpoint.credentials.is_none() {
+                let host = if endpoint.host() == "registry-1.docker.io" { "docker.io" } else { endpoint.host() };
+                match self.inner.settings.docker_auth.credentials(host).await {
+                    Ok(found) => endpoint.credentials = found,
+                    Err(error) => tracing::warn!(image = %self.name, error, "failed to look up credentials; pulling without them"),
+                }
+            }
+            if let Some(error) = last_error.replace(ImageError::Cancelled { image: self.name.clone() }) {
+                tracing::warn!(image = %self.name, %error, "a mirror does not have the image; trying the next source");
+            }
+            let repository = Arc::new(Repository::open(self.inner.settings.clone(), endpoint, reference.clone())?);
+            match self.pull_repository(&repository).await {
+                Ok(()) => return Ok(()),
+                Err(error) => last_error = Some(error),
+            }
+        }
+        Err(last_error.unwrap_or_else(|| ImageError::Cancelled { image: self.name.clone() }))
+    }
+
+    async fn pull_repository(&self, repository: &Arc<Repository>) -> Result<(), ImageError> {
+        let store = &self.inner.store;
+        let cached = store.record(&self.key).filter(|record| record.layers.iter().all(|layer| store.has_layer(&layer.chain)));
+        if let Some(cached) = cached
+            && repository.current_digest().await? == Some(cached.digest)
+        {
+            return Ok(());
+        }
+        let (mut content, digest) = repository.manifest().await?;
+        let mut manifest = None;
+        for _ in 0..=MAX_INDEX_DEPTH {
+            match manifest::parse(&content, &self.inner.platform).map_err(|e| ImageError::manifest(&self.name, &e))? {
+                Document::Image(found) => {
+                    manifest = Some(found);
+                    break;
+                }
+                Document::Index(blob) => content = repository.manifest_of(&blob).await?,
+            }
+        }
+        let too_deep =
+            || ImageError::Unusable { image: self.name.clone(), reason: format!("more than {MAX_INDEX_DEPTH} nested image indexes") };
+        let manifest = manifest.ok_or_else(too_deep)?;
+        let config = repository.config(&manifest.config).await?;
+        let (config, ids) = self.config_of(&config, &manifest)?;
+        let chain_ids = chain_ids(&ids);
+        let pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
+        self.report_totals(&manifest, &chain_ids);
+        let mut downloads = self.start_downloads(repository, &manifest, &chain_ids);
+        let mut layers = Vec::new();
+        for (i, ((blob, format), id)) in manifest.layers.iter().zip(&ids).enumerate() {
+            let Some(chain) = chain_ids.get(i) else { break };
+            // No download was started if the layer is already unpacked.
+            let _blob = match downloads.remove(&i) {
+                Some(download) => Some(download.await.map_err(|e| self.task_error(e))??),
+                None => None,
+            };
+            let open = open_file(self.inner.store.blob_path(&blob.digest), *format);
+            self.unpack_layer(&mut layers, *chain, *id, Some(blob.digest), open).await?;
+        }
+        let saved = self.save_record(digest, config, layers).await;
+        drop(pins);
+        saved
+    }
+
+    fn task_error(&self, error: impl fmt::Display) -> ImageError {
+        ImageError::Io { what: format!("pull image {}", self.name), source: std::io::Error::other(error.to_string()) }
+    }
+
+    /// Parses the configuration. WebAssembly modules need none.
+    fn config_of(&self, content: &[u8], manifest: &Manifest) -> Result<(ImageConfig, Vec<Digest>), ImageError> {
+        match manifest.wasm_modules() {
+            Some(ids) => Ok((ImageConfig { is_wasm: true, ..ImageConfig::default() }, ids)),
+            None => self.read_config(content, manifest.layers.len()),
+        }
+    }
+
+    fn read_config(&self, content: &[u8], layers: usize) -> Result<(ImageConfig, Vec<Digest>), ImageError> {
+        config::parse(content, &self.inner.platform, layers).map_err(|e| ImageError::config(&self.name, &e))
+    }
+
+    /// Publishes the total number of layers and of bytes to download.
+    fn report_totals(&self, manifest: &Manifest, chain_ids: &[Digest]) {
+        let missing = manifest.layers.iter().zip(chain_ids).filter(|(_, chain)| !self.inner.store.has_layer(chain));
+        let total_bytes = missing.fold(0, |sum: u64, ((blob, _), _)| sum.saturating_add(blob.size));
+        self.state.send_modify(|s| s.progress = Progress { total_layers: chain_ids.len(), total_bytes, ..Progress::default() });
+    }
+
+    /// Starts downloading the missing layers, a few at a time. Each task returns a pin that keeps its blob on disk.
+    fn start_downloads(
+        &self,
+        repository: &Arc<Repository>,
+        manifest: &Manifest,
+        chain_ids: &[Digest],
+    ) -> HashMap<usize, AbortOnDropHandle<Result<Pin, ImageError>>> {
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_DOWNLOADS));
+        let missing = manifest.layers.iter().zip(chain_ids).enumerate().filter(|(_, (_, chain))| !self.inner.store.has_layer(chain));
+        missing
+            .map(|(i, ((blob, _), _))| {
+                let (inner, repository, blob, permits, state) =
+                    (self.inner.clone(), repository.clone(), blob.clone(), permits.clone(), self.state.clone());
+                let download = async move {
+                    let _permit = permits.acquire_owned().await;
+                    let pin = inner.store.pin(PinTarget::Blob(blob.digest));
+                    let _lock = inner.lock(format!("blob {}", blob.digest)).await;
+                    fetch(&inner.store, &repository, &blob, |bytes| state.send_modify(|s| s.progress.bytes += bytes)).await.map(|()| pin)
+                };
+                (i, AbortOnDropHandle::new(tokio::spawn(download)))
+            })
+            .collect()
+    }
+
+    /// Unpacks a layer on top of `layers`, unless it is already in the store.
+    async fn unpack_layer(
+        &self,
+        layers: &mut Vec<Layer>,
+        chain: Digest,
+        diff_id: Digest,
+        blob_digest: Option<Digest>,
+        open: impl FnOnce(&str) -> Result<LayerSource, ImageError> + Send + 'static,
+    ) -> Result<(), ImageError> {
+        let used: u64 = layers.iter().map(|l| l.bytes).sum();
+        let lowers: Vec<PathBuf> = layers.iter().map(|l| self.inner.store.layer_root(&l.chain)).collect();
+        let lock = self.inner.lock(format!("layer {chain}")).await;
+        let (store, name, stop) = (self.inner.store.clone(), self.name.clone(), self.stop.clone());
+        let work = move || {
+            // Held until unpacking ends, even if the pull is cancelled.
+            let _lock = lock;
+            if let Some(bytes) = store.layer_bytes(&chain) {
+                return Ok(bytes);
+            }
+            let dest = store.stage_layer(&chain)?;
+            let budget = MAX_UNPACKED_BYTES.saturating_sub(used);
+            let unpacked = open(&name).and_then(|(reader, format)| {
+                let options = UnpackOptions { dest: &dest, lowers: &lowers, format, diff_id, blob_digest, budget, stop: &stop };
+                unpack(reader, &options).map_err(|e| e.into_image_error(&name, blob_digest.unwrap_or(diff_id)))
+            });
+            let finished = unpacked.and_then(|bytes| store.commit_layer(&chain, bytes).map(|()| bytes));
+            if finished.is_err() {
+                store.abort_layer(&chain);
+            }
+            finished
+        };
+        let bytes = tokio::task::spawn_blocking(work).await.map_err(|e| self.task_error(e))??;
+        layers.push(Layer { chain, bytes });
+        self.state.send_modify(|s| s.progress.layers += 1);
+        Ok(())
+    }
+
+    async fn save_record(&self, digest: Digest, config: ImageConfig, layers: Vec<Layer>) -> Result<(), ImageError> {
+        let record = ImageRecord { name: self.name.clone(), digest, config, layers, used_at_ms: now_ms() };
+        let (store, key) = (self.inner.store.clone(), self.key.clone());
+        blocking(move || store.put_record(&key, record)).await
+    }
+
+    async fn pull_layout(&self, dir: PathBuf, tag: Option<String>) -> Result<(), ImageError> {
+        let (name, layout_dir, platform) = (self.name.clone(), dir.clone(), self.inner.platform.clone());
+        let read = tokio::task::spawn_blocking(move || layout::read(&name, &layout_dir, tag.as_deref(), &platform)).await;
+        let (manifest, digest, config) = read.map_err(|e| self.task_error(e))??;
+        let (config, ids) = self.config_of(&config, &manifest)?;
+        let chain_ids = chain_ids(&ids);
+        let _pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
+        let mut layers = Vec::new();
+        for (((blob, format), id), chain) in manifest.layers.iter().zip(&ids).zip(&chain_ids) {
+            let open = open_file(layout::blob_path(&dir, &blob.digest), *format);
+            self.unpack_layer(&mut layers, *chain, *id, Some(blob.digest), open).await?;
+        }
+        self.save_record(digest, config, layers).await
+    }
+
+    async fn pull_archive(&self, file: PathBuf) -> Result<(), ImageError> {
+        let (name, temp_dir, stop) = (self.name.clone(), self.inner.store.temp_dir(), self.stop.clone());
+        let read = tokio::task::spawn_blocking(move || archive::contents(&name, &file, &temp_dir, &stop)).await;
+        let contents = read.map_err(|e| self.task_error(e))??;
+        let digest = Digest::of(&contents.config);
+        let (config, ids) = self.read_config(&contents.config, contents.layers.len())?;
+        let chain_ids = chain_ids(&ids);
+        let _pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
+        let mut layers = Vec::new();
+        for ((span, id), chain) in contents.layers.into_iter().zip(&ids).zip(&chain_ids) {
+            self.unpack_layer(&mut layers, *chain, *id, None, move |image: &str| archive::layer(image, span)).await?;
+        }
+        self.save_record(digest, config, layers).await
+    }
+}

@@ -1,0 +1,332 @@
+//! The network actor: the single thread that changes the network, and its state.
+//!
+//! It receives commands on a bounded channel and replies to each. Attaching takes several kernel operations; if one fails, the earlier ones
+//! are rolled back before the error is returned. A completed attachment is also rolled back if the caller has stopped waiting, because it
+//! would never be detached.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nix::errno::Errno;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::attachment::{AttachRequest, Attachment, INTERFACE, Link, Port, check_id, check_ports};
+use crate::config::NetworkConfig;
+use crate::conntrack::StaleFilter;
+use crate::dns::{Dns, DnsRules};
+use crate::error::{AttachError, KernelError, NetworkError, OpenError, PortHolder};
+use crate::host;
+use crate::inventory::{Audit, Inventory, compare};
+use crate::janitor::{Janitor, RetiredLink};
+use crate::kernel::{self, Kernel};
+use crate::maintain::CheckCache;
+use crate::names;
+use crate::netns::{self, Namespace};
+use crate::pool::AddressPool;
+use crate::ports::{Conflict, PortTable};
+use crate::services::{Routes, ServiceError, Services};
+
+/// Maximum number of names to try for a link. Even a second attempt is very rare.
+const NAME_ATTEMPTS: u32 = 8;
+
+/// A request to the actor.
+pub(crate) enum Command {
+    Attach(AttachRequest, oneshot::Sender<Result<Attachment, AttachError>>),
+    AttachNone(String, oneshot::Sender<Result<Attachment, AttachError>>),
+    Detach(String, oneshot::Sender<Result<(), NetworkError>>),
+    Attachments(oneshot::Sender<Vec<Attachment>>),
+    Audit(oneshot::Sender<Result<Audit, NetworkError>>),
+    Maintain(Vec<String>, oneshot::Sender<Result<Vec<String>, OpenError>>),
+    Republish(AttachRequest, oneshot::Sender<Result<(), AttachError>>),
+    SetZones(Vec<(String, String)>, oneshot::Sender<Result<(), KernelError>>),
+    StartServices(Option<Routes>, oneshot::Sender<Result<(), ServiceError>>),
+    RouteServices(Routes, oneshot::Sender<Result<(), KernelError>>),
+    SetDns(Option<DnsRules>, oneshot::Sender<Result<(), KernelError>>),
+    Reroute(Vec<std::net::IpAddr>, oneshot::Sender<()>),
+    Settle(oneshot::Sender<()>),
+    Close(oneshot::Sender<Result<(), NetworkError>>),
+}
+
+/// An attachment and its validated ports.
+pub(crate) struct Attached {
+    pub(crate) attachment: Attachment,
+    pub(crate) ports: Vec<Port>,
+}
+
+/// The state of the network.
+pub(crate) struct NetworkActor {
+    pub(crate) config: NetworkConfig,
+    pub(crate) kernel: Kernel,
+    pub(crate) janitor: Janitor,
+    pub(crate) pool: AddressPool,
+    pub(crate) ports: PortTable,
+    pub(crate) attached: BTreeMap<String, Attached>,
+    /// Links that are being removed. Their names cannot be reused yet.
+    pub(crate) retiring: BTreeSet<String>,
+    /// The value of `ip_forward` before floe changed it.
+    pub(crate) ip_forward_before: Option<String>,
+    pub(crate) check_cache: CheckCache,
+    pub(crate) isolation: crate::isolation::Isolation,
+    pub(crate) services: Services,
+    pub(crate) dns: Dns,
+    /// The operator's MTU setting. `config.mtu` holds the MTU in use.
+    pub(crate) configured_mtu: Option<u32>,
+}
+
+impl From<Conflict> for AttachError {
+    fn from(Conflict { port, holder }: Conflict) -> Self {
+        let (host_ip, holder) = (port.host_ip, PortHolder::Allocation(holder));
+        Self::PortInUse { port: port.host_port, protocol: port.protocol, host_ip, holder }
+    }
+}
+
+impl NetworkActor {
+    /// Handles commands until the network is closed or all handles are dropped. In the latter case the kernel state stays in place, because
+    /// workloads outlive the agent.
+    pub(crate) fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+        while let Some(command) = commands.blocking_recv() {
+            match command {
+                Command::Attach(request, reply) => {
+                    let attached = self.attach(&request);
+                    self.respond_to_attach(attached, reply);
+                }
+                Command::AttachNone(id, reply) => {
+                    let attached = self.attach_none(&id);
+                    self.respond_to_attach(attached, reply);
+                }
+                Command::Detach(id, reply) => respond(reply, self.detach(&id)),
+                Command::Attachments(reply) => {
+                    respond(reply, self.attached.values().map(|h| h.attachment.clone()).collect());
+                }
+                Command::Audit(reply) => respond(reply, self.audit()),
+                Command::Maintain(uplinks, reply) => respond(reply, self.maintain(&uplinks)),
+                Command::Republish(request, reply) => respond(reply, self.republish(request)),
+                Command::SetZones(zones, reply) => respond(reply, self.set_zones(zones)),
+                Command::StartServices(routes, reply) => respond(reply, self.start_services(routes)),
+                Command::RouteServices(routes, reply) => respond(reply, self.route_services(routes)),
+                Command::SetDns(rules, reply) => respond(reply, self.set_dns(rules)),
+                Command::Reroute(hosts, reply) => {
+                    self.janitor.flush_conntrack(hosts.into_iter().map(StaleFilter::Unanswered).collect());
+                    respond(reply, ());
+                }
+                Command::Settle(reply) => self.janitor.settle(reply),
+                Command::Close(reply) => return respond(reply, self.close()),
+            }
+        }
+    }
+
+    fn respond_to_attach(&mut self, attached: Result<Attachment, AttachError>, reply: oneshot::Sender<Result<Attachment, AttachError>>) {
+        attached.iter().for_each(|attachment| self.refresh_local_backends(&attachment.id));
+        if let Err(Ok(attachment)) = reply.send(attached) {
+            tracing::info!(id = attachment.id, "rolled back an abandoned attachment");
+            if let Err(error) = self.detach(&attachment.id) {
+                tracing::warn!(%error, "failed to roll back an abandoned attachment");
+            }
+        }
+    }
+
+    fn attach(&mut self, request: &AttachRequest) -> Result<Attachment, AttachError> {
+        self.check_new(&request.id)?;
+        let ports = check_ports(&request.id, &request.ports)?;
+        self.reclaim();
+        self.ports.reserve(&request.id, &ports)?;
+        let attached = self.attach_with_ports(request, &ports);
+        if attached.is_err() {
+            self.ports.release(&request.id, &ports);
+        }
+        attached
+    }
+
+    fn attach_with_ports(&mut self, request: &AttachRequest, ports: &[Port]) -> Result<Attachment, AttachError> {
+        if let Some(host_ip) = ports.iter().filter_map(|port| port.host_ip).find(|ip| ip.is_ipv6() && self.config.subnet_ipv6.is_none()) {
+            return Err(crate::attachment::RequestError::Ipv6 { id: request.id.clone(), host_ip }.into());
+        }
+        ports.iter().try_for_each(|port| self.probe_port(port))?;
+        let address =
+            self.pool.allocate().ok_or_else(|| AttachError::Exhausted { subnet: self.config.subnet, capacity: self.pool.capacity() })?;
+        let link = Link {
+            interface: INTERFACE.into(),
+            host_interface: names::host_interface(&request.id, 0),
+            address,
+            gateway: self.config.subnet.gateway(),
+            prefix_len: self.config.subnet.prefix_len(),
+        };
+        let mut attachment = Attachment {
+            id: request.id.clone(),
+            netns: self.config.netns_dir.join(&request.id),
+            link: None,
+            cni: None,
+            ports: request.ports.clone(),
+        };
+        match self.build(&mut attachment, link, ports) {
+            Ok(()) => {
+                self.janitor.flush_conntrack(StaleFilter::by_publishing(ports));
+                let entry = Attached { attachment: attachment.clone(), ports: ports.to_vec() };
+                self.attached.insert(request.id.clone(), entry);
+                Ok(attachment)
+            }
+            Err(error) => {
+                self.roll_back(&attachment);
+                if attachment.link.is_none() {
+                    self.pool.release(address);
+                }
+                // The kernel reports a full bridge as `EXFULL`.
+                if error.is(Errno::EXFULL) {
+                    return Err(AttachError::BridgeFull { bridge: self.config.bridge.clone() });
+                }
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Creates an attachment's kernel objects. Sets `attachment.link` as soon as there is a link to roll back.
+    fn build(&mut self, attachment: &mut Attachment, link: Link, ports: &[Port]) -> Result<(), KernelError> {
+        let mut netns = netns::create(&attachment.netns)?;
+        let link = self.connect(attachment, link, &mut netns)?;
+        if ports.is_empty() {
+            return Ok(());
+        }
+        let elements = kernel::elements(&self.config, &attachment.id, &link, ports);
+        match self.kernel.add_port_maps(&self.config.table, &elements) {
+            // A firewall reload removed the table since the last check.
+            Err(error) if error.is(Errno::ENOENT) => {
+                self.repair_table()?;
+                self.kernel.add_port_maps(&self.config.table, &elements)
+            }
+            other => other,
+        }
+    }
+
+    /// Creates the link under the first free name.
+    fn connect(&mut self, attachment: &mut Attachment, mut link: Link, netns: &mut Namespace) -> Result<Link, KernelError> {
+        let missing = || KernelError::refused(format!("find the bridge {}", self.config.bridge), Errno::ENODEV);
+        let bridge = self.kernel.find_link(&self.config.bridge)?.ok_or_else(missing)?.index;
+        let mut taken = KernelError::refused("find a free name for a link", Errno::EEXIST);
+        for attempt in 0..NAME_ATTEMPTS {
+            link.host_interface = names::host_interface(&attachment.id, attempt);
+            if self.is_name_taken(&link.host_interface) {
+                continue;
+            }
+            match self.kernel.connect(&self.config, attachment, &link, bridge, netns) {
+                Err(e) if e.is(Errno::EEXIST) => taken = e,
+                outcome => {
+                    // Even after a failure, a link with this name may exist.
+                    attachment.link = Some(link.clone());
+                    return outcome.map(|()| link);
+                }
+            }
+        }
+        Err(taken)
+    }
+
+    fn is_name_taken(&self, name: &str) -> bool {
+        let has = |entry: &Attached| entry.attachment.link.as_ref().is_some_and(|l| l.host_interface == name);
+        self.retiring.contains(name) || self.attached.values().any(has)
+    }
+
+    fn attach_none(&mut self, id: &str) -> Result<Attachment, AttachError> {
+        self.check_new(id)?;
+        let path = self.config.netns_dir.join(id);
+        let attachment = Attachment { id: id.to_owned(), netns: path, link: None, cni: None, ports: Vec::new() };
+        let created = netns::create(&attachment.netns).and_then(|mut netns| kernel::configure_namespace(&mut netns.channel, None));
+        if let Err(error) = created {
+            self.roll_back(&attachment);
+            return Err(error.into());
+        }
+        let entry = Attached { attachment: attachment.clone(), ports: Vec::new() };
+        self.attached.insert(id.to_owned(), entry);
+        Ok(attachment)
+    }
+
+    fn check_new(&self, id: &str) -> Result<(), AttachError> {
+        check_id(id)?;
+        if self.attached.contains_key(id) { Err(AttachError::AlreadyAttached(id.into())) } else { Ok(()) }
+    }
+
+    /// Removes the remains of a failed attachment, whose port maps were never added.
+    fn roll_back(&mut self, attachment: &Attachment) {
+        if let Err(error) = netns::remove(&attachment.netns) {
+            tracing::warn!(%error, id = attachment.id, "failed to remove a partial attachment");
+        }
+        if let Some(link) = &attachment.link {
+            self.retire(link);
+        }
+    }
+
+    fn detach(&mut self, id: &str) -> Result<(), NetworkError> {
+        check_id(id)?;
+        let Some(Attached { attachment, ports }) = self.attached.get(id) else {
+            // Unknown ID, but a leftover namespace file may still exist.
+            return Ok(netns::remove(&self.config.netns_dir.join(id))?);
+        };
+        if let Some(link) = attachment.link.as_ref().filter(|_| !ports.is_empty()) {
+            let elements = kernel::elements(&self.config, id, link, ports);
+            self.kernel.delete_port_maps(&self.config.table, &elements)?;
+        }
+        netns::remove(&attachment.netns)?;
+        if let Some(Attached { attachment, ports }) = self.attached.remove(id) {
+            self.ports.release(id, &ports);
+            self.refresh_local_backends(id);
+            if let Some(link) = &attachment.link {
+                self.retire(link);
+                self.set_zones(Vec::new())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn retire(&mut self, link: &Link) {
+        self.retiring.insert(link.host_interface.clone());
+        let host_interface = link.host_interface.clone();
+        self.janitor.flush_conntrack(self.config.addresses_of(link.address).into_iter().map(StaleFilter::Allocation).collect());
+        self.janitor.retire(RetiredLink { host_interface, address: Some(link.address) });
+    }
+
+    /// Frees the addresses and names of links that have been removed.
+    fn reclaim(&mut self) {
+        for retired in self.janitor.removed() {
+            self.retiring.remove(&retired.host_interface);
+            if let Some(address) = retired.address {
+                self.pool.release(address);
+            }
+        }
+    }
+
+    fn audit(&mut self) -> Result<Audit, NetworkError> {
+        let inventory = Inventory::read(&mut self.kernel, &self.config)?;
+        let attachments = self.attached.values().map(|h| (&h.attachment, h.ports.as_slice()));
+        Ok(compare(&self.config, inventory, attachments, &self.retiring))
+    }
+
+    /// Removes all of floe's objects. Every removal is attempted; the first error is returned.
+    fn close(&mut self) -> Result<(), NetworkError> {
+        let mut outcomes = [self.config.table.clone(), self.isolation_table(), self.services_table(), self.dns_table()]
+            .map(|table| self.kernel.delete_table(&table))
+            .into_iter()
+            .collect::<Vec<_>>();
+        for name in netns::list(&self.config.netns_dir)? {
+            outcomes.push(netns::remove(&self.config.netns_dir.join(name)));
+        }
+        for entry in std::mem::take(&mut self.attached).into_values() {
+            if let Some(link) = &entry.attachment.link {
+                self.retire(link);
+            }
+        }
+        let (done, settled) = oneshot::channel();
+        self.janitor.settle(done);
+        // An error means that the janitor has exited; deleting the bridge then has to suffice.
+        drop(settled.blocking_recv());
+        outcomes.push(self.kernel.delete_link(&self.config.bridge));
+        if let Some(before) = self.ip_forward_before.take() {
+            outcomes.push(host::set_sysctl("ip_forward", &before).map(drop));
+        }
+        if let Err(error) = std::fs::remove_dir(&self.config.netns_dir) {
+            tracing::debug!(%error, "failed to remove the network namespace directory");
+        }
+        Ok(outcomes.into_iter().collect::<Result<(), KernelError>>()?)
+    }
+}
+
+/// Sends a reply, ignoring a caller that has stopped waiting.
+fn respond<T>(reply: oneshot::Sender<T>, value: T) {
+    drop(reply.send(value));
+}

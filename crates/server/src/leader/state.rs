@@ -1,0 +1,353 @@
+//! The leader's in-memory state: the state machines from `control`, driven by events. Nothing here blocks or awaits.
+
+use super::{Counts, Request};
+use crate::server::ServerConfig;
+use floe_api::rpc::{AskTurn, Turn};
+use floe_consensus::injected::{self, Bug};
+use floe_control::{
+    Blocked, Broker, Delivery, Heartbeats, UpdateSlots, absence,
+    broker::{self, Abandoned},
+    child_queue::ChildQueues,
+    clock::{ClockChange, ClockWatch},
+    deadline, drain, garbage,
+    heartbeat::FAILOVER_TTL,
+    periodic::Launcher,
+    stall::{ProgressGrace, StallAwareClock},
+};
+use floe_model::{EvalId, EvalStatus, Evaluation, JobType, Nanos, NodeId, NodeStatus, Timestamp};
+use floe_state::{Change, Command, Effects, State};
+use std::{collections::VecDeque, sync::Arc};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
+
+/// Maximum number of (terminal allocation, blocked evaluation) pairs compared for one log entry.
+const MAX_UNBLOCK_CHECKS: usize = 100_000;
+
+pub(super) struct LeaderState {
+    config: ServerConfig,
+    broker: Broker,
+    blocked: Blocked,
+    child_queues: ChildQueues,
+    launcher: Launcher,
+    is_broker_paused: bool,
+    heartbeats: Heartbeats,
+    rolling: UpdateSlots,
+    idle_workers: VecDeque<(Arc<[JobType]>, oneshot::Sender<Delivery>)>,
+    commands: mpsc::Sender<Command>,
+    nodes: usize,
+    /// The origin of [`LeaderState::steady`].
+    started: Instant,
+    clock: StallAwareClock,
+    wall_clock: ClockWatch,
+    /// Stall time that has yet to be credited to `progress`.
+    stalled: Option<Nanos>,
+    progress: ProgressGrace,
+    /// The time by which nodes have had a chance to reach this leader, after its election or its last stall.
+    reachable_at: Timestamp,
+    /// Pseudo-random sequence that spreads heartbeats. Its quality does not matter.
+    jitter: u16,
+}
+
+impl LeaderState {
+    pub(super) fn new(config: &ServerConfig, commands: mpsc::Sender<Command>, now: Timestamp) -> Self {
+        LeaderState {
+            config: config.clone(),
+            broker: Broker::default(),
+            blocked: Blocked::default(),
+            child_queues: ChildQueues::default(),
+            launcher: Launcher::default(),
+            is_broker_paused: false,
+            heartbeats: Heartbeats::new(config.heartbeat),
+            rolling: UpdateSlots::new(now),
+            idle_workers: VecDeque::new(),
+            commands,
+            nodes: 0,
+            started: Instant::now(),
+            clock: StallAwareClock::new(now),
+            wall_clock: ClockWatch::default(),
+            stalled: None,
+            progress: ProgressGrace::default(),
+            reachable_at: now.plus(FAILOVER_TTL),
+            jitter: 0,
+        }
+    }
+
+    /// Returns the monotonic time, excluding stalls of this server. Node and worker timeouts use it, so that neither a wall clock step nor
+    /// a stall counts as their silence.
+    fn steady(&mut self) -> Timestamp {
+        if let Some(stall) = self.clock.advance(Nanos::from_std(self.started.elapsed())) {
+            tracing::warn!(duration_ms = stall.as_millis(), "the leader was stalled; extending heartbeat deadlines");
+            // Clients have timed out meanwhile, and need time to reconnect.
+            self.reachable_at = self.reachable_at.max(self.clock.now().plus(stall.min(FAILOVER_TTL)));
+            self.heartbeats.postpone(self.reachable_at);
+            self.stalled = Some(self.stalled.unwrap_or_default().saturating_add(stall));
+        }
+        self.clock.now()
+    }
+
+    /// Rebuilds everything from the state: after an election, after missed entries, or after a snapshot restore.
+    pub(super) fn rebuild(&mut self, view: &State, now: Timestamp) {
+        // Outstanding deliveries are void, and their tokens must not collide with new ones.
+        self.broker = self.broker.cleared();
+        self.blocked = Blocked::default();
+        self.child_queues = ChildQueues::default();
+        self.launcher = Launcher::new(view);
+        self.wall_clock.request_scan();
+        self.is_broker_paused = view.scheduler_config().pause_eval_broker;
+        self.heartbeats = Heartbeats::new(self.config.heartbeat);
+        // The previous leader may have died before it acted on freed capacity, so retry every blocked evaluation.
+        let _none = self.blocked.capacity_changed(view.index());
+        for eval in view.evals().filter(|eval| !eval.is_terminal() && !injected::is_on(Bug::NewLeaderDropsEvaluations)) {
+            self.eval_changed(view, &eval.id, now);
+        }
+        let steady = self.steady();
+        // The length of the leaderless period is unknown.
+        self.progress.grant(view, Nanos::MAX, steady);
+        for node in view.nodes().filter(|n| !n.status.is_unreachable() && !injected::is_on(Bug::NewLeaderExpectsNoNodes)) {
+            self.heartbeats.watch(&node.id, steady);
+        }
+        self.nodes = view.nodes().count();
+        self.deliver();
+    }
+
+    /// Handles an applied log entry.
+    pub(super) fn on_applied(&mut self, state: &State, effects: &Effects, now: Timestamp) {
+        if effects.changes.contains(&Change::Everything) && !injected::is_on(Bug::LeaderMissesRestore) {
+            return self.rebuild(state, now);
+        }
+        let (mut has_capacity, mut terminal) = (false, Vec::new());
+        for change in &effects.changes {
+            match change {
+                Change::Eval(id) => self.eval_changed(state, id, now),
+                Change::Job(key) | Change::PeriodicLaunch(key) => self.launcher.update(state, key),
+                Change::SchedulerConfig => {
+                    self.is_broker_paused = state.scheduler_config().pause_eval_broker;
+                    // Blocked jobs may now be allowed to preempt.
+                    has_capacity = true;
+                }
+                Change::Node(id) => {
+                    let status = state.node(id).map(|n| n.status);
+                    has_capacity |= status == Some(NodeStatus::Ready);
+                    if status.is_none_or(NodeStatus::is_unreachable) {
+                        self.heartbeats.unwatch(id);
+                    } else if !self.heartbeats.is_watched(id) {
+                        self.heartbeats.watch(id, self.clock.now());
+                    }
+                    self.nodes = state.nodes().count();
+                }
+                Change::Alloc(id) => match state.alloc(id) {
+                    Some(alloc) => terminal.extend(alloc.is_terminal().then_some(alloc)),
+                    None => has_capacity = true,
+                },
+                // A volume may have become available, or changed hands.
+                Change::HostVolume(_) | Change::VolumeClaim(_) | Change::CsiVolume(_) => has_capacity = true,
+                _ => {}
+            }
+        }
+        if has_capacity || !terminal.is_empty() {
+            // Comparing every pair would hold up this loop when a large job ends.
+            let wakes_all = has_capacity || terminal.len().saturating_mul(self.blocked.len()) > MAX_UNBLOCK_CHECKS;
+            let may_fit = |eval: &Evaluation| wakes_all || terminal.iter().any(|alloc| floe_scheduler::may_unblock(state, eval, alloc));
+            for eval in self.blocked.capacity_freed(state.index(), may_fit) {
+                self.broker.enqueue(eval, now);
+            }
+        }
+        self.deliver();
+    }
+
+    fn eval_changed(&mut self, state: &State, id: &EvalId, now: Timestamp) {
+        let ready = self.child_queues.update(state, id);
+        if ready.iter().all(|eval| eval.id != *id) {
+            self.blocked.untrack(id);
+            self.broker.remove(id);
+        }
+        for eval in ready {
+            self.track(eval, now);
+        }
+    }
+
+    fn track(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
+        if broker::should_enqueue(&eval) {
+            self.broker.remove_if_rescheduled(&eval);
+            self.broker.enqueue(eval, now);
+        } else if eval.status == EvalStatus::Blocked {
+            // A worker rewrites a blocked evaluation when the reasons for blocking have changed.
+            self.broker.remove(&eval.id);
+            if let Some(eval) = self.blocked.block(eval) {
+                self.broker.enqueue(eval, now);
+            }
+        }
+    }
+
+    pub(super) fn handle_request(&mut self, handle_request: Request, now: Timestamp) {
+        match handle_request {
+            Request::Dequeue { types, reply } => self.idle_workers.push_back((types, reply)),
+            Request::Ack { eval, token } => {
+                self.broker.ack(&eval, token);
+            }
+            Request::Reblock { eval, token } => {
+                if self.broker.ack(&eval.id, token) {
+                    self.track(eval, now);
+                }
+            }
+            Request::Nack { eval, token } if injected::is_on(Bug::FailedEvaluationIsDone) => {
+                self.broker.ack(&eval, token);
+            }
+            Request::Nack { eval, token } => {
+                let steady = self.steady();
+                self.broker.nack(&eval, token, steady);
+            }
+            Request::IsOutstanding { eval, token, reply } => {
+                let _ = reply.send(self.broker.is_outstanding(&eval, token));
+            }
+            Request::Heartbeat { node, reply } => {
+                let _ = reply.send(self.heartbeat(&node));
+            }
+            Request::RollingPermit { view, request, reply } => {
+                let _ = reply.send(self.rolling_permit(&view, &request, now));
+            }
+            Request::Counts { reply } => {
+                let counts = Counts {
+                    broker: self.broker.counts(),
+                    blocked: self.blocked.len() + self.child_queues.waiting(),
+                    watched_nodes: self.heartbeats.len(),
+                };
+                let _ = reply.send(counts);
+            }
+        }
+        self.deliver();
+    }
+
+    fn heartbeat(&mut self, node: &NodeId) -> u64 {
+        self.jitter = (self.jitter + 379) % 1000;
+        let ttl = self.heartbeats.ttl(self.nodes, self.jitter);
+        let steady = self.steady();
+        self.heartbeats.renew(node, ttl, steady);
+        u64::try_from(ttl.as_millis()).unwrap_or(0)
+    }
+
+    fn rolling_permit(&mut self, view: &State, request: &AskTurn, wall: Timestamp) -> Turn {
+        let now = self.steady();
+        match request.is_well {
+            Some(is_healthy) => Turn { is_given: self.rolling.report_health(view, &request.alloc, is_healthy, now), ..Turn::default() },
+            None => match self.rolling.acquire(view, &request.alloc, now, wall) {
+                Ok(()) => Turn { is_given: true, ..Turn::default() },
+                Err(why) => Turn { is_given: false, why },
+            },
+        }
+    }
+
+    /// Delivers evaluations to idle workers.
+    fn deliver(&mut self) {
+        if self.is_broker_paused {
+            return;
+        }
+        let steady = self.steady();
+        for _ in 0..self.idle_workers.len() {
+            let Some((types, reply)) = self.idle_workers.pop_front() else { return };
+            if reply.is_closed() {
+                continue;
+            }
+            match self.broker.dequeue(&types, steady) {
+                Some(delivery) => {
+                    let (id, token) = (delivery.eval.id.clone(), delivery.token);
+                    if reply.send(delivery).is_err() {
+                        self.broker.nack(&id, token, steady);
+                    }
+                }
+                None => self.idle_workers.push_back((types, reply)),
+            }
+        }
+    }
+
+    /// Runs the time-based work.
+    pub(super) fn tick(&mut self, view: &State, now: Timestamp) {
+        self.check_clock(view, now);
+        let mut evals = Vec::new();
+        let steady = self.steady();
+        for abandoned in self.broker.tick(now, steady) {
+            evals.push(match abandoned {
+                Abandoned::Failed(eval) => Evaluation {
+                    status: EvalStatus::Failed,
+                    status_description: format!(
+                        "evaluation was delivered to workers {} times without acknowledgement",
+                        broker::DELIVERY_LIMIT
+                    ),
+                    ..(*eval).clone()
+                },
+                Abandoned::Superseded { eval, by } => Evaluation {
+                    status: EvalStatus::Canceled,
+                    status_description: format!("superseded by evaluation {by}"),
+                    ..(*eval).clone()
+                },
+            });
+        }
+        if !evals.is_empty() {
+            self.propose(Command::UpdateEvals { evals });
+        }
+        self.check_nodes(view, now);
+        // Index 0: no capacity changed, so evaluations in progress need not be repeated.
+        for eval in self.blocked.capacity_freed(0, |eval| view.is_released(eval)) {
+            self.broker.enqueue(eval, now);
+        }
+        for launch in self.launcher.due(now, steady) {
+            self.propose(launch);
+        }
+        if let Some(stall) = self.stalled.take() {
+            self.progress.grant(view, stall, steady);
+        }
+        for command in deadline::expired(view, now).into_iter().chain(drain::steps(view, now)) {
+            if self.wall_clock.is_settled() && !self.progress.defers(&command, steady) {
+                self.propose(command);
+            }
+        }
+        self.deliver();
+    }
+
+    /// Adjusts stored timers after a step of the wall clock.
+    fn check_clock(&mut self, view: &State, now: Timestamp) {
+        let Some(change) = self.wall_clock.tick(view, now, Nanos::from_std(self.started.elapsed())) else { return };
+        let command = change.command(view);
+        let action = if command.is_some() { "adjusting timers" } else { "timers cannot be adjusted until all servers are upgraded" };
+        match change {
+            ClockChange::Stepped(by) => tracing::warn!(step_ms = by.as_millis(), "the leader's clock stepped; {action}"),
+            ClockChange::Behind => tracing::warn!("the leader's clock is behind the start of stored timers; {action}"),
+        }
+        command.into_iter().for_each(|command| self.propose(command));
+    }
+
+    /// Marks nodes as disconnected or down.
+    fn check_nodes(&mut self, view: &State, now: Timestamp) {
+        let steady = self.clock.now();
+        let name = |id: &NodeId| view.node(id).map_or("", |node| node.name.as_str());
+        let updates = absence::missed(&mut self.heartbeats, view, steady);
+        for update in &updates {
+            tracing::warn!(node = %update.id, name = name(&update.id), "node missed its heartbeat; marking it {}", update.status);
+        }
+        if !updates.is_empty() {
+            self.propose(Command::UpdateNodeStatus { updates });
+        }
+        if steady < self.reachable_at || !self.wall_clock.is_settled() {
+            return;
+        }
+        for (node, status) in absence::expired(view, now) {
+            tracing::warn!(%node, name = name(&node), "node did not reconnect within lost_after; it is {status}");
+            self.propose(Command::ExpireDisconnected { node });
+        }
+    }
+
+    /// Garbage-collects terminal objects.
+    pub(super) fn collect_garbage(&mut self, view: &State, now: Timestamp) {
+        for command in garbage::collect(view, now, self.config.gc_thresholds) {
+            self.propose(command);
+        }
+    }
+
+    fn propose(&mut self, command: Command) {
+        if let Err(error) = self.commands.try_send(command) {
+            tracing::warn!(%error, "too many commands are waiting to be committed");
+        }
+    }
+}
