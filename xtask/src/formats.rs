@@ -11,7 +11,7 @@ const REPLICATED: &[&str] = &["state::Entry", "state::State", "consensus/src/ser
 /// Records that only one machine reads: client state, shim records, images, log cursors and identity files.
 const LOCAL: &[&str] = &[
     "client::Change",
-    "client/src/volumes/manifest.rs",
+    "storage/src/volumes/manifest.rs",
     "store/src/local/mod.rs",
     "runtime/src/records.rs",
     "runtime/src/spec.rs",
@@ -22,7 +22,7 @@ const LOCAL: &[&str] = &[
     "agent/src/departure.rs",
 ];
 
-/// Rust names that have changed since `formats/` recorded them, as (current, recorded). None of them is serialized.
+/// Rust names that have changed since `formats/` recorded them, as (current, recorded). None of them is serialized. They apply in order.
 const RENAMED: &[(&str, &str)] = &[
     ("ArchiveChunk", "Piece"),
     ("CaState", "Authorities"),
@@ -38,6 +38,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("client::Change RemoveAllocation", "client::Change Forget"),
     ("client::Change RemoveNetwork", "client::Change NoNetwork"),
     ("client::Change RemoveVolume", "client::Change NoVolume"),
+    ("storage::MadeVolume", "client::MadeVolume"),
+    ("storage::Manifest", "client::Manifest"),
 ];
 
 /// A member with the names under which it is recorded. Only whole words are replaced.
@@ -68,7 +70,7 @@ impl Current {
             types.add(path, text)?;
         }
         let replicated = types.reachable(REPLICATED, &["model"])?;
-        let local = types.reachable(LOCAL, &["model", "network", "runtime"])?;
+        let local = types.reachable(LOCAL, &["model", "network", "runtime", "storage"])?;
         let constant = |name: &str| {
             let value = sources.values().find_map(|text| text.split_once(&format!("pub const {name} = "))?.1.split(';').next());
             value.with_context(|| format!("find the constant {name}"))

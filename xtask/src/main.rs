@@ -2,7 +2,7 @@
 //!
 //! | name | checks that |
 //! |---|---|
-//! | `layers` | crates depend on each other only as ARCHITECTURE.md allows, and pure crates stay pure |
+//! | `layers` | crates depend on each other only as ARCHITECTURE.md allows, pure crates stay pure, and the client's modules form no circle |
 //! | `deps` | dependencies follow deny.toml: licences, sources, duplicates and library owners |
 //! | `formats [ROOT]` | every change to a stored type is recorded in formats/, with a version gate |
 //! | `again LOG [CARGO ARGS]` | the possibly flaky tests that failed in this `cargo test` output pass in isolation |
@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout)]
 
+mod cycles;
 mod deps;
 mod formats;
 mod headers;
@@ -79,6 +80,11 @@ fn check_layers(root: &Path) -> Result<Vec<String>> {
             let relative = path.strip_prefix(root).unwrap_or(&path).display().to_string();
             violations.extend(headers::check(&relative, &text));
             sources += 1;
+        }
+        if cycles::PACKAGES.contains(&package.name.as_str()) {
+            let sources = read_sources(&package.directory.join("src"))?;
+            let below_src = sources.iter().filter_map(|(path, text)| Some((path.strip_prefix("src").ok()?.to_str()?, text.as_str())));
+            violations.extend(cycles::check(&package.name, below_src)?);
         }
         if layers::kind_of(&package.name) == Some(Kind::Pure) {
             violations.extend(purity::check(package, &read_sources(&package.directory.join("src"))?));

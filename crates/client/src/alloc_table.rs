@@ -2,13 +2,14 @@
 //! servers direct.
 
 use crate::{
-    clock, crash,
+    components::Components,
     db::Change,
+    events::Event,
     forward::FLUSH_TIMEOUT,
-    paths::NodePaths,
+    gc::{Collector, remove_dirs},
     reconcile::{AllocOp, KnownAlloc, due_after_disconnect, reconcile},
-    runner::{Event, Runner, RunnerHandle, Shared},
-    secrets,
+    registry::{Entry, Registry, RunnerHandle},
+    runner::{Predecessors, Runner},
 };
 use floe_api::rpc::Desired;
 use floe_model::{
@@ -16,9 +17,10 @@ use floe_model::{
     alloc::AllocUpdate,
     host_volume::{AccessMode, used_by},
 };
+use floe_node::{clock, crash};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::{mpsc, oneshot, watch};
@@ -27,53 +29,6 @@ use tokio_util::sync::CancellationToken;
 /// How much longer than the longest kill timeout stopping all allocations may take.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
 
-/// An allocation on this node, with its runner.
-#[derive(Clone)]
-pub(crate) struct Entry {
-    pub(crate) alloc: Arc<Allocation>,
-    pub(crate) runner: RunnerHandle,
-}
-
-/// The shared map of this node's allocations.
-#[derive(Clone, Default)]
-pub(crate) struct Registry {
-    entries: Arc<RwLock<BTreeMap<AllocId, Entry>>>,
-}
-
-impl Registry {
-    pub(crate) fn get(&self, id: &AllocId) -> Option<Entry> {
-        self.read().get(id).cloned()
-    }
-    pub(crate) fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<AllocId, Entry>> {
-        self.entries.read().unwrap_or_else(PoisonError::into_inner)
-    }
-    pub(crate) fn insert(&self, entry: Entry) {
-        self.entries.write().unwrap_or_else(PoisonError::into_inner).insert(entry.alloc.id.clone(), entry);
-    }
-    fn remove(&self, id: &AllocId) {
-        self.entries.write().unwrap_or_else(PoisonError::into_inner).remove(id);
-    }
-    /// The chain of allocations that this one replaces, newest first, as far as this node knows it.
-    fn ancestors(&self, alloc: &Allocation) -> Vec<AllocId> {
-        let entries = self.read();
-        let previous = |id: &AllocId| Some(entries.get(id)?.alloc.previous_allocation.clone());
-        let chain = std::iter::successors(Some(alloc.previous_allocation.clone()), previous);
-        chain.take_while(|id| !id.is_empty()).take(entries.len() + 1).collect()
-    }
-    /// The allocation that holds the ephemeral disk data of `id`: itself, or a local successor that was stopped while inheriting the data,
-    /// which the servers never learn.
-    pub(crate) fn data_holder(&self, id: &AllocId, paths: &NodePaths) -> Option<Entry> {
-        let finished: Vec<Entry> = self.read().values().filter(|e| e.runner.is_finished()).cloned().collect();
-        let successors =
-            finished.into_iter().filter(|e| self.ancestors(&e.alloc).contains(id) && crate::disk::has_data(&paths.alloc(&e.alloc.id)));
-        successors.max_by_key(|e| e.alloc.create_index).or_else(|| self.get(id))
-    }
-    /// The `alloc_modify_index` of each allocation.
-    pub(crate) fn indexes(&self) -> BTreeMap<AllocId, u64> {
-        self.read().iter().map(|(id, e)| (id.clone(), e.alloc.alloc_modify_index)).collect()
-    }
-}
-
 /// A request to stop all allocations.
 pub(crate) struct StopAll {
     pub(crate) reason: String,
@@ -81,7 +36,8 @@ pub(crate) struct StopAll {
 }
 
 pub(crate) struct AllocTable {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) components: Arc<Components>,
+    pub(crate) collector: Arc<Collector>,
     pub(crate) registry: Registry,
     pub(crate) frames: mpsc::Receiver<Desired>,
     pub(crate) stops: mpsc::Receiver<StopAll>,
@@ -160,8 +116,8 @@ impl AllocTable {
         tracing::info!(alloc = %alloc.id, name = %alloc.name, "allocation received");
         let ancestors = self.registry.ancestors(&alloc);
         let mut blockers = self.blockers(&alloc, &ancestors);
-        blockers.extend(crate::disk_monitor::reclaim_before_start(&self.shared, &self.registry));
-        let runner = Runner::start(self.shared.clone(), alloc.clone(), blockers, ancestors);
+        blockers.extend(crate::disk_monitor::reclaim_before_start(&self.collector));
+        let runner = Runner::start(self.components.clone(), alloc.clone(), Predecessors { blockers, ancestors });
         self.registry.insert(Entry { alloc, runner });
         crash::point("start: received");
     }
@@ -169,7 +125,7 @@ impl AllocTable {
     /// The allocations that must finish before `new` may start: its ancestors, those it preempts, and those that hold its ports, devices or
     /// cores, or a single-writer volume. The servers consider those resources free as soon as they decide to stop the holder.
     fn blockers(&self, new: &Allocation, ancestors: &[AllocId]) -> Vec<watch::Receiver<bool>> {
-        let node = self.shared.node();
+        let node = self.components.host.node();
         let ports = |a: &Allocation| {
             let held = a.allocated_resources.shared.ports.iter();
             held.map(|p| (p.value, floe_model::host_network::current_address(a, &node, p).to_owned())).collect::<Vec<_>>()
@@ -204,7 +160,7 @@ impl AllocTable {
         let Some(entry) = self.registry.get(&alloc.id) else { return };
         tracing::info!(alloc = %alloc.id, %reason, "stopping allocation");
         self.registry.insert(Entry { alloc: alloc.clone(), runner: entry.runner.clone() });
-        let db = self.shared.db.clone();
+        let db = self.components.db.clone();
         let skips_delay = alloc.desired_transition.no_shutdown_delay == Some(true);
         tokio::spawn(async move {
             crash::point("stop: received");
@@ -225,33 +181,33 @@ impl AllocTable {
     fn report_missing(&self, alloc: &Arc<Allocation>) {
         let status = AllocUpdate {
             id: alloc.id.clone(),
-            node_id: self.shared.node().id.clone(),
+            node_id: self.components.host.node().id.clone(),
             client_status: AllocClientStatus::Complete,
             client_description: "the node has no state for it".to_owned(),
             task_states: alloc.task_states.clone(),
             ..AllocUpdate::default()
         };
         // Keep the entry: its successor follows the chain through it to find the earlier data.
-        if crate::disk::is_sticky(alloc) {
-            self.shared.db.write_deferred(vec![Change::Allocation(alloc.clone()), Change::Status(status.clone())]);
+        if floe_storage::disk::is_sticky(alloc) {
+            self.components.db.write_deferred(vec![Change::Allocation(alloc.clone()), Change::Status(status.clone())]);
             self.registry.insert(Entry { alloc: alloc.clone(), runner: RunnerHandle::already_finished() });
         }
-        self.shared.reporter.report_once(status);
+        self.components.reporter.report_once(status);
     }
 
     /// Removes an allocation and its directories, stopping it first if it is still running.
     fn purge(&self, id: AllocId) {
         let Some(entry) = self.registry.get(&id) else { return };
-        let (shared, registry) = (self.shared.clone(), self.registry.clone());
+        let (components, registry, forwarders) = (self.components.clone(), self.registry.clone(), self.collector.forwarders.clone());
         tokio::spawn(async move {
             if !entry.runner.is_finished() {
                 entry.runner.stop("the servers garbage-collected it".to_owned()).await;
                 let _ = entry.runner.finished.clone().wait_for(|e| *e).await;
             }
-            shared.forwarders.finish(std::slice::from_ref(&id), FLUSH_TIMEOUT).await;
-            remove(&shared, &id).await;
+            forwarders.finish(std::slice::from_ref(&id), FLUSH_TIMEOUT).await;
+            remove(&components, &id).await;
             registry.remove(&id);
-            shared.reporter.remove(&id);
+            components.reporter.remove(&id);
         });
     }
 
@@ -285,34 +241,18 @@ fn stop_on_client_after(alloc: &Allocation) -> Option<Nanos> {
 }
 
 /// Removes an allocation's directories and database records.
-pub(crate) async fn remove(shared: &Arc<Shared>, id: &AllocId) {
-    let (paths, alloc) = (shared.paths.clone(), id.clone());
+async fn remove(components: &Components, id: &AllocId) {
+    let (paths, alloc) = (components.host.paths.clone(), id.clone());
     crash::point("removal: begun");
-    let dirs_guard = shared.dirs_lock.lock().await;
+    let dirs_guard = components.dirs_lock.lock().await;
     let removed = tokio::task::spawn_blocking(move || remove_dirs(&paths, &alloc));
     if let Ok(Err(error)) = removed.await {
         tracing::warn!(alloc = %id, error = %floe_errors::chain(&error), "failed to remove the allocation's directories");
     }
     drop(dirs_guard);
     crash::point("removal: folders are gone");
-    if let Err(error) = shared.db.write(vec![Change::RemoveAllocation(id.clone())]).await {
+    if let Err(error) = components.db.write(vec![Change::RemoveAllocation(id.clone())]).await {
         tracing::error!(alloc = %id, %error, "failed to write the client state");
     }
     crash::point("removal: forgotten");
-}
-
-/// Removes an allocation's directories and the mounts in them. Returns whether they existed.
-pub(crate) fn remove_dirs(paths: &NodePaths, alloc: &AllocId) -> std::io::Result<bool> {
-    secrets::unmount(paths, alloc);
-    let root = paths.alloc(alloc).root;
-    crate::disk::quota::clear_limit(&root);
-    match std::fs::remove_dir_all(root) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        removed => removed.map(|()| true),
-    }
-}
-
-/// The timestamp to record as the agent's start time.
-pub(crate) fn started_at() -> floe_model::Timestamp {
-    clock::now()
 }

@@ -1,12 +1,14 @@
 //! Client node configuration.
 
 use floe_forward::Config as LogForwarder;
-use floe_model::{JobId, Namespace, Nanos, NodeId, StringMap};
+use floe_inputs::settings::StoreSettings;
+use floe_model::{Nanos, NodeId, StringMap};
 use floe_network::NetworkConfig;
 use floe_rpc::Servers;
 use floe_runtime::ExternalDriver;
+use floe_storage::volumes::HostVolume;
 use floe_template::Store;
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf};
 
 /// Client node configuration.
 #[derive(Clone)]
@@ -38,19 +40,19 @@ pub struct ClientConfig {
     /// The bridge that allocations are connected to.
     pub network: NetworkConfig,
     /// The addresses on which ports are published.
-    pub host_networks: crate::HostNetworks,
+    pub host_networks: crate::host_networks::HostNetworks,
     /// Whether tasks may run as plain processes of the host.
     pub raw_exec: bool,
     /// Whether containers may join the host's namespaces, such as its PID, IPC or user namespace.
     pub host_namespaces: bool,
     /// What containers may do beyond the default sandbox.
-    pub containers: crate::ContainerPolicy,
+    pub containers: crate::container_policy::ContainerPolicy,
     /// CNI plugins and networks.
-    pub cni: crate::CniSettings,
+    pub cni: crate::cni::config::CniSettings,
     /// The DNS server; `None` if it is disabled.
-    pub dns: Option<crate::DnsSettings>,
+    pub dns: Option<floe_services::DnsSettings>,
     /// Makes this an ingress node.
-    pub ingress: Option<crate::IngressSettings>,
+    pub ingress: Option<floe_services::IngressSettings>,
     /// How the node authenticates to other nodes.
     pub security: floe_rpc::Security,
     /// External task drivers: services that the operator runs.
@@ -74,9 +76,9 @@ pub struct ClientConfig {
     /// External stores (Vault, Consul) that templates read.
     pub stores: BTreeMap<Store, StoreSettings>,
     /// How tasks log in to Vault.
-    pub vault_login: crate::VaultLogin,
+    pub vault_login: floe_inputs::vault::VaultLogin,
     /// Receives the connections to the tasks' API sockets.
-    pub task_api: tokio::sync::mpsc::Sender<crate::TaskConnection>,
+    pub task_api: tokio::sync::mpsc::Sender<crate::task_api::TaskConnection>,
     /// The disk usage in percent above which the directories of terminal allocations are garbage-collected.
     pub gc_disk_percent: u8,
     /// The upper limit for a task's `kill_timeout`.
@@ -94,6 +96,19 @@ pub struct ClientConfig {
 }
 
 impl ClientConfig {
+    /// The settings of service networking.
+    pub(crate) fn services(&self) -> floe_services::Settings {
+        floe_services::Settings {
+            datacenter: self.datacenter.clone(),
+            network: self.network.clone(),
+            dns: self.dns.clone(),
+            ingress: self.ingress.clone(),
+            consul: self.stores.get(&Store::Consul).cloned(),
+            security: self.security.clone(),
+            exe: self.exe.clone(),
+        }
+    }
+
     /// The Nix substituter URL that serves packages from the other nodes.
     pub(crate) fn peer_cache_url(&self) -> String {
         format!("http://{}/v1/client/nix?trusted={}", self.http_addr, self.trusts_nodes)
@@ -111,17 +126,6 @@ pub struct ReloadableConfig {
     pub host_volumes: BTreeMap<String, HostVolume>,
     /// As [`ClientConfig::log_forwarders`].
     pub log_forwarders: BTreeMap<String, LogForwarder>,
-}
-
-/// A host directory that tasks can mount.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostVolume {
-    /// The absolute path, without symbolic links.
-    pub path: PathBuf,
-    /// Whether all mounts are read-only.
-    pub read_only: bool,
-    /// Whether other nodes have the same data under this name. By default, the file system type decides.
-    pub shared: Option<bool>,
 }
 
 /// Container image settings.
@@ -142,64 +146,6 @@ pub struct ArtifactSettings {
     pub limits: floe_artifacts::Limits,
     /// Host directories that artifacts may be read from.
     pub file_dirs: Vec<PathBuf>,
-}
-
-/// Settings for an external store (Vault or Consul).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoreSettings {
-    /// `scheme://host:port`; see [`crate::store_address`].
-    pub address: String,
-    /// The file with the token to authenticate with, if any.
-    pub token_file: Option<PathBuf>,
-    /// The Vault namespace, if any.
-    pub namespace: Option<String>,
-    /// The trusted CA certificates in PEM format. Defaults to the system's.
-    pub ca_file: Option<PathBuf>,
-    /// The client certificate and the server name to verify.
-    pub tls: floe_https::TlsOptions,
-    /// The path prefixes that jobs may read, without leading or trailing slashes. The segments [`NAMESPACE_PLACEHOLDER`] and
-    /// [`JOB_PLACEHOLDER`] are replaced per job. An empty prefix allows everything.
-    pub paths: Vec<String>,
-    /// How often the store is polled for changes.
-    pub poll_interval: Duration,
-}
-
-/// The placeholder for the job's namespace in [`StoreSettings::paths`].
-pub const NAMESPACE_PLACEHOLDER: &str = "{{namespace}}";
-/// The placeholder for the job's ID in [`StoreSettings::paths`].
-pub const JOB_PLACEHOLDER: &str = "{{job}}";
-
-impl StoreSettings {
-    /// The prefixes of `store` that a job may read. With `secret/{{job}}`, a job named `data` would get a whole KV v2 mount, so in Vault
-    /// a placeholder never supplies the endpoint.
-    pub(crate) fn readable_prefixes(&self, store: Store, namespace: &Namespace, job: &JobId) -> Vec<String> {
-        let is_endpoint = |name: &str| floe_template::is_kv2_api_path(&format!("{name}/"));
-        let supplies_endpoint = |path: &str| {
-            let mut leading = path.split('/').skip(1).take_while(|part| !is_endpoint(part));
-            leading.any(|part| {
-                (part == JOB_PLACEHOLDER && is_endpoint(job.as_str())) || (part == NAMESPACE_PLACEHOLDER && is_endpoint(namespace.as_str()))
-            })
-        };
-        let paths = self.paths.iter().filter(|path| store != Store::Vault || !supplies_endpoint(path)).cloned().collect();
-        Self { paths, ..self.clone() }.expand_prefixes(namespace, job)
-    }
-
-    /// Expands the placeholders for a job. A name that is not a single path segment could address another job's prefix, so prefixes that
-    /// need it are dropped.
-    pub(crate) fn expand_prefixes(&self, namespace: &Namespace, job: &JobId) -> Vec<String> {
-        let as_segment = |name: &str| Some(name.to_owned()).filter(|n| !n.contains('/') && !matches!(n.as_str(), "" | "." | ".."));
-        let part = |part: &str| match part {
-            NAMESPACE_PLACEHOLDER => as_segment(namespace.as_str()),
-            JOB_PLACEHOLDER => as_segment(job.as_str()),
-            other => Some(other.to_owned()),
-        };
-        let expand = |path: &String| path.split('/').map(part).collect::<Option<Vec<_>>>().map(|parts| parts.join("/"));
-        // Without the namespace, a per-job path would be open to every job of that name.
-        let is_allowed = |path: &&String| {
-            *namespace == floe_model::ids::DEFAULT_NAMESPACE || path.contains(NAMESPACE_PLACEHOLDER) || !path.contains(JOB_PLACEHOLDER)
-        };
-        self.paths.iter().filter(is_allowed).filter_map(expand).collect()
-    }
 }
 
 /// Resources reserved for the host.
@@ -230,27 +176,4 @@ pub struct ResourceOverrides {
     pub min_dynamic_port: Option<u16>,
     /// The last dynamic port.
     pub max_dynamic_port: Option<u16>,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn jobs_read_only_their_own_prefixes() {
-        let paths = ["kv/data/{{namespace}}/{{job}}", "shared", ""].map(str::to_owned).to_vec();
-        let (address, poll_interval) = (String::new(), Duration::ZERO);
-        let settings =
-            StoreSettings { address, token_file: None, namespace: None, ca_file: None, tls: Default::default(), paths, poll_interval };
-        let prefixes = |job: &str| settings.expand_prefixes(&"default".into(), &job.into());
-        assert_eq!(prefixes("web"), ["kv/data/default/web", "shared", ""]);
-        for job in ["web/api", "..", ".", "", "/"] {
-            assert_eq!(prefixes(job), ["shared", ""], "{job:?}");
-        }
-        let short = StoreSettings { paths: vec!["kv/{{job}}".into(), "kv/data/{{job}}".into()], ..settings.clone() };
-        let prefixes = |store, job: &str| short.readable_prefixes(store, &"default".into(), &job.into());
-        assert_eq!(prefixes(Store::Vault, "web"), ["kv/web", "kv/data/web"]);
-        assert_eq!(prefixes(Store::Vault, "data"), ["kv/data/data"]);
-        assert_eq!(prefixes(Store::Consul, "data"), ["kv/data", "kv/data/data"]);
-    }
 }

@@ -1,11 +1,11 @@
 //! The local database, written by a dedicated thread. Changes that arrive during a commit are batched into the next transaction.
 
-use crate::volumes::DynamicVolume;
-use floe_model::alloc::AllocUpdate;
-use floe_model::{AllocId, Allocation, VolumeId};
+use floe_model::{AllocId, Allocation, VolumeId, alloc::AllocUpdate};
 use floe_network::Attachment;
 use floe_runtime::TaskHandle;
+use floe_storage::volumes::{DynamicVolume, VolumeStore};
 use floe_store::{LocalError, LocalState};
+use futures::future::BoxFuture;
 use std::{
     collections::BTreeMap,
     path::PathBuf,
@@ -199,6 +199,13 @@ fn apply(state: &LocalState, changes: &[&Change]) -> Result<(), LocalError> {
         }
         Ok(())
     })
+}
+
+impl VolumeStore for Db {
+    fn write(&self, removed: Vec<VolumeId>, added: Option<DynamicVolume>) -> BoxFuture<'_, Result<(), String>> {
+        let changes = removed.into_iter().map(Change::RemoveVolume).chain(added.map(Change::Volume)).collect();
+        Box::pin(async { Db::write(self, changes).await.map_err(|error| error.to_string()) })
+    }
 }
 
 #[cfg(test)]

@@ -3,12 +3,15 @@
 //! A session ends when the command exits, the task exits, or the caller disconnects (its input ends or it stops reading output). All
 //! processes that the session started are then killed ([`floe_runtime::TaskProcess::enter`]). An allocation has at most [`MAX_SESSIONS`].
 
-use crate::alloc_table::Entry;
+use crate::registry::Entry;
 use bytes::Bytes;
 use floe_api::node::{ExecData, ExecInput, ExecOutput, ExecRequest, NodeError};
 use floe_model::AllocId;
 use floe_runtime::{EXIT_MESSAGE_BYTES, EnterError, EnterRequest, EnterSession, Streams, TaskProcess, exit_status, resize};
-use futures::{StreamExt, stream, stream::BoxStream};
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 use nix::errno::Errno;
 use std::{
     collections::BTreeMap,
@@ -137,7 +140,7 @@ async fn output_tail(mut output: mpsc::Receiver<ExecOutput>) -> String {
 
 /// The task that the request names, or else the allocation's only task.
 fn select_task(entry: &Entry, request: &ExecRequest) -> Result<String, NodeError> {
-    let tasks = crate::runner::task_names(&entry.alloc);
+    let tasks = floe_node::task_names(&entry.alloc);
     let list = || tasks.join(", ");
     match (&request.task, tasks.as_slice()) {
         (Some(name), names) if names.contains(name) => Ok(name.clone()),

@@ -1,13 +1,10 @@
 //! Exposes this node's allocations to the log forwarders.
 
-use crate::{
-    alloc_table::Registry,
-    paths::{LOGS, NodePaths, file_name},
-    runner::labels,
-};
+use crate::{registry::Registry, task::config::labels};
 use floe_api::node::{LogForwarderStats, Sample};
 use floe_forward::{Allocations, Forwarders, LogSource, Outputs, Status, TaskOutput};
 use floe_model::{AllocId, Node};
+use floe_node::paths::{LOGS, NodePaths, file_name};
 use floe_tasks::env::{Paths, Source, TaskEnv};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -57,7 +54,7 @@ fn output(source: Source<'_>) -> TaskOutput {
         alloc: alloc.id.clone(),
         labels,
     };
-    let max_file_bytes = crate::runner::max_log_file_bytes(task);
+    let max_file_bytes = crate::task::spec::max_log_file_bytes(task);
     TaskOutput { stem: file_name(&task.name), max_file_bytes, source: Arc::new(about) }
 }
 

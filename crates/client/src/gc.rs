@@ -1,18 +1,72 @@
-//! On-demand removal of the directories of terminal allocations. Otherwise they stay until the servers purge the allocation.
+//! Removes the directories of terminal allocations, on request or to free space. Otherwise they stay until the servers purge the allocation.
 //!
 //! Only the directories are removed. The allocation stays in the registry and the database for as long as the servers know it, or the node
 //! could mistake it for one that it has never run.
 
 use crate::{
-    alloc_table::{Registry, remove_dirs},
-    paths::NodePaths,
+    forward,
+    host::Host,
+    registry::{Entry, Registry},
+    secrets,
 };
 use floe_api::node::NodeError;
+use floe_forward::Forwarders;
 use floe_model::AllocId;
+use floe_node::paths::NodePaths;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
 
-/// Removes the directories of one terminal allocation, or of all. Returns the number of allocations. The caller must prevent concurrent
-/// directory moves.
-pub(crate) async fn collect(registry: Registry, paths: NodePaths, only: Option<AllocId>) -> Result<usize, NodeError> {
+/// The garbage collector of allocation directories.
+pub(crate) struct Collector {
+    pub(crate) host: Arc<Host>,
+    pub(crate) registry: Registry,
+    pub(crate) forwarders: Forwarders,
+    pub(crate) dirs_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The reason for each collection since the agent started. It is kept in memory, because the disk is usually full.
+    pub(crate) reasons: Mutex<BTreeMap<AllocId, String>>,
+}
+
+impl Collector {
+    /// Lets the forwarders send the remaining logs of terminal allocations (all, or `only` one).
+    pub(crate) async fn flush_logs(&self, only: Option<&AllocId>) {
+        forward::flush(&self.forwarders, &self.registry, only).await;
+    }
+
+    /// Removes the directories of one terminal allocation, or of all. Returns the number of allocations.
+    pub(crate) async fn collect(&self, only: Option<AllocId>, reason: &str) -> Result<usize, NodeError> {
+        let _guard = self.dirs_lock.lock().await;
+        self.record(only.as_ref(), reason);
+        collect(self.registry.clone(), self.host.paths.clone(), only).await
+    }
+
+    /// Records why the directory of `only`, or of all terminal allocations, is about to be removed.
+    fn record(&self, only: Option<&AllocId>, reason: &str) {
+        let entries = self.registry.read();
+        let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
+        reasons.retain(|id, _| entries.contains_key(id));
+        let selected = entries.iter().filter(|(id, entry)| only.is_none_or(|only| only == *id) && entry.runner.is_finished());
+        reasons.extend(selected.filter(|(id, _)| self.host.paths.alloc(id).root.exists()).map(|(id, _)| (id.clone(), reason.to_owned())));
+    }
+
+    /// Explains why a terminal allocation has no directory; `None` if it has one or is live.
+    pub(crate) fn explain(&self, entry: &Entry) -> Option<String> {
+        let id = &entry.alloc.id;
+        if !entry.runner.is_finished() || self.host.paths.alloc(id).root.exists() {
+            return None;
+        }
+        Some(match self.reasons.lock().unwrap_or_else(PoisonError::into_inner).get(id) {
+            Some(reason) => format!("the directory of allocation {id} was garbage-collected because {reason}"),
+            None => format!(
+                "allocation {id} never started, or its directory was garbage-collected before the agent restarted, on request or because of \
+                 client.gc_disk_usage_threshold"
+            ),
+        })
+    }
+}
+
+async fn collect(registry: Registry, paths: NodePaths, only: Option<AllocId>) -> Result<usize, NodeError> {
     let terminal: Vec<AllocId> = match only {
         Some(id) => {
             let entry = registry.get(&id).ok_or_else(|| NodeError::UnknownAlloc(id.clone()))?;
@@ -49,11 +103,22 @@ fn remove(paths: &NodePaths, terminal: &[AllocId]) -> Result<usize, NodeError> {
     first_error.map_or(Ok(removed), |message| Err(NodeError::Failed(message)))
 }
 
+/// Removes an allocation's directories and the mounts in them. Returns whether they existed.
+pub(crate) fn remove_dirs(paths: &NodePaths, alloc: &AllocId) -> std::io::Result<bool> {
+    secrets::unmount(paths, alloc);
+    let root = paths.alloc(alloc).root;
+    floe_storage::disk::quota::clear_limit(&root);
+    match std::fs::remove_dir_all(root) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        removed => removed.map(|()| true),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::{alloc_table::Entry, runner::RunnerHandle};
+    use crate::registry::RunnerHandle;
     use floe_model::Allocation;
     use std::sync::Arc;
 

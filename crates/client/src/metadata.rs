@@ -3,7 +3,7 @@
 
 use crate::{
     db::{Change, Db, DynamicMetadata},
-    runner::Shared,
+    host::Host,
 };
 use floe_api::node::{NodeError, NodeMetadata};
 use floe_model::{Node, StringMap};
@@ -53,18 +53,18 @@ impl Metadata {
 }
 
 /// Updates the dynamic metadata and publishes the changed node to the servers.
-pub(crate) async fn update(shared: Arc<Shared>, updates: DynamicMetadata) -> Result<NodeMetadata, NodeError> {
-    shared.metadata.update(&shared.db, updates).await?;
-    shared.node.send_if_modified(|node| {
+pub(crate) async fn update(metadata: &Metadata, db: &Db, host: &Host, updates: DynamicMetadata) -> Result<NodeMetadata, NodeError> {
+    metadata.update(db, updates).await?;
+    host.node.send_if_modified(|node| {
         // Read inside the closure, so that of two concurrent updates the newer is published last.
-        let meta = shared.metadata.get().meta;
+        let meta = metadata.get().meta;
         let is_changed = node.meta != meta;
         if is_changed {
             *node = Arc::new(Node { meta, ..(**node).clone() });
         }
         is_changed
     });
-    Ok(shared.metadata.get())
+    Ok(metadata.get())
 }
 
 fn merged(configured: &StringMap, dynamic: &DynamicMetadata) -> StringMap {

@@ -1,14 +1,13 @@
 //! The client's metrics, with Nomad's names and labels. Usage is measured when it is scraped.
 
 use crate::{
-    alloc_table::{Entry, Registry},
-    disk,
-    paths::NodePaths,
-    report::Reporter,
+    registry::{Entry, Registry},
     usage::Sampler,
 };
 use floe_api::node::{HostStats, ResourceUsage, Sample};
 use floe_model::{AllocClientStatus, Allocation, Nanos, Node, resources::Amounts};
+use floe_node::{paths::NodePaths, report::Reporter};
+use floe_storage::disk;
 use futures::future::{join, join_all};
 use std::sync::Arc;
 

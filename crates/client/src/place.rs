@@ -5,7 +5,7 @@
 //! resolved beneath a descriptor on both sides, without following symlinks. Symlinks in the artifact must stay within it, and special files
 //! are skipped.
 
-use crate::files::{Attributes, WriteError, components, open_beneath, replace};
+use floe_node::files::{Attributes, WriteError, components, open_beneath, replace};
 use floe_runtime::Project;
 use nix::{
     dir::Dir,

@@ -1,10 +1,8 @@
 //! Recovery of a node whose database is lost or reset: its tasks are stopped and its dynamic host volumes are kept. Never deletes user data.
 
-use crate::{
-    paths::NodePaths,
-    volumes::{DynamicVolume, Manifest},
-};
 use floe_model::NodeId;
+use floe_node::paths::NodePaths;
+use floe_storage::volumes::{DynamicVolume, Manifest};
 use floe_store::{DataDir, LocalError, LocalState, local::NodeIdentity};
 use std::{
     collections::BTreeSet,
@@ -81,5 +79,19 @@ pub fn retire(folder: &DataDir) -> Result<usize, String> {
         }
     }
     floe_runtime::stop_gracefully(NodePaths::new(data).shims());
-    crate::kill_leftovers(data)
+    kill_leftovers(data)
+}
+
+/// Kills every task that an agent left running in a data directory that is no longer in use. Returns the number of tasks.
+///
+/// # Errors
+/// If a task cannot be killed.
+pub fn kill_leftovers(data: &std::path::Path) -> Result<usize, String> {
+    let paths = NodePaths::new(data);
+    let left = floe_runtime::reap_leftovers(paths.shims(), &BTreeSet::new()).map_err(|e| floe_errors::chain(&e))?;
+    floe_runtime::remove_private_mount(paths.allocs()).map_err(|e| floe_errors::chain(&e))?;
+    match left.failed.first() {
+        Some((task, error)) => Err(format!("end task {task}: {error}")),
+        None => Ok(left.destroyed.len()),
+    }
 }

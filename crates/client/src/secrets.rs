@@ -1,8 +1,8 @@
 //! The tasks' in-memory secrets directories. They are removed when the allocation finishes. After a reboot, the task's next start recreates
 //! them.
 
-use crate::paths::NodePaths;
 use floe_model::{AllocId, Task};
+use floe_node::paths::NodePaths;
 use std::{
     fs,
     path::{Path, PathBuf},

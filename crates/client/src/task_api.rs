@@ -1,6 +1,6 @@
 //! A task's API socket, `secrets/api.sock`. The client accepts connections, and the agent serves them.
 
-use crate::files::open_beneath;
+use floe_node::files::open_beneath;
 use floe_tasks::env::API_SOCKET;
 use nix::{fcntl::OFlag, sys::stat::Mode};
 use std::{

@@ -1,5 +1,5 @@
 //! Kills the agent at each named crash point of an allocation's lifecycle, from its arrival to the removal of its directories. The
-//! restarted agent must reach the same final state and leak nothing. The points are found by scanning floe-client's source for
+//! restarted agent must reach the same final state and leak nothing. The points are found by scanning the client's crates for
 //! `crash::point`.
 
 use crate::{
@@ -36,7 +36,9 @@ fn points() -> BTreeSet<String> {
         }
     }
     let mut found = BTreeSet::new();
-    scan(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../client/src"), &mut found);
+    for name in ["client", "inputs", "node", "services", "storage"] {
+        scan(&Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../{name}/src")), &mut found);
+    }
     assert!(found.len() >= MIN_POINTS, "{found:?}");
     found
 }

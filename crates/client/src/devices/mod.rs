@@ -16,8 +16,8 @@ mod nvidia;
 mod spec_dirs;
 mod visible;
 
-use crate::clock;
 use floe_model::{Node, node::NodeDeviceResource};
+use floe_node::clock;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -1,29 +1,30 @@
 //! Reports a full or failing disk in a node attribute, which stops placements, and reopens the client state once there is space.
 
 use super::POLL_INTERVAL;
-use crate::{disk::Space, runner::Shared};
+use crate::{db::Db, host::Host};
 use floe_model::node::STORAGE_PROBLEM;
+use floe_storage::disk::Space;
 use std::sync::Arc;
 
 /// How many consecutive checks must pass before the node is healthy again, so that it does not flap.
 const GOOD_CHECKS: u32 = 3;
 
 /// Runs until it is cancelled.
-pub(crate) async fn report_health(shared: Arc<Shared>) {
+pub(crate) async fn report_health(host: Arc<Host>, db: Db) {
     let mut good_checks = GOOD_CHECKS;
     loop {
-        raise_capacity(&shared);
-        let problem = check(&shared).await;
+        raise_capacity(&host);
+        let problem = check(&host, &db).await;
         good_checks = if problem.is_some() { 0 } else { good_checks.saturating_add(1) };
-        let has_changed = shared.node().attributes.get(STORAGE_PROBLEM).map(String::as_str) != problem;
+        let has_changed = host.node().attributes.get(STORAGE_PROBLEM).map(String::as_str) != problem;
         match problem {
             Some(problem) if has_changed => {
                 tracing::warn!("this node is unhealthy and takes no new allocations: {problem}");
-                shared.node.send_modify(|node| _ = Arc::make_mut(node).attributes.insert(STORAGE_PROBLEM.to_owned(), problem.to_owned()));
+                host.node.send_modify(|node| _ = Arc::make_mut(node).attributes.insert(STORAGE_PROBLEM.to_owned(), problem.to_owned()));
             }
             None if has_changed && good_checks >= GOOD_CHECKS => {
                 tracing::info!("the disk has recovered; this node takes new allocations again");
-                shared.node.send_modify(|node| _ = Arc::make_mut(node).attributes.remove(STORAGE_PROBLEM));
+                host.node.send_modify(|node| _ = Arc::make_mut(node).attributes.remove(STORAGE_PROBLEM));
             }
             _ => {}
         }
@@ -34,17 +35,17 @@ pub(crate) async fn report_health(shared: Arc<Shared>) {
 /// Raises the advertised disk capacity, which starts as the free space at agent startup and may be tiny. Each change re-registers the node,
 /// so
 /// gains of up to 10% are ignored.
-fn raise_capacity(shared: &Shared) {
-    let (offered_mb, free_mb) = (shared.node().node_resources.disk.disk_mb, Space::of(shared.paths.shims()).available_mb());
-    if shared.config.total.disk_mb.is_none() && free_mb > offered_mb.saturating_add(offered_mb / 10) {
-        shared.node.send_modify(|node| Arc::make_mut(node).node_resources.disk.disk_mb = free_mb);
+fn raise_capacity(host: &Host) {
+    let (offered_mb, free_mb) = (host.node().node_resources.disk.disk_mb, Space::of(host.paths.shims()).available_mb());
+    if host.config.total.disk_mb.is_none() && free_mb > offered_mb.saturating_add(offered_mb / 10) {
+        host.node.send_modify(|node| Arc::make_mut(node).node_resources.disk.disk_mb = free_mb);
     }
 }
 
-async fn check(shared: &Shared) -> Option<&'static str> {
+async fn check(host: &Host, db: &Db) -> Option<&'static str> {
     // The two may be separate mounts.
-    let full = [shared.paths.allocs(), shared.paths.shims()].into_iter().find_map(|path| Space::of(path).problem());
-    if full.is_none() && shared.db.is_failing() && shared.db.flush().await.is_err() {
+    let full = [host.paths.allocs(), host.paths.shims()].into_iter().find_map(|path| Space::of(path).problem());
+    if full.is_none() && db.is_failing() && db.flush().await.is_err() {
         return Some("the client state in data_dir cannot be written; see the agent's log");
     }
     full

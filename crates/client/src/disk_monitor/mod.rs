@@ -1,40 +1,40 @@
 //! Background loops that stop allocations over their disk limit, free space on a nearly full disk, and report a full one.
 
-mod collected;
 mod health;
 mod pressure;
 mod reclaim;
 
 use crate::{
-    alloc_table::{Entry, Registry},
-    clock,
-    disk::{
-        excess, free_bytes, has_limit, measure_allocs, size_bytes,
-        watch::{self, ScanSchedule},
-    },
-    runner::{Event, Shared},
+    events::Event,
+    host::Host,
+    registry::{Entry, Registry},
 };
-pub(crate) use collected::GcReasons;
-pub(crate) use health::report_health;
-pub(crate) use reclaim::{reclaim_before_start, reclaim_space};
+use floe_node::clock;
+use floe_storage::disk::{
+    excess, free_bytes, has_limit, measure_allocs, size_bytes,
+    watch::{self, ScanSchedule},
+};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
+
+pub(crate) use health::report_health;
+pub(crate) use reclaim::{reclaim_before_start, reclaim_space};
 
 /// How often free space is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Enforces the disk limits of all live allocations until the agent stops.
-pub(crate) async fn enforce_limits(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
+pub(crate) async fn enforce_limits(host: Arc<Host>, registry: Registry, stop: CancellationToken) {
     let mut schedule = ScanSchedule::default();
     while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-        let free = free_bytes(shared.paths.allocs());
+        let free = free_bytes(host.paths.allocs());
         let started = clock::now();
         if !schedule.is_due(free, started) {
             continue;
         }
         let live: Vec<Entry> = registry.read().values().filter(|e| !e.runner.is_finished() && has_limit(&e.alloc)).cloned().collect();
         let allocs = live.iter().map(|e| e.alloc.clone()).collect();
-        let measured = measure_allocs(&shared.paths, allocs, |alloc| watch::hard_limit(size_bytes(alloc))).await;
+        let measured = measure_allocs(&host.paths, allocs, |alloc| watch::hard_limit(size_bytes(alloc))).await;
         let levels: Vec<_> =
             measured.iter().map(|(alloc, usage)| (alloc.id.clone(), watch::usage_level(*usage, size_bytes(alloc)))).collect();
         for id in schedule.record_scan(&levels, free, (started, clock::now())) {

@@ -1,11 +1,8 @@
 //! While free space is low, stops the allocation that is furthest over its reservation, one at a time.
 
-use crate::{
-    alloc_table::Entry,
-    disk::{Space, Usage, excess, measure_allocs, size_bytes},
-    runner::{Event, Shared},
-};
+use crate::{events::Event, host::Host, registry::Entry};
 use floe_model::AllocId;
+use floe_storage::disk::{Space, Usage, excess, measure_allocs, size_bytes};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
@@ -24,8 +21,8 @@ pub(super) struct Pressure {
 
 impl Pressure {
     /// `live` must have been listed before the last garbage collection, so that no allocation is stopped for space that is about to be freed.
-    pub(super) async fn relieve(&mut self, shared: &Shared, mut live: Vec<Entry>) {
-        let is_low = || Space::of(shared.paths.allocs()).is_low();
+    pub(super) async fn relieve(&mut self, host: &Host, mut live: Vec<Entry>) {
+        let is_low = || Space::of(host.paths.allocs()).is_low();
         let started = Instant::now();
         self.stopping.retain(|id| live.iter().any(|entry| entry.alloc.id == *id));
         let awaits_stop = !self.stopping.is_empty() && self.stopped_at.is_some_and(|at| at.elapsed() < STOP_TIMEOUT);
@@ -33,7 +30,7 @@ impl Pressure {
             return;
         }
         live.retain(|entry| !self.stopping.contains(&entry.alloc.id));
-        let measured = measure_allocs(&shared.paths, live.iter().map(|entry| entry.alloc.clone()).collect(), |_| u64::MAX).await;
+        let measured = measure_allocs(&host.paths, live.iter().map(|entry| entry.alloc.clone()).collect(), |_| u64::MAX).await;
         let worst = furthest_over(measured.iter().map(|(alloc, usage)| ((alloc, *usage), *usage, size_bytes(alloc))));
         let Some((alloc, usage)) = worst.filter(|_| is_low()) else {
             self.cooldown_until = Some(Instant::now() + started.elapsed() * COOLDOWN_FACTOR);

@@ -1,6 +1,6 @@
 //! Locates the host executables that tasks run, and checks that tasks can see them.
 
-use crate::subprocess::{RunOptions, run};
+use floe_node::subprocess::{RunOptions, run};
 use floe_runtime::default_host_view;
 use nix::sys::signal::Signal;
 use std::{

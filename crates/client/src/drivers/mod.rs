@@ -18,9 +18,9 @@ pub(crate) mod wasm;
 pub(crate) mod wasm_error;
 mod wasm_file;
 
-use crate::clock;
 use executable::Executable;
 use floe_model::{Node, StringMap, Timestamp, Value, node::DriverInfo};
+use floe_node::clock;
 use floe_runtime::{ExternalDriver, clean_up_external_tasks};
 use floe_tasks::env::TaskEnv;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};

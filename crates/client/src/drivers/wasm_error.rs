@@ -1,8 +1,8 @@
 //! Copies the reason why wasmtime or Spin could not load a module from the task's standard error into its exit event.
 
 use super::{spin, wasm};
-use crate::paths::AllocPaths;
 use floe_model::{Allocation, disconnect::group_of};
+use floe_node::paths::AllocPaths;
 use floe_tasks::Exit;
 
 /// How much of the end of standard error is searched.
@@ -35,7 +35,7 @@ pub(crate) async fn explain(mut exit: Exit, alloc: &Allocation, task: &str, path
     let driver = group_of(alloc).and_then(|group| group.task(task)).map(|task| task.driver.as_str());
     if exit.code == 1 && exit.error.is_none() && matches!(driver, Some(wasm::NAME | spin::NAME)) {
         let task = task.to_owned();
-        let tail = tokio::task::spawn_blocking(move || crate::logs::stderr_tail(&paths, &task, TAIL_BYTES)).await;
+        let tail = tokio::task::spawn_blocking(move || crate::log_files::stderr_tail(&paths, &task, TAIL_BYTES)).await;
         exit.error = tail.ok().and_then(Result::ok).and_then(|tail| load_error(&String::from_utf8_lossy(&tail)));
     }
     exit

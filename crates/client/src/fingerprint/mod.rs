@@ -1,17 +1,19 @@
 //! Fingerprints the host into the node attributes and resources that constraints use.
 
 mod cpu;
-pub(crate) mod network;
+
 pub(crate) mod nixos;
 mod system;
 
-use crate::{config::ClientConfig, disk::quota, packages::Packages, paths::NodePaths};
+use crate::{config::ClientConfig, interfaces, packages::Packages};
 use floe_model::{
     Node, NodeId, StringMap, Timestamp,
     network::NetworkResource,
     node::{CHANGE_SCRIPT_ATTRIBUTE, DriverInfo, HOST_NAMESPACES, PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS, SCRIPT_ON_FIRST_RENDER},
 };
+use floe_node::paths::NodePaths;
 use floe_runtime::Problem;
+use floe_storage::disk::quota;
 use std::path::Path;
 
 /// The attribute of nodes that can connect allocations to a bridge.
@@ -63,7 +65,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
     set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER.to_owned());
     set(HOST_NAMESPACES, config.host_namespaces.to_string());
-    let address = network::address(config.advertise_ip);
+    let address = interfaces::address(config.advertise_ip);
     set("unique.network.ip-address", address.ip.clone());
     set(floe_api::RPC_ADDRESS_ATTRIBUTE, config.rpc_addr.clone());
     set("nomad.bridge.hairpin_mode", config.network.hairpin.to_string());
@@ -106,7 +108,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     node
 }
 
-fn resources(node: &mut Node, config: &ClientConfig, cpu: &cpu::Cpu, memory_bytes: u64, disk_bytes: u64, address: network::Address) {
+fn resources(node: &mut Node, config: &ClientConfig, cpu: &cpu::Cpu, memory_bytes: u64, disk_bytes: u64, address: interfaces::Address) {
     let mebibytes = |bytes: u64| i64::try_from(bytes >> 20).unwrap_or(i64::MAX);
     let online = cpu::online();
     if online.is_empty() && !config.reserve.cores.is_empty() {
@@ -171,6 +173,6 @@ mod tests {
         let attributes: StringMap = system::attributes().into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
         assert_eq!(attributes.get("kernel.name").map(String::as_str), Some("linux"));
         assert!(attributes.contains_key("kernel.version") && attributes.contains_key("os.name"));
-        assert!(network::address(None).ip.parse::<std::net::IpAddr>().is_ok());
+        assert!(interfaces::address(None).ip.parse::<std::net::IpAddr>().is_ok());
     }
 }

@@ -9,9 +9,12 @@ mod read;
 #[cfg(test)]
 mod tests;
 
-use crate::runner::RunnerHandle;
+use crate::registry::RunnerHandle;
 use floe_api::node::{AllocFileInfo, FileEvent, FilePiece, FileRead, NodeError};
-use futures::{StreamExt, stream, stream::BoxStream};
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 use read::{Cursor, ReadOutcome};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

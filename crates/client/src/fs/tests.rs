@@ -5,7 +5,7 @@ use super::{
     MAX_READERS, ReadLimiter, info, read,
     read::{Cursor, ReadOutcome},
 };
-use crate::{runner::RunnerHandle, swap::while_swapped};
+use crate::{registry::RunnerHandle, swap::while_swapped};
 use floe_api::node::{FileEvent, FilePath, FileRead, MAX_FOLDER_ENTRIES, MAX_PATH_BYTES, NodeError};
 use futures::StreamExt;
 use std::{

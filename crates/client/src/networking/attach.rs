@@ -1,44 +1,46 @@
 //! Creates an allocation's network namespace with all its interfaces, and describes it.
 
 use super::{cni, port_maps};
-use crate::{crash, runner::Shared};
-use floe_model::{Allocation, alloc::AllocNetworkStatus, container_network::namespace_mode, network::NetworkMode};
+use crate::host::Host;
+use floe_model::{AllocId, Allocation, alloc::AllocNetworkStatus, container_network::namespace_mode, network::NetworkMode};
 use floe_network::{AttachRequest, Attachment, Network, NetworkConfig};
+use floe_node::crash;
 
 /// Sets up the allocation's network namespace. Returns `None` for host networking. A failed attempt is rolled back.
-pub(crate) async fn attach(shared: &Shared, alloc: &Allocation) -> Result<Option<Attachment>, String> {
-    shared.dns.free_port_for(alloc).await?;
+pub(crate) async fn attach(host: &Host, alloc: &Allocation) -> Result<Option<Attachment>, String> {
     let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
     let mode = match group.map_or(NetworkMode::Host, namespace_mode) {
         NetworkMode::Host => return Ok(None),
         NetworkMode::Unknown(name) => return Err(format!("not supported yet: network mode {name:?}")),
         mode => mode,
     };
-    let network = shared.network.as_ref().ok_or("this node cannot create allocation network namespaces")?;
+    let network = host.network.as_ref().ok_or("this node cannot create allocation network namespaces")?;
     // A crashed attempt may have left state behind.
-    detach(shared, network, alloc).await?;
+    detach(host, &alloc.id).await?;
     crash::point("start: no network is in the way");
-    let attached = connect(shared, network, alloc, mode).await;
+    let attached = connect(host, network, alloc, mode).await;
     if attached.is_err() {
-        drop(detach(shared, network, alloc).await);
+        drop(detach(host, &alloc.id).await);
     }
     attached.map(Some)
 }
 
-async fn detach(shared: &Shared, network: &Network, alloc: &Allocation) -> Result<(), String> {
-    cni::detach(shared, &alloc.id).await;
-    network.detach(alloc.id.as_str()).await.map_err(|e| floe_errors::chain(&e))
+/// Removes the allocation's network namespace and its interfaces, if it has any.
+pub(crate) async fn detach(host: &Host, alloc: &AllocId) -> Result<(), String> {
+    cni::detach(host, alloc).await;
+    let Some(network) = &host.network else { return Ok(()) };
+    network.detach(alloc.as_str()).await.map_err(|e| floe_errors::chain(&e))
 }
 
-async fn connect(shared: &Shared, network: &Network, alloc: &Allocation, mode: NetworkMode<'_>) -> Result<Attachment, String> {
-    let id = crate::runner::attachment_id(&alloc.id);
+async fn connect(host: &Host, network: &Network, alloc: &Allocation, mode: NetworkMode<'_>) -> Result<Attachment, String> {
+    let id = alloc.id.as_str();
     let attached = if mode == NetworkMode::Bridge {
-        network.attach(AttachRequest { id: id.to_owned(), ports: port_maps(alloc, &shared.node())? }).await
+        network.attach(AttachRequest { id: id.to_owned(), ports: port_maps(alloc, &host.node())? }).await
     } else {
         network.attach_none(id).await
     };
     let mut attachment = attached.map_err(|e| floe_errors::chain(&e))?;
-    if shared.config.network.isolate {
+    if host.config.network.isolate {
         network.set_zones(vec![zone(alloc)]).await.map_err(|e| floe_errors::chain(&e))?;
     }
     let private: Vec<u16> = floe_model::service::connect::private_ports(alloc).into_iter().collect();
@@ -48,7 +50,7 @@ async fn connect(shared: &Shared, network: &Network, alloc: &Allocation, mode: N
             tokio::task::spawn_blocking(move || floe_network::inside::close_ports(&netns, &private)).await.map_err(|e| e.to_string())?;
         closed.map_err(|e| format!("cannot close the ports of connect services: {}", floe_errors::chain(&e)))?;
     }
-    attachment.cni = cni::attach(shared, alloc, &attachment).await?.map(Box::new);
+    attachment.cni = cni::attach(host, alloc, &attachment).await?.map(Box::new);
     Ok(attachment)
 }
 

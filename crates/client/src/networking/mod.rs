@@ -4,18 +4,16 @@
 //! It never stops a task, and a problem does not make the node ineligible.
 
 mod attach;
-pub(crate) mod cni;
-mod host_networks;
+mod cni;
 mod port_maps;
 
-pub(crate) use attach::{attach, status, zone};
-pub use host_networks::{HostInterface, HostNetwork, HostNetworks};
+pub(crate) use attach::{attach, detach, status, zone};
+
 pub(crate) use port_maps::{port_maps, restrict_wildcards};
 
-use crate::{alloc_table::Registry, config::ClientConfig, fingerprint::network::default_interface, runner::Shared};
+use crate::{config::ClientConfig, host::Host, host_networks::Resolved, interfaces::default_interface, registry::Registry};
 use floe_model::{Node, container_network::TASK_BRIDGE, host_network::NETWORK_PROBLEMS};
 use floe_network::{AttachRequest, Network};
-use host_networks::Resolved;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -40,39 +38,39 @@ pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>
     set_problems(node, problems);
 }
 
-/// Runs until `stop`.
-pub(crate) async fn monitor(shared: Arc<Shared>, registry: Registry, stop: CancellationToken) {
-    let orphans = cni::release_orphans(&shared, |id| registry.get(id).is_some_and(|entry| !entry.runner.is_finished()));
-    stop.run_until_cancelled(futures::future::join(orphans, run(&shared, &registry))).await;
+/// Runs until `stop`. `service_problem` is reported among the network's own problems.
+pub(crate) async fn monitor(host: Arc<Host>, registry: Registry, service_problem: Option<String>, stop: CancellationToken) {
+    let orphans = cni::release_orphans(&host, |id| registry.get(id).is_some_and(|entry| !entry.runner.is_finished()));
+    stop.run_until_cancelled(futures::future::join(orphans, run(&host, &registry, service_problem))).await;
 }
 
-async fn run(shared: &Arc<Shared>, registry: &Registry) {
+async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<String>) {
     let (mut resolved, mut interfaces) = (Resolved::new(), Vec::new());
     let mut republish_until = 0;
     for check in 0.. {
         if check % CHECKS_PER_ADDRESS_SCAN == 0
-            && let Some((found, default)) = scan(shared.clone()).await
+            && let Some((found, default)) = scan(host.clone()).await
         {
             if found != resolved {
-                set_host_networks(shared, &found);
+                set_host_networks(host, &found);
                 // The next check catches allocations that are being attached with the old address now.
                 (resolved, republish_until) = (found, check + 1);
             }
-            interfaces = uplinks(&shared.node(), default);
-            refresh_cni(shared).await;
+            interfaces = uplinks(&host.node(), default);
+            refresh_cni(host).await;
         }
-        if let Some(network) = &shared.network {
+        if let Some(network) = &host.network {
             let mut problems = maintain(network, &interfaces).await;
-            problems.extend(shared.service_problem.clone());
+            problems.extend(service_problem.clone());
             if check <= republish_until
-                && let Err(problem) = republish(network, registry, &shared.node()).await
+                && let Err(problem) = republish(network, registry, &host.node()).await
             {
                 problems.push(problem);
                 republish_until = check + 1;
             }
             let problems = problems.join("\n");
-            if shared.node().attributes.get(NETWORK_PROBLEMS).map_or("", String::as_str) != problems {
-                shared.node.send_modify(|node| set_problems(Arc::make_mut(node), problems));
+            if host.node().attributes.get(NETWORK_PROBLEMS).map_or("", String::as_str) != problems {
+                host.node.send_modify(|node| set_problems(Arc::make_mut(node), problems));
             }
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -80,8 +78,8 @@ async fn run(shared: &Arc<Shared>, registry: &Registry) {
 }
 
 /// The host networks and the default route's interface.
-async fn scan(shared: Arc<Shared>) -> Option<(Resolved, Option<String>)> {
-    let read = move || (shared.config.host_networks.resolve(&shared.config.network.bridge), default_interface());
+async fn scan(host: Arc<Host>) -> Option<(Resolved, Option<String>)> {
+    let read = move || (host.config.host_networks.resolve(&host.config.network.bridge), default_interface());
     tokio::task::spawn_blocking(read).await.ok()
 }
 
@@ -116,13 +114,13 @@ async fn republish(network: &Network, registry: &Registry, node: &Node) -> Resul
     outcome
 }
 
-fn set_host_networks(shared: &Shared, found: &Resolved) {
+fn set_host_networks(host: &Host, found: &Resolved) {
     for (info, _) in found.iter().filter(|(_, address)| address.is_none()) {
         tracing::warn!(name = info.name, "no address matches this host network; jobs that use it are not placed on this node");
     }
-    shared.node.send_if_modified(|node| {
+    host.node.send_if_modified(|node| {
         let before = node.clone();
-        shared.config.host_networks.write_into(found, Arc::make_mut(node));
+        host.config.host_networks.write_into(found, Arc::make_mut(node));
         before != *node
     });
 }
@@ -136,11 +134,11 @@ fn set_problems(node: &mut Node, problems: String) {
     }
 }
 
-async fn refresh_cni(shared: &Shared) {
-    if shared.network.is_some()
-        && let Ok(networks) = cni::scan(&shared.config).await
+async fn refresh_cni(host: &Host) {
+    if host.network.is_some()
+        && let Ok(networks) = cni::scan(&host.config).await
     {
-        shared.node.send_if_modified(|node| {
+        host.node.send_if_modified(|node| {
             let before = node.clone();
             networks.write_into(Arc::make_mut(node));
             before != *node

@@ -1,6 +1,6 @@
 //! The port maps that an allocation should have on this node.
 
-use crate::{config::ClientConfig, fingerprint::network};
+use crate::{config::ClientConfig, interfaces};
 use floe_model::{Allocation, Node, host_network, network::DEFAULT_HOST_NETWORK};
 use floe_network::{Attachment, PortMap, Protocol};
 use std::net::Ipv4Addr;
@@ -31,8 +31,8 @@ pub(crate) fn restrict_wildcards(mut stored: Vec<Attachment>, config: &ClientCon
         return stored;
     }
     let address = match config.host_networks.named.get(DEFAULT_HOST_NETWORK) {
-        Some(default) => default.find(&network::interfaces(), &config.network.bridge).cloned(),
-        None => Some(network::address(config.advertise_ip)),
+        Some(default) => default.find(&interfaces::interfaces(), &config.network.bridge).cloned(),
+        None => Some(interfaces::address(config.advertise_ip)),
     };
     let ip = address.and_then(|address| address.ip.parse().ok()).unwrap_or(Ipv4Addr::LOCALHOST);
     for map in stored.iter_mut().flat_map(|attachment| &mut attachment.ports) {

@@ -2,7 +2,9 @@
 
 use super::{Client, Inner};
 use crate::{
-    alloc_table::Entry, clock, connect, disk, exec, forward, fs, gc, logs, metadata, metrics, runner::RunnerHandle, usage, volumes,
+    exec, forward, fs, logs, metadata, metrics,
+    registry::{Entry, RunnerHandle},
+    usage,
 };
 use floe_api::{
     NodeApi,
@@ -13,6 +15,8 @@ use floe_api::{
     types::PartHealth,
 };
 use floe_model::{AllocId, HostVolume, NodeId};
+use floe_node::clock;
+use floe_storage::{disk, volumes};
 use futures::{
     future::{BoxFuture, ready},
     stream::BoxStream,
@@ -24,11 +28,11 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeApi for Client {
     fn node_id(&self) -> NodeId {
-        self.inner.shared.node().id.clone()
+        self.inner.components.host.node().id.clone()
     }
 
     fn health(&self) -> PartHealth {
-        if let Some(problem) = self.inner.shared.node().attributes.get(floe_model::node::STORAGE_PROBLEM) {
+        if let Some(problem) = self.inner.components.host.node().attributes.get(floe_model::node::STORAGE_PROBLEM) {
             return PartHealth { ok: false, message: problem.clone() };
         }
         let ok = *self.inner.registered.borrow();
@@ -36,17 +40,17 @@ impl NodeApi for Client {
     }
 
     fn samples(&self) -> Vec<Sample> {
-        let Inner { shared, registry, started, .. } = &*self.inner;
-        let mut samples = metrics::client_samples(&shared.node(), registry, &shared.reporter, clock::now().since(*started));
-        samples.extend(shared.forwarders.status().into_iter().flat_map(forward::samples));
+        let Inner { components, registry, collector, started, .. } = &*self.inner;
+        let mut samples = metrics::client_samples(&components.host.node(), registry, &components.reporter, clock::now().since(*started));
+        samples.extend(collector.forwarders.status().into_iter().flat_map(forward::samples));
         samples
     }
 
     fn usage_samples(&self, is_visible: &dyn Fn(&floe_model::Namespace) -> bool) -> BoxFuture<'static, Vec<Sample>> {
         let is_wanted = |entry: &&Entry| !entry.runner.is_finished() && is_visible(&entry.alloc.namespace);
         let entries = self.inner.registry.read().values().filter(is_wanted).cloned().collect();
-        let shared = &self.inner.shared;
-        Box::pin(metrics::measure(self.inner.sampler.clone(), shared.paths.clone(), shared.node(), entries))
+        let components = &self.inner.components;
+        Box::pin(metrics::measure(self.inner.sampler.clone(), components.host.paths.clone(), components.host.node(), entries))
     }
 
     fn act(&self, request: ActRequest) -> BoxFuture<'static, Result<(), ActError>> {
@@ -60,7 +64,7 @@ impl NodeApi for Client {
     }
 
     fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, DiskError>> {
-        let paths = self.inner.shared.paths.clone();
+        let paths = self.inner.components.host.paths.clone();
         let entry = self.inner.registry.data_holder(&alloc, &paths);
         Box::pin(async move {
             match entry {
@@ -77,17 +81,16 @@ impl NodeApi for Client {
         service: String,
         input: ByteStream,
     ) -> BoxFuture<'static, Result<ByteStream, NodeError>> {
-        let (shared, entry) = (self.inner.shared.clone(), self.inner.registry.get(&alloc).filter(|entry| !entry.runner.is_finished()));
-        Box::pin(
-            async move { connect::accept(&shared, caller, &entry.ok_or(NodeError::UnknownAlloc(alloc))?.alloc, &service, input).await },
-        )
+        let connect = self.inner.components.services.connect.clone();
+        let entry = self.inner.registry.get(&alloc).filter(|entry| !entry.runner.is_finished());
+        Box::pin(async move { connect.accept(caller, &entry.ok_or(NodeError::UnknownAlloc(alloc))?.alloc, &service, input).await })
     }
 
     fn package(&self, file: PackageFile) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<bytes::Bytes>>, NodeError>> {
-        let shared = self.inner.shared.clone();
+        let components = self.inner.components.clone();
         Box::pin(async move {
-            match &shared.packages {
-                Ok(packages) => packages.serve(file, &shared.node().id).await,
+            match &*components.packages {
+                Ok(packages) => packages.serve(file, &components.host.node().id).await,
                 Err(reason) => Err(NodeError::NotFound(reason.clone())),
             }
         })
@@ -95,10 +98,10 @@ impl NodeApi for Client {
 
     fn logs(&self, request: LogRequest) -> BoxFuture<'static, Result<BoxStream<'static, Result<LogPiece, LogError>>, LogError>> {
         let entry = self.inner.registry.get(&request.alloc);
-        if let Some(reason) = entry.as_ref().and_then(|entry| self.inner.shared.collected.explain(entry, &self.inner.shared.paths)) {
+        if let Some(reason) = entry.as_ref().and_then(|entry| self.inner.collector.explain(entry)) {
             return Box::pin(ready(Err(LogError::Collected(reason))));
         }
-        let paths = self.inner.shared.paths.alloc(&request.alloc);
+        let paths = self.inner.components.host.paths.alloc(&request.alloc);
         Box::pin(async move {
             match entry {
                 Some(entry) => logs::read(entry, paths, request).await,
@@ -129,11 +132,11 @@ impl NodeApi for Client {
     }
 
     fn alloc_usage(&self, alloc: AllocId) -> BoxFuture<'static, Result<AllocResourceUsage, NodeError>> {
-        let (entry, sampler, shared) = (self.inner.registry.get(&alloc), self.inner.sampler.clone(), self.inner.shared.clone());
+        let (entry, inner) = (self.inner.registry.get(&alloc), self.inner.clone());
         Box::pin(async move {
             let Some(entry) = entry else { return Err(NodeError::UnknownAlloc(alloc)) };
-            let usage = sampler.alloc_usage(alloc, entry.runner.processes().await, shared.node()).await?;
-            Ok(usage::devices::add_task_stats(shared.nvidia.clone(), entry.alloc, usage).await)
+            let usage = inner.sampler.clone().alloc_usage(alloc, entry.runner.processes().await, inner.components.host.node()).await?;
+            Ok(usage::devices::add_task_stats(inner.nvidia.clone(), entry.alloc, usage).await)
         })
     }
 
@@ -147,7 +150,7 @@ impl NodeApi for Client {
         request: ExecRequest,
         input: BoxStream<'static, ExecInput>,
     ) -> BoxFuture<'static, Result<BoxStream<'static, ExecOutput>, NodeError>> {
-        let (sessions, exe) = (self.inner.sessions.clone(), self.inner.shared.config.exe.clone());
+        let (sessions, exe) = (self.inner.sessions.clone(), self.inner.components.host.config.exe.clone());
         match self.inner.registry.get(&request.alloc) {
             Some(entry) => Box::pin(exec::exec(sessions, exe, entry, request, input)),
             None => Box::pin(ready(Err(NodeError::UnknownAlloc(request.alloc)))),
@@ -155,44 +158,42 @@ impl NodeApi for Client {
     }
 
     fn collect_folders(&self, only: Option<AllocId>) -> BoxFuture<'static, Result<usize, NodeError>> {
-        let (shared, registry) = (self.inner.shared.clone(), self.inner.registry.clone());
+        let (collector, registry) = (self.inner.collector.clone(), self.inner.registry.clone());
         Box::pin(async move {
             if let Some(entry) = only.as_ref().and_then(|only| registry.get(only)) {
                 // The servers learn that its tasks have exited shortly before its resources are released.
                 let _ = tokio::time::timeout(CLEANUP_TIMEOUT, entry.runner.wait_for_cleanup()).await;
             }
-            forward::flush(&shared.forwarders, &registry, only.as_ref()).await;
-            let dirs_guard = shared.dirs_lock.lock().await;
-            shared.collected.record(&registry, &shared.paths, only.as_ref(), "that was requested through the API");
-            let removed = gc::collect(registry, shared.paths.clone(), only).await;
-            drop(dirs_guard);
-            removed
+            collector.flush_logs(only.as_ref()).await;
+            collector.collect(only, "that was requested through the API").await
         })
     }
 
     fn make_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<MadeHostVolume, NodeError>> {
-        Box::pin(volumes::create(self.inner.shared.volume_maker.clone(), volume))
+        Box::pin(volumes::create(self.inner.provisioner.clone(), volume))
     }
 
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>> {
-        Box::pin(volumes::remove(self.inner.shared.volume_maker.clone(), volume))
+        Box::pin(volumes::remove(self.inner.provisioner.clone(), volume))
     }
 
     fn call_csi(&self, call: floe_api::rpc::CsiCall) -> BoxFuture<'static, Result<floe_api::rpc::CsiReply, floe_api::rpc::CsiError>> {
-        let shared = self.inner.shared.clone();
-        Box::pin(async move { shared.csi.serve(call).await })
+        let components = self.inner.components.clone();
+        Box::pin(async move { components.csi.serve(call).await })
     }
 
     fn metadata(&self, updates: BTreeMap<String, Option<String>>) -> BoxFuture<'static, Result<NodeMetadata, NodeError>> {
-        Box::pin(metadata::update(self.inner.shared.clone(), updates))
+        let inner = self.inner.clone();
+        Box::pin(async move { metadata::update(&inner.metadata, &inner.components.db, &inner.components.host, updates).await })
     }
 
     fn host_usage(&self) -> BoxFuture<'static, Result<HostStats, NodeError>> {
-        let (shared, sampler) = (self.inner.shared.clone(), self.inner.sampler.clone());
+        let inner = self.inner.clone();
         Box::pin(async move {
-            let usage = sampler.host_usage(shared.paths.clone(), shared.node()).await?;
-            let log_forwarders = shared.forwarders.status().into_iter().map(forward::stats).collect();
-            let devices = usage::devices::node_stats(shared.nvidia.clone(), &shared.node()).await;
+            let host = &inner.components.host;
+            let usage = inner.sampler.clone().host_usage(host.paths.clone(), host.node()).await?;
+            let log_forwarders = inner.collector.forwarders.status().into_iter().map(forward::stats).collect();
+            let devices = usage::devices::node_stats(inner.nvidia.clone(), &host.node()).await;
             Ok(HostStats { log_forwarders, devices, ..usage })
         })
     }
@@ -202,9 +203,9 @@ impl Client {
     /// The runner and the directory of an allocation on this node.
     fn alloc_dir(&self, id: &AllocId) -> Result<(RunnerHandle, std::path::PathBuf), NodeError> {
         let entry = self.inner.registry.get(id).ok_or_else(|| NodeError::UnknownAlloc(id.clone()))?;
-        if let Some(reason) = self.inner.shared.collected.explain(&entry, &self.inner.shared.paths) {
+        if let Some(reason) = self.inner.collector.explain(&entry) {
             return Err(NodeError::NotFound(format!("no such file or directory: {reason}")));
         }
-        Ok((entry.runner, self.inner.shared.paths.alloc(id).root))
+        Ok((entry.runner, self.inner.components.host.paths.alloc(id).root))
     }
 }

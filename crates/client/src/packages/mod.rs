@@ -19,12 +19,12 @@ mod serve;
 pub(crate) use error::PackageError;
 pub(crate) use names::find_store_paths;
 
-use crate::{
+use cache::Cache;
+use evaluation::Evaluation;
+use floe_node::{
     crash,
     subprocess::{self, RunOptions},
 };
-use cache::Cache;
-use evaluation::Evaluation;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use std::{

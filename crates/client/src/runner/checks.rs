@@ -4,7 +4,8 @@ mod grpc;
 mod http;
 mod probe;
 
-use super::{Event, Runner, RunnerHandle, send};
+use super::Runner;
+use crate::events::{Event, send};
 use floe_api::node::{AllocCheck, AllocChecks};
 use floe_model::{
     Allocation, Nanos, Node,
@@ -14,7 +15,7 @@ use floe_model::{
 use floe_tasks::{Check, CheckResult, Input};
 use probe::{Probe, Target};
 use std::{collections::BTreeMap, sync::Arc};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The minimum interval and timeout, so that a job that got past validation cannot cause a busy loop.
@@ -31,7 +32,7 @@ impl Runner {
         self.probes.0.retain(|_, (check, _)| wanted.contains(check));
         for check in wanted.into_iter().filter(|c| !self.probes.0.contains_key(&c.id)).collect::<Vec<_>>() {
             let token = CancellationToken::new();
-            let work = run_probe(check.clone(), self.target(&check), self.events.clone());
+            let work = run_probe(check.clone(), self.target(&check), self.mailbox.events.clone());
             tokio::spawn(token.clone().run_until_cancelled_owned(work));
             self.probes.0.insert(check.id.clone(), (check, token.drop_guard()));
         }
@@ -42,10 +43,10 @@ impl Runner {
             if let (Some(port), Some(attachment)) = (loopback_port(&self.alloc, check), &self.attachment) {
                 return Ok(Target::Loopback { netns: attachment.netns.clone(), port });
             }
-            return address(&self.alloc_with_network(), &self.shared.node(), check);
+            return address(&self.alloc_with_network(), &self.components.host.node(), check);
         }
-        let process = check.task.as_ref().and_then(|task| self.running.get(task)).ok_or("the check's task is not running")?;
-        Ok(Target::Task { process: process.clone(), exe: self.shared.config.exe.clone() })
+        let process = check.task.as_ref().and_then(|task| self.tasks.running.get(task)).ok_or("the check's task is not running")?;
+        Ok(Target::Task { process: process.clone(), exe: self.components.host.config.exe.clone() })
     }
 
     /// The allocation with its local network status, which the servers may not know yet.
@@ -82,15 +83,6 @@ impl Runner {
             }
         };
         self.machine.check_results().map(describe).map(|check| (check.id.clone(), check)).collect()
-    }
-}
-
-impl RunnerHandle {
-    /// The latest results of the checks. A terminal allocation has none.
-    pub(crate) async fn checks(&self) -> AllocChecks {
-        let (reply, response) = oneshot::channel();
-        send(&self.events, Event::GetChecks(reply)).await;
-        response.await.unwrap_or_default()
     }
 }
 

@@ -1,25 +1,14 @@
 //! Operator requests to restart or signal running tasks.
 
-use super::{Event, Runner, RunnerHandle, task_names};
+use super::Runner;
 use floe_api::node::{ActError, ActRequest, RESTART_WAIT, TaskAction};
+use floe_node::task_names;
 use floe_runtime::Signal;
 use floe_tasks::Input;
 use tokio::sync::oneshot;
 
 /// The restart reason in the task's events.
 const RESTART_REASON: &str = "User requested task to restart";
-
-impl RunnerHandle {
-    /// Restarts or signals tasks. A restart returns when the old processes have exited.
-    pub(crate) async fn act(&self, request: ActRequest) -> Result<(), ActError> {
-        let terminal = ActError::NotRunning(format!("allocation {:?} is terminal", request.alloc.as_str()));
-        let (reply, response) = oneshot::channel();
-        match self.events.send(Event::Act(request, reply)).await {
-            Ok(()) => response.await.unwrap_or(Err(terminal)),
-            Err(_) => Err(terminal),
-        }
-    }
-}
 
 impl Runner {
     /// Starts the action without blocking the runner.
@@ -49,8 +38,9 @@ impl Runner {
 
     /// Replies when the current processes of these tasks have exited, so that a caller who restarts allocations in batches keeps the others up.
     fn reply_after_exit(&mut self, tasks: &[String], reply: oneshot::Sender<Result<(), ActError>>) {
-        let running = tasks.iter().filter(|task| self.running.contains_key(*task));
-        let exits: Vec<_> = running.map(|task| self.awaited_exits.entry(task.clone()).or_default().clone().cancelled_owned()).collect();
+        let running = tasks.iter().filter(|task| self.tasks.running.contains_key(*task));
+        let exits: Vec<_> =
+            running.map(|task| self.tasks.awaited_exits.entry(task.clone()).or_default().clone().cancelled_owned()).collect();
         tokio::spawn(async move {
             // The restart continues after the timeout.
             let _ = tokio::time::timeout(RESTART_WAIT, futures::future::join_all(exits)).await;
@@ -75,7 +65,7 @@ impl Runner {
     }
 
     fn send_signal(&mut self, tasks: Vec<String>, signal: Signal, reply: oneshot::Sender<Result<(), ActError>>) {
-        let processes: Vec<_> = tasks.iter().filter_map(|task| Some((task.clone(), self.running.get(task)?.clone()))).collect();
+        let processes: Vec<_> = tasks.iter().filter_map(|task| Some((task.clone(), self.tasks.running.get(task)?.clone()))).collect();
         for task in tasks {
             self.dispatch(Input::Signaled { task, signal: signal.to_string(), reason: "User requested signal".to_owned() });
         }

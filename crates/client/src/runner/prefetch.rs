@@ -1,14 +1,17 @@
 //! Prefetches an allocation's images, packages and artifacts while its predecessor keeps running. The servers stop the predecessor once
 //! they learn that prefetching is done ([`floe_model::Allocation::needs_prefetch`]).
 
-use super::{
-    Event, Shared, artifacts, image,
-    launch::{LaunchError, LaunchFailure},
-    packages, send, spec,
+use crate::{
+    events::{Event, send},
+    host::Host,
+    steps::Steps,
+    task::{
+        error::{LaunchError, LaunchFailure},
+        spec,
+    },
 };
-use crate::fingerprint::NIX;
 use floe_model::{Allocation, Nanos, Task};
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep},
@@ -25,14 +28,14 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// If fetching still fails after the deployment's progress deadline.
-pub(super) async fn fetch(shared: &Arc<Shared>, alloc: &Allocation, events: &mpsc::Sender<Event>) -> Result<(), String> {
+pub(super) async fn fetch(host: &Host, steps: &Steps, alloc: &Allocation, events: &mpsc::Sender<Event>) -> Result<(), String> {
     let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)).filter(|_| alloc.needs_prefetch(true));
     let Some(group) = group else { return Ok(()) };
     let timeout =
         group.update.as_ref().and_then(|update| update.progress_deadline).filter(|d| *d > Nanos::ZERO).unwrap_or(DEFAULT_DEADLINE);
     let deadline = Instant::now() + timeout.to_std() + DEADLINE_MARGIN;
     for task in &group.tasks {
-        while let Err(failure) = fetch_task(shared, alloc, task, events).await {
+        while let Err(failure) = fetch_task(host, steps, alloc, task, events).await {
             let (LaunchError { message, .. }, is_artifact) = match failure {
                 LaunchFailure::Download(error) => (error, true),
                 LaunchFailure::Start(error) => (error, false),
@@ -49,17 +52,21 @@ pub(super) async fn fetch(shared: &Arc<Shared>, alloc: &Allocation, events: &mps
     Ok(())
 }
 
-async fn fetch_task(shared: &Arc<Shared>, alloc: &Allocation, task: &Task, events: &mpsc::Sender<Event>) -> Result<(), LaunchFailure> {
+async fn fetch_task(
+    host: &Host,
+    steps: &Steps,
+    alloc: &Allocation,
+    task: &Task,
+    events: &mpsc::Sender<Event>,
+) -> Result<(), LaunchFailure> {
     // Its image and artifacts may refer to secrets and tokens, which the task gets only when it starts.
     if !task.secrets.is_empty() || (task.needs_credentials() && !task.artifacts.is_empty()) {
         return Ok(());
     }
     // Configuration errors are reported when the task starts.
-    let Ok(resolved) = spec::resolve(shared, alloc, &task.name) else { return Ok(()) };
-    match task.needs_fetch() {
-        true if task.driver == NIX => packages::prefetch(shared, alloc, &resolved, events).await?,
-        true => image::prefetch(shared, alloc, &resolved, events).await?,
-        false => {}
+    let Ok(resolved) = spec::resolve(host, alloc, &task.name) else { return Ok(()) };
+    for step in steps.iter().rev() {
+        step.prefetch(alloc, &resolved, events).await?;
     }
-    artifacts::prefetch(shared, &alloc.id, &resolved, events).await.map_err(LaunchFailure::Download)
+    Ok(())
 }

@@ -1,18 +1,9 @@
 //! Runs a template's `change_script` inside the task, like `floe alloc exec`: with the task's privileges, files and limits.
 
-use crate::exec;
+use crate::{events::ScriptOutcome, exec};
 use floe_model::task::{ChangeScript, DEFAULT_SCRIPT_TIMEOUT};
 use floe_runtime::TaskProcess;
 use std::{path::Path, sync::Arc};
-
-/// The outcome of a script.
-#[derive(Debug)]
-pub(crate) struct ScriptOutcome {
-    /// A description for the task's events.
-    pub(super) message: String,
-    /// `None` on success. Otherwise, whether the failure also fails the task.
-    pub(super) failed: Option<bool>,
-}
 
 /// Runs a script until it exits or times out.
 pub(super) async fn run(process: &Arc<TaskProcess>, script: &ChangeScript, exe: &Path) -> ScriptOutcome {

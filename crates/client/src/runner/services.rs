@@ -1,18 +1,16 @@
 //! Interpolates an allocation's services and checks, for the checks that run here and the registrations that the servers derive.
 
-use super::{Runner, Shared, dirs::Dirs, spec};
+use super::Runner;
+use crate::task::{dirs::Dirs, spec};
 use floe_model::{
-    Allocation, StringMap, Task,
+    StringMap, Task,
     service::{Service, ServiceValues},
-    service_name,
 };
 use floe_tasks::env::{Paths, Source, TaskEnv};
 use std::collections::BTreeMap;
 
 /// How many bytes interpolation may add to an allocation's registrations, which are part of every status report. Further fields stay as written.
 const MAX_GROWTH_BYTES: usize = 64 << 10;
-/// How much of an invalid service name an error shows.
-const MAX_SHOWN_NAME_CHARS: usize = 100;
 
 /// The variables of an allocation's services.
 #[derive(Default)]
@@ -32,16 +30,18 @@ impl Runner {
         if !has_variables(&group.services) && !group.tasks.iter().any(|task| has_variables(&task.services)) {
             return !std::mem::take(&mut self.services.values).is_empty();
         }
-        let (node, region) = (self.shared.node(), &self.shared.config.region);
+        let (node, region) = (self.components.host.node(), &self.components.host.config.region);
         let (mut expanded, mut budget) = (group.clone(), MAX_GROWTH_BYTES);
         let env =
             TaskEnv::new(Source { node: &node, alloc: &alloc, job, group, task: &Task::default(), region, path: "" }, &Paths::default());
         let mut values = ServiceValues::from([(String::new(), interpolate(&mut expanded.services, &env, &mut budget))]);
         for task in expanded.tasks.iter_mut().filter(|task| has_variables(&task.services)) {
             // A task that cannot be resolved fails to start, and reports why.
-            let Ok(spec::ResolvedTask { mut env, task_view, .. }) = spec::resolve(&self.shared, &alloc, &task.name) else { continue };
-            if self.running.contains_key(&task.name) {
-                let paths = self.shared.paths.alloc(&alloc.id);
+            let Ok(spec::ResolvedTask { mut env, task_view, .. }) = spec::resolve(&self.components.host, &alloc, &task.name) else {
+                continue;
+            };
+            if self.tasks.running.contains_key(&task.name) {
+                let paths = self.components.host.paths.alloc(&alloc.id);
                 let dirs = Dirs { task_dir: paths.task(&task.name), root: paths.root, task_view };
                 let vars = self.services.from_templates.entry(task.name.clone()).or_insert_with(|| read_env_files(task, &env, &dirs));
                 env.extend(vars.clone());
@@ -58,27 +58,6 @@ impl Runner {
         self.services.from_templates.remove(task);
         self.interpolate_services();
     }
-}
-
-/// Refuses to start a task if a service of it or of its group would get a name that the servers do not register.
-pub(super) fn check_names(shared: &Shared, alloc: &Allocation, task: &Task, env: &TaskEnv) -> Result<(), String> {
-    let check = |services: &[Service], env: &TaskEnv| {
-        services.iter().filter(|service| service.name.contains("${")).try_for_each(|service| match env.substitute(&service.name) {
-            name if service_name::is_valid_interpolated(&name) => Ok(()),
-            name => Err(format!(
-                "service name {:?} becomes {:?}, but may have only letters, digits, dashes and underscores: change the variable or the name",
-                service.name,
-                name.chars().take(MAX_SHOWN_NAME_CHARS).collect::<String>()
-            )),
-        })
-    };
-    check(&task.services, env)?;
-    let Some((job, group)) = alloc.job.as_deref().and_then(|job| Some((job, job.group(&alloc.task_group)?))) else { return Ok(()) };
-    if !group.services.iter().any(Service::has_variables) {
-        return Ok(());
-    }
-    let source = Source { node: &shared.node(), alloc, job, group, task: &Task::default(), region: &shared.config.region, path: "" };
-    check(&group.services, &TaskEnv::new(source, &Paths::default()))
 }
 
 /// Reads the rendered files, so that a restarted agent has the same values even while the servers are unreachable.

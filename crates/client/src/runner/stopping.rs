@@ -1,7 +1,10 @@
 //! Signals and kills tasks. A task whose services are deregistered gets its signal only when traffic has stopped coming.
 
-use super::{Runner, default_kill_signal, spec};
-use crate::{crash, drivers::qemu, link::Link};
+use super::Runner;
+use crate::{
+    drivers::qemu,
+    task::spec::{self, default_kill_signal},
+};
 use floe_api::rpc::{AwaitWithdrawal, WITHDRAWAL_WAIT_MS, WITHDRAWN};
 use floe_model::{
     AllocDesiredStatus, TaskState,
@@ -11,6 +14,7 @@ use floe_model::{
         connect::{inner_port, target_port},
     },
 };
+use floe_node::{crash, link::Link};
 use floe_runtime::TaskProcess;
 use futures::{
     FutureExt,
@@ -41,8 +45,8 @@ pub(super) struct Stopping {
 
 impl Runner {
     pub(super) fn signal(&mut self, task: &str) {
-        let Some(process) = self.running.get(task).cloned() else {
-            self.starting.get(task).iter().for_each(|start| start.cancel());
+        let Some(process) = self.tasks.running.get(task).cloned() else {
+            self.tasks.starting.get(task).iter().for_each(|start| start.cancel());
             return;
         };
         let named = spec::kill_signal(&self.alloc, task);
@@ -63,10 +67,10 @@ impl Runner {
             }
             crash::point("stop: after the signal");
         };
-        let shared = self.shared.clone();
+        let db = self.components.db.clone();
         tokio::spawn(async move {
             // Record the stop first, so that a restarted agent knows that the exit was requested. A hanging disk must not block the stop.
-            let _ = tokio::time::timeout(FLUSH_TIMEOUT, shared.db.flush()).await;
+            let _ = tokio::time::timeout(FLUSH_TIMEOUT, db.flush()).await;
             OptionFuture::from(delay).await;
             tokio::task::spawn_blocking(send);
         });
@@ -76,11 +80,11 @@ impl Runner {
     fn vm_control_dir(&self, task: &str) -> Option<PathBuf> {
         let declared = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?.task(task)?;
         let wanted = declared.driver == qemu::NAME && qemu::has_graceful_shutdown(&declared.config);
-        wanted.then(|| self.shared.paths.alloc(&self.alloc.id).task(task).join("tmp"))
+        wanted.then(|| self.components.host.paths.alloc(&self.alloc.id).task(task).join("tmp"))
     }
 
     pub(super) fn kill(&self, task: &str) {
-        let Some(process) = self.running.get(task).cloned() else { return };
+        let Some(process) = self.tasks.running.get(task).cloned() else { return };
         let delay = self.stopping.delays.get(task).cloned();
         tokio::spawn(async move {
             // The task gets its whole kill_timeout after the signal.
@@ -113,12 +117,12 @@ impl Runner {
             ports.extend(services.iter().filter_map(port));
         }
         // Older servers have no catalog feed.
-        if owners.is_empty() || self.shared.catalog.borrow().version().is_none() {
+        if owners.is_empty() || self.components.services.catalog.borrow().version().is_none() {
             return None;
         }
-        let request = AwaitWithdrawal { node_id: self.shared.node().id.clone(), alloc: self.alloc.id.clone(), owners };
+        let request = AwaitWithdrawal { node_id: self.components.host.node().id.clone(), alloc: self.alloc.id.clone(), owners };
         let wait = self.stopping.skip_delay.clone().run_until_cancelled_owned(wait_until_drained(
-            self.shared.link.clone(),
+            self.components.link.clone(),
             request,
             process.clone(),
             ports,

@@ -1,8 +1,9 @@
 //! Device statistics from the vendors' libraries.
 
-use crate::{clock, devices::Nvidia};
+use crate::devices::Nvidia;
 use floe_api::node::{AllocResourceUsage, DeviceGroupStats};
 use floe_model::{Allocation, Node, resources::AllocatedDeviceResource};
+use floe_node::clock;
 use std::{sync::Arc, time::Duration};
 
 /// How long a driver may take to report statistics. After that, they are omitted.

@@ -8,9 +8,9 @@ pub(crate) mod devices;
 mod host;
 mod task;
 
-use crate::{clock, paths::NodePaths};
 use floe_api::node::{AllocResourceUsage, HostStats, NodeError};
 use floe_model::{AllocId, Nanos, Node, Timestamp};
+use floe_node::{clock, paths::NodePaths};
 use floe_runtime::{ProcessId, TaskProcess};
 use std::{
     collections::BTreeMap,

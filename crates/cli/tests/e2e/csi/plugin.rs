@@ -12,7 +12,7 @@
 //! | `calls`, `violations` | logs |
 
 #[allow(dead_code, reason = "the plugin needs only some messages")]
-#[path = "../../../../client/src/csi/proto.rs"]
+#[path = "../../../../storage/src/csi/proto.rs"]
 mod proto;
 
 use bytes::Bytes;

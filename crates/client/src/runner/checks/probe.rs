@@ -1,9 +1,10 @@
 //! One attempt of a check, within its timeout.
 
 use super::{grpc, http};
-use crate::{clock, exec};
+use crate::exec;
 use floe_https::probe::ProbeTls;
 use floe_model::service::{CheckStatus, ServiceCheck};
+use floe_node::clock;
 use floe_runtime::TaskProcess;
 use floe_tasks::{Check, CheckResult, env::host_and_port};
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -79,7 +80,7 @@ impl Probe {
             let mut call = http::Call::new(check, &address);
             for _ in 0..http::MAX_REQUESTS {
                 let stream = match &netns {
-                    Some(netns) => crate::connect::dial_in_netns(netns.clone(), port).await?,
+                    Some(netns) => floe_services::connect::dial_in_netns(netns.clone(), port).await?,
                     None => TcpStream::connect(&address).await.map_err(|e| e.to_string())?,
                 };
                 let stream = match check.check_type.as_str() {

@@ -1,0 +1,265 @@
+//! Starts the client: opens its components, fingerprints the machine, resumes allocations and spawns the background tasks.
+
+use super::{
+    Client, Inner, StartError,
+    restore::{self, SavedState},
+};
+use crate::{
+    alloc_table::{AllocTable, StopAll},
+    components::Components,
+    config::ClientConfig,
+    cores::Cores,
+    db::Db,
+    devices::{self, Nvidia},
+    disk_monitor, drivers,
+    events::{Event, send},
+    exec, fingerprint, forward, fs,
+    gc::Collector,
+    host::Host,
+    metadata::Metadata,
+    networking,
+    packages::Packages,
+    recovery,
+    registry::Registry,
+    secrets,
+    task::process::Processes,
+    usage,
+};
+use floe_images::Images;
+use floe_inputs::values::Values;
+use floe_model::{AllocId, Node};
+use floe_node::{clock, link::Link, paths::NodePaths, report::Reporter};
+use floe_services::Services;
+use floe_storage::{
+    csi::Csi,
+    volumes::{self, Provisioner, VolumeDirs, VolumeSet},
+};
+use floe_store::{DataDir, LocalState};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::sync::{mpsc, watch};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// How often unused images are garbage-collected.
+const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(30);
+/// How many frames are buffered for the allocation table before the stream is paused.
+const FRAME_CAPACITY: usize = 8;
+
+/// The fingerprints taken at startup, which the monitors compare with.
+struct Fingerprints {
+    devices: devices::Fingerprint,
+    volumes: volumes::Fingerprint,
+    drivers: drivers::Fingerprint,
+}
+
+impl Client {
+    /// Starts the node: reattaches to a previous agent's tasks, sets up the network and registers.
+    ///
+    /// # Errors
+    /// If the machine lacks something that every task needs, or the database cannot be used.
+    pub async fn start(config: ClientConfig, data_dir: &DataDir) -> Result<Client, StartError> {
+        let problems = floe_runtime::preflight();
+        if !problems.is_empty() {
+            let lines: Vec<String> = problems.iter().map(|p| format!("  * {}: {}", p.what, p.how_to_fix)).collect();
+            return Err(StartError::Preflight(lines.join("\n")));
+        }
+        let paths = NodePaths::new(data_dir.path());
+        let (db, mut saved) = open_state(&config, &paths, data_dir).await?;
+        let (network, bridge_error, broken) = restore::open_network(&config, &saved).await;
+        let packages = Packages::open(paths.packages().to_owned(), saved.live_tasks(), config.peer_cache_url());
+        let (images, packages) = tokio::join!(restore::open_images(&config, &paths, &saved, saved.live_tasks()), packages);
+
+        let found = fingerprint::HostChecks {
+            problems: &problems,
+            bridge_error: bridge_error.as_deref(),
+            images_error: images.as_ref().err().map(String::as_str),
+            packages: packages.as_ref().map_err(String::as_str),
+            data_dir: data_dir.path(),
+            now: clock::now(),
+        };
+        let mut node = fingerprint::node(&config, &saved.identity.node_id, &found);
+        networking::fingerprint(&config, network.as_ref(), bridge_error.as_deref(), &mut node).await;
+        let link = Link::new(config.servers.clone(), node.id.clone());
+        let live = saved.allocs.iter().filter(|alloc| !saved.is_terminal(alloc)).collect();
+        let (services, background) = Services::restore(config.services(), &paths, (network.as_ref(), &link), live, &mut node).await;
+        let metadata = Metadata::new(config.meta.clone(), std::mem::take(&mut saved.metadata));
+        node.meta = metadata.get().meta;
+        let (nvidia, drivers) = (Nvidia::default(), drivers::initial_scan(&mut node).await);
+        let devices = devices::initial_scan(&config.cdi_dirs, &nvidia, &mut node).await;
+        let (dirs, offered, volumes) = open_volumes(&config, data_dir, &mut saved, &mut node).await?;
+
+        let host_volumes = watch::Sender::new(Arc::new(offered));
+        let provisioner = Arc::new(Provisioner::new(dirs, node.id.clone(), host_volumes.clone(), Box::new(db.clone())));
+        let cores = Cores::new(node.node_resources.cpu.reservable_cpu_cores.clone(), !config.reserve.cores.is_empty());
+        let processes = Arc::new(Processes { paths: paths.clone(), zygote: floe_runtime::Zygote::new(&config.exe, paths.shims()), cores });
+        let node = watch::Sender::new(Arc::new(node));
+        let components = Arc::new(Components {
+            csi: Arc::new(Csi::new(&config.network.netns_dir, link.clone(), node.clone(), paths.clone())),
+            host: Arc::new(Host { config, paths, node, network }),
+            db,
+            link,
+            reporter: Reporter::default(),
+            services,
+            values: Values::default(),
+            processes: processes.clone(),
+            images,
+            packages: Arc::new(packages),
+            host_volumes,
+            dirs_lock: Arc::default(),
+        });
+        let registry = Registry::default();
+        restore::resume_all(&components, &registry, saved, &broken).await;
+        // Tasks with reserved cores may have exited since the previous agent stopped.
+        tokio::task::spawn_blocking(move || processes.cores.rebalance());
+
+        let (stops, stop_requests) = mpsc::channel(1);
+        let inner = Inner {
+            collector: Arc::new(collector(&components, &registry)),
+            components,
+            registry,
+            provisioner,
+            metadata,
+            nvidia,
+            registered: watch::Sender::new(false),
+            stops,
+            stop: CancellationToken::new(),
+            stop_link: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            link_tasks: TaskTracker::new(),
+            started: clock::now(),
+            readers: fs::ReadLimiter::default(),
+            sampler: usage::Sampler::default(),
+            sessions: exec::Sessions::default(),
+        };
+        inner.spawn_monitors(Fingerprints { devices, volumes, drivers });
+        inner.spawn_server_sync(stop_requests);
+        inner.spawn_networking(background);
+        inner.spawn_collectors();
+        inner.collector.forwarders.configure(&inner.components.host.config.log_forwarders);
+        Ok(Client { inner: Arc::new(inner) })
+    }
+}
+
+impl Inner {
+    /// Spawns a task that is dropped when the agent stops.
+    fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
+    }
+
+    /// Keeps the node's fingerprint current.
+    fn spawn_monitors(&self, Fingerprints { devices, volumes, drivers }: Fingerprints) {
+        let Inner { components, tasks, stop, .. } = self;
+        let Host { config, paths, node, .. } = &*components.host;
+        tasks.spawn(drivers::monitor((config.external_drivers.clone(), paths.shims().to_owned()), drivers, node.clone(), stop.clone()));
+        self.spawn(fingerprint::nixos::follow(node.clone()));
+        tasks.spawn(volumes::monitor(
+            components.host_volumes.subscribe(),
+            self.provisioner.dirs.clone(),
+            volumes,
+            node.clone(),
+            stop.clone(),
+        ));
+        let sources = (config.cdi_dirs.clone(), self.nvidia.clone());
+        tasks.spawn(devices::monitor(sources, devices, devices::SCAN_INTERVAL, node.clone(), stop.clone()));
+        self.spawn(disk_monitor::report_health(components.host.clone(), components.db.clone()));
+    }
+
+    /// Heartbeats, status reports, template data, and the allocation table with its stream of desired allocations.
+    fn spawn_server_sync(&self, stops: mpsc::Receiver<StopAll>) {
+        let Inner { components, registry, registered, tasks, stop, link_tasks, stop_link, .. } = self;
+        let Components { host, link, reporter, values, .. } = &**components;
+        // After a start, the time without servers is counted from now.
+        let (lease, lease_expiry) = watch::channel(clock::now());
+        let statuses = reporter.clone();
+        // Servers that did not know the node may also lack the statuses of its allocations.
+        let on_registered = move || statuses.resend_all();
+        link_tasks.spawn(link.clone().run_heartbeats(host.node.subscribe(), on_registered, (registered.clone(), lease), stop_link.clone()));
+        link_tasks.spawn(reporter.clone().run(link.clone(), stop_link.clone()));
+        tasks.spawn(values.clone().sync_with_servers(link.clone(), stop.clone()));
+        for (store, settings) in host.config.stores.clone() {
+            tasks.spawn(values.clone().poll_store(store, settings, stop.clone()));
+        }
+        let ((received, frames), known) = (mpsc::channel(FRAME_CAPACITY), watch::Sender::new(registry.indexes()));
+        tasks.spawn(link.clone().watch_desired(received, known.subscribe(), registered.subscribe(), stop.clone()));
+        let (components, collector, registry) = (components.clone(), self.collector.clone(), registry.clone());
+        let table = AllocTable { components, collector, registry, frames, stops, known, lease_expiry, disconnected: BTreeSet::new() };
+        tasks.spawn(table.run(stop.clone()));
+    }
+
+    fn spawn_networking(&self, services: floe_services::Background) {
+        let Inner { components, registry, tasks, stop, .. } = self;
+        tasks.spawn(networking::monitor(components.host.clone(), registry.clone(), services.problem.clone(), stop.clone()));
+        let (failures, received) = mpsc::channel(1);
+        self.spawn(report_registration_failures(received, registry.clone()));
+        services.start(&components.host.node, self.registered.subscribe(), failures, (tasks, stop));
+    }
+
+    /// Frees volumes, disk space and images.
+    fn spawn_collectors(&self) {
+        let Inner { components, tasks, stop, .. } = self;
+        let (csi, registry) = (components.csi.clone(), self.registry.clone());
+        self.spawn(async move { csi.release_ended(|alloc| registry.get(alloc).is_some_and(|entry| !entry.runner.is_finished())).await });
+        tasks.spawn(disk_monitor::enforce_limits(components.host.clone(), self.registry.clone(), stop.clone()));
+        tasks.spawn(disk_monitor::reclaim_space(self.collector.clone(), stop.clone()));
+        if let Ok(images) = &components.images {
+            tasks.spawn(run_image_gc(images.clone(), stop.clone()));
+        }
+    }
+}
+
+/// Opens the database, and stops the tasks that it does not know.
+async fn open_state(config: &ClientConfig, paths: &NodePaths, data_dir: &DataDir) -> Result<(Db, SavedState), StartError> {
+    for dir in [paths.allocs(), paths.shims()] {
+        let io = |source| StartError::Io { operation: format!("make {}", dir.display()), source };
+        std::fs::DirBuilder::new().recursive(true).create(dir).map_err(io)?;
+    }
+    let state = LocalState::open(data_dir)?;
+    recovery::prepare(&state, data_dir.path(), config.node_id.as_ref()).await?;
+    let saved = restore::load_state(&state, config.node_id.as_ref())?;
+    let db = Db::start(state).map_err(|source| StartError::Io { operation: "start the client state thread".to_owned(), source })?;
+    restore::reap_orphans(paths, &saved).await;
+    recovery::stop_orphans(paths, &config.cgroup_parent, saved.live_tasks()).await;
+    secrets::unmount_many(paths, saved.allocs.iter().filter(|a| saved.is_terminal(a)).map(|a| a.id.clone()).collect()).await;
+    Ok((db, saved))
+}
+
+/// Finds the node's host volumes and their plugins, and writes them into `node`.
+async fn open_volumes(
+    config: &ClientConfig,
+    data_dir: &DataDir,
+    saved: &mut SavedState,
+    node: &mut Node,
+) -> Result<(VolumeDirs, VolumeSet, volumes::Fingerprint), StartError> {
+    let dirs = VolumeDirs::new(data_dir.path(), config.host_volumes_dir.as_deref(), config.host_volume_plugin_dir.as_deref());
+    dirs.create_volumes_dir().map_err(|source| StartError::Io { operation: "create the host volumes directory".to_owned(), source })?;
+    let dynamic = std::mem::take(&mut saved.volumes).into_iter().map(|(id, volume)| (id, dirs.resolve_stored(volume))).collect();
+    let offered = VolumeSet { configured: config.host_volumes.clone(), dynamic };
+    volumes::fingerprint_plugins(&dirs, node).await;
+    let fingerprint = volumes::initial_scan(&offered, &dirs, node).await;
+    Ok((dirs, offered, fingerprint))
+}
+
+fn collector(Components { host, dirs_lock, .. }: &Components, registry: &Registry) -> Collector {
+    let forwarders = forward::forwarders(registry.clone(), host.paths.clone(), (host.node.subscribe(), host.config.region.clone()));
+    Collector { host: host.clone(), registry: registry.clone(), forwarders, dirs_lock: dirs_lock.clone(), reasons: Default::default() }
+}
+
+/// Passes Consul's refusals on to the allocations, unless they have ended.
+async fn report_registration_failures(mut failures: mpsc::Receiver<(AllocId, String)>, registry: Registry) {
+    while let Some((alloc, message)) = failures.recv().await {
+        if let Some(entry) = registry.get(&alloc) {
+            send(&entry.runner.events, Event::RegistrationFailed(message)).await;
+        }
+    }
+}
+
+/// Periodically removes unused images until the agent stops.
+async fn run_image_gc(images: Images, stop: CancellationToken) {
+    while stop.run_until_cancelled(tokio::time::sleep(IMAGE_GC_INTERVAL)).await.is_some() {
+        let images = images.clone();
+        match tokio::task::spawn_blocking(move || images.collect_garbage()).await {
+            Ok(Ok(removed)) => removed.iter().for_each(|name| tracing::info!(image = %name, "removed an unused image")),
+            Ok(Err(error)) => tracing::warn!(error = %floe_errors::chain(&error), "failed to remove unused images"),
+            Err(error) => tracing::warn!(%error, "failed to remove unused images"),
+        }
+    }
+}

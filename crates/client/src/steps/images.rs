@@ -1,0 +1,199 @@
+//! Pulls the image of a container or WebAssembly task, and releases it at cleanup.
+
+mod archive;
+mod config;
+mod engine_mounts;
+mod mounts;
+
+use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
+use crate::{
+    drivers::wasm,
+    events::{Event, send},
+    fingerprint::NIX,
+    host::Host,
+    task::{
+        error::LaunchError,
+        progress::with_progress,
+        spec::{Draft, ResolvedTask},
+    },
+};
+use config::{Config, DEFAULT_STOP_SIGNAL, scratch};
+use floe_images::{Image, ImageError, Images, Progress, PullRequest};
+use floe_model::{AllocId, Allocation, container::setting};
+use floe_node::{
+    crash,
+    paths::{NodePaths, shim_id},
+};
+use floe_runtime::{Bind, Driver, Signal};
+use std::{path::Path, sync::Arc};
+use tokio::sync::mpsc;
+
+/// The image-related `config` keys of the `wasm` driver, and the path where its tasks see the image.
+const MODULE_KEYS: [&str; 4] = ["image", "auth", "force_pull", "image_pull_timeout"];
+const MODULE_DIR: &str = "/module";
+
+pub(super) struct ContainerImages {
+    pub(super) host: Arc<Host>,
+    pub(super) images: Result<Images, String>,
+}
+
+impl Step for ContainerImages {
+    fn prefetch<'a>(&'a self, alloc: &'a Allocation, task: &'a ResolvedTask<'_>, events: &'a mpsc::Sender<Event>) -> TaskHook<'a> {
+        Box::pin(async move {
+            if task.task.needs_fetch() && task.task.driver != NIX {
+                self.prefetch_image(alloc, task, events).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
+        Box::pin(async move {
+            let Launch { alloc, draft, events, .. } = launch;
+            if draft.spec.driver == Driver::Image {
+                self.prepare_container(alloc, draft, events).await?;
+            } else if draft.task.driver == wasm::NAME && draft.task.config.contains_key("image") {
+                self.prepare_module(&alloc.id, draft, events).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Removes the tasks' writable layers, and releases their images for garbage collection.
+    fn clean_up<'a>(&'a self, cleanup: &'a mut Cleanup) -> Hook<'a> {
+        Box::pin(async move {
+            let (host, images, alloc, tasks) = (self.host.clone(), self.images.clone(), cleanup.alloc.clone(), cleanup.tasks.clone());
+            let release = move || {
+                remove_scratch(&host.paths, &alloc, &tasks);
+                if let Ok(images) = images {
+                    tasks.iter().for_each(|task| images.release(&shim_id(&alloc, task)));
+                }
+            };
+            if let Err(error) = tokio::task::spawn_blocking(release).await {
+                tracing::warn!(%error, "failed to release images");
+            }
+            crash::point("stop: images are given back");
+        })
+    }
+}
+
+impl ContainerImages {
+    /// Pulls a task's image and adds it to the spec. Progress is reported as task events.
+    async fn prepare_container(&self, alloc: &Allocation, draft: &mut Draft, events: &mpsc::Sender<Event>) -> Result<(), LaunchError> {
+        let images = self.images.as_ref().map_err(|reason| format!("this node cannot run images: {reason}"))?;
+        let mut config = Config::read(&draft.task.config, &draft.env)?;
+        let archive = archive::stage(&self.host.paths, draft).await?;
+        if let Some(archive) = &archive {
+            config.image = archive.reference();
+        }
+        let task = draft.task.name.clone();
+        config.check(&self.host, alloc, &task)?;
+        let image = acquire(&config, images, &alloc.id, &task, events).await?;
+        if image.config.is_wasm {
+            return Err(format!("{} is WebAssembly: run it with driver \"wasm\"", image.name).into());
+        }
+        let signal = image.config.stop_signal.trim();
+        if let Some(error) = signal.parse::<Signal>().err().filter(|_| !signal.is_empty() && draft.task.kill_signal.is_empty()) {
+            send(events, Event::DriverMessage(task, format!("Using {DEFAULT_STOP_SIGNAL} instead of the image's STOPSIGNAL: {error}")))
+                .await;
+        }
+        Ok(config.build_spec(draft, &image, &self.host, alloc)?)
+    }
+
+    /// Pulls a WebAssembly module from a registry and mounts its layer at [`MODULE_DIR`].
+    async fn prepare_module(&self, alloc: &AllocId, draft: &mut Draft, events: &mpsc::Sender<Event>) -> Result<(), LaunchError> {
+        let images = self.images.as_ref().map_err(|reason| format!("this node cannot pull images: {reason}"))?;
+        let image_keys = draft.task.config.iter().filter(|(key, _)| MODULE_KEYS.contains(&key.as_str()));
+        let config = Config::read(&image_keys.map(|(k, v)| (k.clone(), v.clone())).collect(), &draft.env)?;
+        let task = draft.task.name.clone();
+        let image = acquire(&config, images, alloc, &task, events).await?;
+        let [layer] = image.layers.as_slice() else {
+            let reason = "a WebAssembly image with several layers; build it from scratch with one COPY";
+            return Err(format!("{}: not supported yet: {reason}", image.name).into());
+        };
+        if !image.config.is_wasm {
+            return Err(format!("{} is not WebAssembly: run it with driver \"docker\"", image.name).into());
+        }
+        let named = image.config.entrypoint.first().or(image.config.cmd.first());
+        let module = Path::new(MODULE_DIR).join(named.map_or(floe_images::WASM_MODULE_FILE, |path| path.trim_start_matches('/')));
+        draft.spec.binds.push(Bind { source: layer.clone(), destination: MODULE_DIR.into(), read_only: true, ..Bind::default() });
+        draft.config.insert("module".to_owned(), module.display().to_string().into());
+        Ok(())
+    }
+
+    /// Pulls a task's image ahead of its start, so that configuration errors surface while the predecessor still runs. Errors in a `config`
+    /// with variables are deferred to the start, because addresses and template output are not known yet.
+    async fn prefetch_image(
+        &self,
+        alloc: &Allocation,
+        resolved: &ResolvedTask<'_>,
+        events: &mpsc::Sender<Event>,
+    ) -> Result<(), LaunchError> {
+        let task = &resolved.task.name;
+        let validated = Config::read(&resolved.task.config, &resolved.env).and_then(|config| {
+            config.check(&self.host, alloc, task)?;
+            config.pull(&alloc.id, task).map(|_| config)
+        });
+        let config = match validated {
+            Ok(config) => config,
+            Err(_) if resolved.task.config.values().any(|value| value.to_string().contains("${")) => return Ok(()),
+            Err(message) => return Err(LaunchError { message, fatal: true }),
+        };
+        // An archive for `load` exists only after the artifacts are downloaded.
+        let (Ok(images), None) = (&self.images, setting(resolved.task, "load")) else { return Ok(()) };
+        acquire(&config, images, &alloc.id, task, events).await.map(drop)
+    }
+}
+
+/// Returns the task's image, pulling it if necessary.
+async fn acquire(
+    config: &Config,
+    images: &Images,
+    alloc: &AllocId,
+    task: &str,
+    events: &mpsc::Sender<Event>,
+) -> Result<Image, LaunchError> {
+    let pull = config.pull(alloc, task).map_err(|message| LaunchError { message, fatal: true })?;
+    let image = match pull_image(images, &pull, task, events).await {
+        Err(error) if config.auth_soft_fail && pull.credentials.is_some() && matches!(error.inner(), ImageError::Denied { .. }) => {
+            send(events, Event::DriverMessage(task.to_owned(), format!("{error}; retrying without credentials"))).await;
+            pull_image(images, &PullRequest { credentials: None, ..pull }, task, events).await
+        }
+        image => image,
+    };
+    image.map_err(|e| LaunchError { message: floe_runtime::chain(&e), fatal: e.is_fatal() })
+}
+
+/// Reports the progress as task events.
+async fn pull_image(images: &Images, pull: &PullRequest, task: &str, events: &mpsc::Sender<Event>) -> Result<Image, ImageError> {
+    let (progress_tx, progress_rx) = tokio::sync::watch::channel(None::<Progress>);
+    let acquired = images.acquire(pull, |progress| {
+        progress_tx.send_replace(Some(progress));
+        crash::point("start: the image is on its way");
+    });
+    let start_message = format!("Downloading image {}", pull.source);
+    let image = with_progress(acquired, progress_rx, (events, task), (&start_message, "Image pull progress")).await;
+    let was_pulled = progress_tx.borrow().is_some();
+    crash::point("start: the image is there");
+    let image = image?;
+    let report = |message| send(events, Event::DriverMessage(task.to_owned(), message));
+    if let Some(warning) = &image.warning {
+        report(warning.clone()).await;
+    } else if was_pulled {
+        report(format!("Image pulled: {} ({})", image.name, image.digest)).await;
+    }
+    Ok(image)
+}
+
+/// Removes the tasks' writable layers.
+pub(crate) fn remove_scratch(paths: &NodePaths, alloc: &AllocId, tasks: &[String]) {
+    for task in tasks {
+        let path = scratch(paths, alloc, task);
+        match std::fs::remove_dir_all(&path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                tracing::warn!(path = %path.display(), %error, "failed to remove a task's writable layer");
+            }
+            _ => {}
+        }
+    }
+}

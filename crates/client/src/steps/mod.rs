@@ -1,0 +1,74 @@
+//! The steps that set up an allocation and its tasks, and undo that.
+//!
+//! Each allocation has its own instance of each step. A step holds its state and handles to the components that it needs, and implements
+//! the hooks of [`Step`] that concern it. To add one, write its file and put it into [`Steps::new`].
+
+mod artifacts;
+mod command;
+mod container;
+mod csi;
+mod devices;
+mod dirs;
+mod disk_quota;
+mod dns;
+mod gc_roots;
+mod host_volumes;
+mod images;
+mod network;
+mod packages;
+mod payload;
+mod secrets;
+mod service_names;
+mod shims;
+mod step;
+mod sticky_disk;
+mod task_api;
+mod templates;
+mod upstreams;
+mod volume_access;
+
+pub(crate) use images::remove_scratch;
+pub(crate) use step::{Cleanup, Launch, Preparation, Restoration, Step};
+
+use crate::components::Components;
+use std::sync::Arc;
+
+/// The steps of one allocation. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Steps(Arc<[Box<dyn Step>]>);
+
+impl Steps {
+    /// The order matters: a step may rely on those above it, and is cleaned up before them.
+    pub(crate) fn new(components: &Components) -> Steps {
+        let Components { host, db, link, services, values, processes, images, packages, host_volumes, csi, dirs_lock, .. } = components;
+        let steps: Vec<Box<dyn Step>> = vec![
+            Box::new(dirs::Dirs { host: host.clone() }),
+            Box::new(network::Network { host: host.clone(), db: db.clone() }),
+            Box::new(sticky_disk::StickyDisk { host: host.clone(), link: link.clone(), dirs_lock: dirs_lock.clone() }),
+            Box::new(payload::Payload { host: host.clone() }),
+            Box::new(disk_quota::DiskQuota { host: host.clone() }),
+            Box::new(upstreams::Upstreams::new(services.connect.clone())),
+            Box::new(host_volumes::HostVolumes { offered: host_volumes.subscribe() }),
+            Box::new(task_api::TaskApi { agent: host.config.task_api.clone() }),
+            Box::new(artifacts::Artifacts::new(host.clone(), processes.clone())),
+            Box::new(templates::Templates::new(host.clone(), db.clone(), link.clone(), values.clone())),
+            Box::new(service_names::ServiceNames { host: host.clone() }),
+            Box::new(packages::NixPackages { packages: packages.clone() }),
+            Box::new(images::ContainerImages { host: host.clone(), images: images.clone() }),
+            Box::new(command::Command),
+            Box::new(dns::TaskDns::new(host.clone(), services.dns.clone())),
+            Box::new(container::Container { host: host.clone() }),
+            Box::new(csi::CsiVolumes { csi: csi.clone() }),
+            Box::new(secrets::Secrets { host: host.clone() }),
+            Box::new(devices::Devices { host: host.clone() }),
+            Box::new(volume_access::VolumeAccess { host_namespaces: host.config.host_namespaces }),
+            Box::new(gc_roots::GcRoots { packages: packages.clone() }),
+            Box::new(shims::Shims { host: host.clone(), db: db.clone() }),
+        ];
+        Steps(steps.into())
+    }
+
+    pub(crate) fn iter(&self) -> std::slice::Iter<'_, Box<dyn Step>> {
+        self.0.iter()
+    }
+}

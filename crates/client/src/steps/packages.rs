@@ -1,0 +1,122 @@
+//! The `nix` driver: like `exec`, but the task sees only the store paths that it needs.
+
+use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
+use crate::{
+    events::Event,
+    fingerprint::NIX,
+    packages::{Closure, PackageRequest, Packages, find_store_paths},
+    task::{error::LaunchError, progress::with_progress, spec::ResolvedTask},
+};
+use floe_model::{Allocation, Nanos, Task, Value};
+use floe_node::{crash, paths::shim_id};
+use floe_runtime::ViewEntry;
+use floe_tasks::env::TaskEnv;
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
+use tokio::sync::{mpsc, watch};
+
+/// The `config` keys about packages, as opposed to how the task is started.
+const PACKAGE_KEYS: [&str; 2] = ["packages", "fetch_timeout"];
+/// The default `fetch_timeout`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Host files that programs commonly need.
+const HOST_FILES: [&str; 5] = ["/etc/group", "/etc/localtime", "/etc/passwd", "/etc/protocols", "/etc/services"];
+/// The usual paths of the CA bundle, in the container and on the host.
+const CA_BUNDLES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/ssl/certs/ca-bundle.crt"];
+
+pub(super) struct NixPackages {
+    pub(super) packages: Arc<Result<Packages, String>>,
+}
+
+impl Step for NixPackages {
+    /// Configuration errors, and packages that only rendered templates name, are left for the start.
+    fn prefetch<'a>(&'a self, alloc: &'a Allocation, task: &'a ResolvedTask<'_>, events: &'a mpsc::Sender<Event>) -> TaskHook<'a> {
+        Box::pin(async move {
+            let (Ok(nix), true) = (&*self.packages, task.task.driver == NIX && task.task.needs_fetch()) else { return Ok(()) };
+            let Ok(request) = build_request(nix, alloc, task.task, &task.env) else { return Ok(()) };
+            Ok(acquire(nix, &request, &task.task.name, events).await.map(drop)?)
+        })
+    }
+
+    fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
+        Box::pin(async move {
+            let Launch { alloc, draft, events, .. } = launch;
+            if draft.task.driver != NIX {
+                return Ok(());
+            }
+            let nix = (*self.packages).as_ref().map_err(String::clone)?;
+            let request = build_request(nix, alloc, &draft.task, &draft.env)?;
+            let closure = acquire(nix, &request, &draft.task.name, events).await?;
+            draft.config.retain(|key, _| !PACKAGE_KEYS.contains(&key.as_str()));
+            draft.spec.host_view = host_view(&closure);
+            draft.spec.store_paths = closure.paths;
+            Ok(())
+        })
+    }
+
+    /// Releases the packages for garbage collection.
+    fn clean_up<'a>(&'a self, cleanup: &'a mut Cleanup) -> Hook<'a> {
+        Box::pin(async move {
+            let (packages, users) =
+                (self.packages.clone(), cleanup.tasks.iter().map(|task| shim_id(&cleanup.alloc, task)).collect::<Vec<_>>());
+            let release = move || packages.iter().for_each(|nix| users.iter().for_each(|user| nix.release(user)));
+            if let Err(error) = tokio::task::spawn_blocking(release).await {
+                tracing::warn!(%error, "failed to release packages");
+            }
+            crash::point("stop: packages are given back");
+        })
+    }
+}
+
+async fn acquire(nix: &Packages, request: &PackageRequest, task: &str, events: &mpsc::Sender<Event>) -> Result<Closure, LaunchError> {
+    let (progress_tx, progress_rx) = watch::channel(None);
+    let closure = with_progress(nix.prepare(request, &progress_tx), progress_rx, (events, task), ("Fetching packages", "Packages")).await;
+    crash::point("start: packages are put together");
+    closure.map_err(|e| LaunchError { message: format!("fetch packages: {}", floe_errors::chain(&e)), fatal: e.is_fatal() })
+}
+
+/// The task's `packages`, and the store paths in its command, arguments, environment and templates.
+fn build_request(nix: &Packages, alloc: &Allocation, task: &Task, env: &TaskEnv) -> Result<PackageRequest, String> {
+    let value = |key: &str| task.config.get(key).unwrap_or(&Value::Null);
+    let packages = read_packages(value("packages"), env, &nix.store).map_err(|reason| format!("config: packages: {reason}"))?;
+    let timeout = read_timeout(value("fetch_timeout"), env).map_err(|reason| format!("config: fetch_timeout: {reason}"))?;
+    let args = value("args").as_array().map(Vec::as_slice).unwrap_or_default();
+    let command_line = [value("command")].into_iter().chain(args).filter_map(Value::as_str).map(|text| env.interpolate(text));
+    let texts = command_line.chain(env.vars().values().cloned()).chain(task.templates.iter().map(|t| t.embedded_tmpl.clone()));
+    let named: BTreeSet<String> =
+        texts.flat_map(|text| find_store_paths(&nix.store, &text).map(str::to_owned).collect::<Vec<_>>()).collect();
+    if packages.is_empty() && named.is_empty() {
+        return Err("config: no package is specified: set packages, or set command to a Nix store path".to_owned());
+    }
+    let submit_time = alloc.job.as_ref().map_or(0, |job| job.submit_time);
+    Ok(PackageRequest { owner: shim_id(&alloc.id, &task.name), packages, named, timeout, submit_time })
+}
+
+fn read_packages(value: &Value, env: &TaskEnv, store: &str) -> Result<Vec<String>, String> {
+    let items = value.as_array().map(Vec::as_slice).unwrap_or_default();
+    let package = |item: &Value| {
+        let package = env.interpolate(item.as_str().ok_or("it must be a list of strings")?);
+        let is_store_path = || find_store_paths(store, &package).eq([package.as_str()]);
+        match package.as_str() {
+            path if path.ends_with(".drv") => Err(format!("{path} is a derivation: use its output path")),
+            path if path.starts_with('/') && !is_store_path() => {
+                Err(format!("{path} is not a store path on this node: use a top-level path such as {store}/<digest>-hello"))
+            }
+            _ => Ok(package),
+        }
+    };
+    items.iter().map(package).collect()
+}
+
+fn read_timeout(value: &Value, env: &TaskEnv) -> Result<Duration, String> {
+    value.as_str().map_or(Ok(DEFAULT_TIMEOUT), |text| Nanos::parse(&env.interpolate(text)).map(|n| n.to_std()).map_err(|e| e.to_string()))
+}
+
+/// What the task sees besides the store: its executables in `/bin` and `/usr/bin`, and a few host files.
+fn host_view(closure: &Closure) -> Vec<ViewEntry> {
+    let entry = |host: &Path, container: &str| ViewEntry { host: host.to_owned(), container: container.into() };
+    let certificates = closure.certificates.clone().or_else(|| CA_BUNDLES.iter().find_map(|file| Path::new(file).canonicalize().ok()));
+    let programs = ["/bin", "/usr/bin"].map(|at| entry(&closure.programs, at));
+    let files = HOST_FILES.map(|file| entry(Path::new(file), file));
+    let certificates = certificates.iter().flat_map(|found| CA_BUNDLES.map(|at| entry(found, at)));
+    programs.into_iter().chain(files).chain(certificates).collect()
+}

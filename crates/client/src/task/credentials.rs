@@ -1,0 +1,151 @@
+//! A task's tokens and secrets: obtained before it starts, kept valid while it runs, and applied by their `change_mode`.
+//!
+//! They are saved in memory-backed storage, so a restarted task or agent continues with the same tokens and leases.
+
+mod renewer;
+mod secret_blocks;
+mod storage;
+
+use super::{
+    error::{LaunchError, blocking},
+    permit::WritePermit,
+    spec,
+};
+use crate::{
+    events::{Event, TemplateEvent, send},
+    host::Host,
+};
+use floe_inputs::values::{Subscription, Values};
+use floe_model::{Allocation, Task, task::ChangeMode};
+use floe_node::link::Link;
+use floe_tasks::env::{Injected, TaskEnv};
+use renewer::{Renewer, Tokens};
+use std::{collections::BTreeSet, sync::Arc};
+use storage::Storage;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The credentials of one process of a task. Dropping it stops their renewal.
+pub(crate) struct Credentials {
+    task: Task,
+    events: mpsc::Sender<Event>,
+    /// The tokens that the process has been given.
+    applied: Tokens,
+    current: watch::Receiver<Tokens>,
+    /// Keeps the leases of `secret` blocks renewed.
+    secrets: Subscription,
+    _renewing: DropGuard,
+}
+
+/// What credentials are obtained with.
+#[derive(Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub(crate) host: &'a Arc<Host>,
+    pub(crate) link: &'a Link,
+    pub(crate) values: &'a Values,
+    /// The permit to write the task's files.
+    pub(crate) permit: &'a WritePermit,
+    pub(crate) events: &'a mpsc::Sender<Event>,
+}
+
+impl Credentials {
+    /// Waits for the task's tokens and secrets before it starts. Returns `None` at once if it needs none.
+    pub(crate) async fn obtain(
+        alloc: &Allocation,
+        task: &str,
+        context: Context<'_>,
+    ) -> Result<Option<(Credentials, Injected)>, LaunchError> {
+        let Some((mut renewer, storage, env)) = open(alloc, task, context).await? else { return Ok(None) };
+        renewer.obtain().await?;
+        let vars = renewer.variables();
+        let mut credentials = Credentials::start(alloc, renewer, context);
+        let secrets = secret_blocks::resolve(&credentials.task, &env, &mut credentials.secrets, context.events).await?;
+        let injected = Injected { vars, secrets };
+        storage.save_injected(injected.clone()).await?;
+        Ok(Some((credentials, injected)))
+    }
+
+    /// Takes over from an earlier agent, without contacting a server or Vault. Returns the values that the process was started with.
+    pub(crate) async fn resume(
+        alloc: &Allocation,
+        task: &str,
+        context: Context<'_>,
+    ) -> Result<Option<(Credentials, Injected)>, LaunchError> {
+        let Some((renewer, storage, env)) = open(alloc, task, context).await? else { return Ok(None) };
+        let mut credentials = Credentials::start(alloc, renewer, context);
+        secret_blocks::keep_leases(&credentials.task, &env, &mut credentials.secrets)?;
+        Ok(Some((credentials, storage.load_injected().await?)))
+    }
+
+    fn start(alloc: &Allocation, renewer: Renewer, context: Context<'_>) -> Credentials {
+        let (task, applied, stop) = (renewer.task.clone(), renewer.tokens(), CancellationToken::new());
+        let (sender, current) = watch::channel(applied.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(renewer.run(sender)));
+        let secrets = context.values.subscribe(alloc, &task.name);
+        Credentials { task, events: context.events.clone(), applied, current, secrets, _renewing: stop.drop_guard() }
+    }
+
+    /// Keeps the credentials valid, and applies replaced tokens. Runs until it is dropped.
+    pub(crate) async fn maintain(mut self) {
+        self.watch_tokens().await;
+        std::future::pending().await
+    }
+
+    /// Restarts or signals the running task when a token is replaced.
+    async fn watch_tokens(&mut self) {
+        while self.current.changed().await.is_ok() {
+            let current = self.current.borrow_and_update().clone();
+            let Reaction { restart, signals, replaced } = Reaction::new(&self.task, &self.applied, &current);
+            self.applied = current;
+            if restart || !signals.is_empty() {
+                let (reason, done) = (format!("new token: {}", replaced.join(", ")), CancellationToken::new().drop_guard());
+                let event = TemplateEvent::Changed { restart, reads_services: false, signals, scripts: Vec::new(), reason, done };
+                send(&self.events, Event::Templates(self.task.name.clone(), event)).await;
+            }
+        }
+    }
+}
+
+/// Mounts the task's credential storage and loads the saved tokens.
+async fn open(alloc: &Allocation, task: &str, context: Context<'_>) -> Result<Option<(Renewer, Storage, TaskEnv)>, LaunchError> {
+    let declared = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group)?.task(task));
+    let Some(declared) = declared.filter(|task| task.needs_credentials()) else { return Ok(None) };
+    let (host, owner, task, permit) = (context.host.clone(), alloc.clone(), task.to_owned(), context.permit.clone());
+    let mount = move || {
+        let resolved = spec::resolve(&host, &owner, &task)?;
+        Ok((Storage::mount(&host, &owner, &resolved, permit)?, resolved.env))
+    };
+    let (storage, env) = blocking(mount).await?;
+    Ok(Some((Renewer::load(alloc, declared, storage.clone(), context).await?, storage, env)))
+}
+
+/// How the task reacts to a change of tokens.
+#[derive(Debug, Default, PartialEq)]
+struct Reaction {
+    restart: bool,
+    signals: BTreeSet<String>,
+    /// The names of the replaced tokens, for the task's events.
+    replaced: Vec<String>,
+}
+
+impl Reaction {
+    fn new(task: &Task, before: &Tokens, now: &Tokens) -> Reaction {
+        let mut reaction = Reaction::default();
+        for identity in task.exposed_identities().filter(|i| before.identities.get(&i.name) != now.identities.get(&i.name)) {
+            reaction.add(format!("identity {:?}", identity.name), &identity.change_mode, &identity.change_signal);
+        }
+        if let Some(vault) = task.vault_login().filter(|_| before.vault != now.vault) {
+            reaction.add("Vault".to_owned(), vault.change_mode.unwrap_or(ChangeMode::Restart).as_str(), &vault.change_signal);
+        }
+        reaction
+    }
+
+    fn add(&mut self, name: String, mode: &str, signal: &str) {
+        match mode {
+            "restart" => self.restart = true,
+            "signal" => _ = self.signals.insert(signal.to_owned()),
+            _ => return,
+        }
+        self.replaced.push(name);
+    }
+}

@@ -1,0 +1,281 @@
+//! Obtains and renews a task's tokens, and makes its templates' Vault requests. Once the task runs, a failure is only reported and retried.
+
+use super::{
+    Context,
+    storage::{Storage, VAULT_TOKEN_FILE},
+};
+use crate::{
+    events::{Event, TemplateEvent, send},
+    task::error::LaunchError,
+};
+use floe_inputs::{
+    values::{Reader, Values, stores::Failure},
+    vault::{self, Session, Token, lease::Lease},
+};
+use floe_model::{Allocation, Nanos, StringMap, Task, Timestamp, identity::VAULT_NAME};
+use floe_node::{
+    clock, jitter,
+    link::{Link, LinkError},
+};
+use floe_template::{Found, Store, VaultRequest};
+use futures::future::OptionFuture;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::{mpsc, watch};
+
+const RECORD: &str = "tokens.json";
+/// The pause after a failure; it doubles up to [`MAX_RETRY`].
+const FIRST_RETRY: Nanos = Nanos(250_000_000);
+const MAX_RETRY: Nanos = Nanos::from_secs(15);
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Saved {
+    /// By name.
+    identities: BTreeMap<String, Token>,
+    vault: vault::Saved,
+}
+
+/// The current tokens.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Tokens {
+    /// By name.
+    pub(super) identities: StringMap,
+    pub(super) vault: Option<String>,
+}
+
+pub(super) struct Renewer {
+    pub(super) task: Task,
+    link: Link,
+    values: Values,
+    reader: Reader,
+    storage: Storage,
+    events: mpsc::Sender<Event>,
+    session: Option<Session>,
+    saved: Saved,
+    /// The contents of the record file.
+    stored: Saved,
+    /// The contents of the token files.
+    written: StringMap,
+    /// Whether the current run of failures has been reported in the task's events.
+    has_reported: bool,
+}
+
+impl Renewer {
+    pub(super) async fn load(alloc: &Allocation, task: &Task, storage: Storage, context: Context<'_>) -> Result<Renewer, LaunchError> {
+        let session = match (task.vault_login(), context.host.config.stores.get(&Store::Vault)) {
+            (Some(block), Some(settings)) => Some(Session::new(settings, &context.host.config.vault_login, block)),
+            (Some(_), None) => return Err("the task has a vault block, but this agent's configuration has none".to_owned().into()),
+            (None, _) => None,
+        };
+        let saved: Saved = storage.load(RECORD).await?;
+        Ok(Renewer {
+            task: task.clone(),
+            link: context.link.clone(),
+            values: context.values.clone(),
+            reader: Reader::of(alloc, &task.name),
+            storage,
+            events: context.events.clone(),
+            session,
+            stored: saved.clone(),
+            saved,
+            written: StringMap::new(),
+            has_reported: false,
+        })
+    }
+
+    pub(super) fn tokens(&self) -> Tokens {
+        let identities = self.saved.identities.iter().map(|(name, token)| (name.clone(), token.secret.clone())).collect();
+        Tokens { identities, vault: self.saved.vault.token.as_ref().map(|token| token.secret.clone()) }
+    }
+
+    /// The environment variables that hold tokens.
+    pub(super) fn variables(&self) -> StringMap {
+        let Tokens { identities, vault } = self.tokens();
+        let exported = self.task.exposed_identities().filter(|identity| identity.env);
+        let mut vars: StringMap = exported.filter_map(|i| Some((i.env_name(), identities.get(&i.name)?.clone()))).collect();
+        if self.task.vault_login().is_some_and(|block| block.env != Some(false)) {
+            vars.extend(vault.map(|token| ("VAULT_TOKEN".to_owned(), token)));
+            vars.extend(self.session.as_ref().and_then(Session::namespace).map(|name| ("VAULT_NAMESPACE".to_owned(), name.to_owned())));
+        }
+        vars
+    }
+
+    fn files(&self) -> StringMap {
+        let Tokens { identities, vault } = self.tokens();
+        let in_files = self.task.exposed_identities().filter(|identity| identity.file);
+        let has_file = self.task.vault_login().is_some_and(|block| block.disable_file != Some(true));
+        let vault = vault.filter(|_| has_file).map(|token| (VAULT_TOKEN_FILE.to_owned(), token));
+        in_files.filter_map(|identity| Some((identity.file_path(), identities.get(&identity.name)?.clone()))).chain(vault).collect()
+    }
+
+    /// Gets fresh tokens for a start. During an outage it uses saved ones that have not expired, or else waits.
+    pub(super) async fn obtain(&mut self) -> Result<(), LaunchError> {
+        self.saved.identities.values_mut().for_each(|token| token.lease.make_due(clock::now()));
+        self.saved.vault.revalidate(clock::now());
+        let mut backoff = FIRST_RETRY;
+        loop {
+            match self.renew_tokens().await {
+                Err(Failure::Unavailable(reason)) if !self.has_valid_tokens() => {
+                    // The first failure may just be a leader election.
+                    if backoff > FIRST_RETRY {
+                        self.report(format!("Waiting for a token: {reason}")).await;
+                    }
+                }
+                Ok(()) | Err(Failure::Unavailable(_)) => return self.store().await,
+                Err(refusal) => return Err(LaunchError { message: refusal.reason().to_string(), fatal: false }),
+            }
+            tokio::time::sleep(backoff.to_std()).await;
+            backoff = next_backoff(backoff);
+        }
+    }
+
+    fn has_valid_tokens(&self) -> bool {
+        let is_valid = |token: Option<&Token>| token.is_some_and(|token| !token.lease.is_expired(clock::now()));
+        self.task.exposed_identities().all(|identity| is_valid(self.saved.identities.get(&identity.name)))
+            && (self.session.is_none() || is_valid(self.saved.vault.token.as_ref()))
+    }
+
+    /// Runs until it is cancelled.
+    pub(super) async fn run(mut self, tokens: watch::Sender<Tokens>) {
+        let (mut demand, mut backoff) = (self.values.demand(), FIRST_RETRY);
+        loop {
+            let started = clock::now();
+            let renewed = self.renew_tokens().await.map_err(|failure| failure.reason().to_string());
+            // The task is notified of a token only once it is in its file.
+            let stored = self.store().await.map_err(|error| error.message);
+            if stored.is_ok() && *tokens.borrow() != self.tokens() {
+                tokens.send_replace(self.tokens());
+            }
+            demand.borrow_and_update();
+            let requests = self.values.vault_requests(&self.reader);
+            let has_all = self.serve(&requests).await;
+            let outcome = renewed.and(stored);
+            match &outcome {
+                Ok(()) => self.has_reported = false,
+                Err(reason) => self.report(format!("Failed to renew a token; the task keeps running: {reason}")).await,
+            }
+            let retry = (outcome.is_err() || !has_all).then(|| clock::now().plus(backoff));
+            backoff = if retry.is_some() { next_backoff(backoff) } else { FIRST_RETRY };
+            let wake = self.deadlines(&requests).filter(|due| retry.is_none() || *due > started).chain(retry).min();
+            self.sleep(wake, &mut demand, &requests).await;
+        }
+    }
+
+    /// Returns at `wake`, or when the templates make a new request.
+    async fn sleep(&self, wake: Option<Timestamp>, demand: &mut watch::Receiver<u64>, served: &BTreeMap<VaultRequest, bool>) {
+        let mut served = served.clone();
+        loop {
+            tokio::select! {
+                Some(()) = OptionFuture::from(wake.map(|wake| tokio::time::sleep_until(clock::instant(wake)))) => return,
+                Ok(()) = demand.changed(), if self.session.is_some() => {}
+                else => std::future::pending().await,
+            }
+            // A request that was dropped and made again has lost its response.
+            let requests = self.values.vault_requests(&self.reader);
+            let is_new = |request: &VaultRequest| !served.contains_key(request) || self.usable(request).is_some();
+            if requests.iter().any(|(request, has_response)| !has_response && is_new(request)) {
+                return;
+            }
+            served = requests;
+        }
+    }
+
+    fn deadlines(&self, requests: &BTreeMap<VaultRequest, bool>) -> impl Iterator<Item = Timestamp> {
+        let tokens = self.saved.identities.values().chain(&self.saved.vault.token).map(|token| token.lease);
+        let responses = requests.keys().filter_map(|request| Some(self.saved.vault.response(request)?.lease));
+        tokens.chain(responses).filter_map(|lease| lease.due())
+    }
+
+    /// Renews the tokens that are due. A server outage does not delay Vault's token, nor the reverse.
+    async fn renew_tokens(&mut self) -> Result<(), Failure> {
+        let identities = self.renew_identities().await;
+        identities.and(self.renew_vault_token().await)
+    }
+
+    async fn renew_identities(&mut self) -> Result<(), Failure> {
+        let exposed: Vec<_> = self.task.exposed_identities().map(|identity| (identity.name.clone(), identity.ttl)).collect();
+        for (name, ttl) in exposed {
+            let now = clock::now();
+            if self.saved.identities.get(&name).is_none_or(|token| token.lease.is_due(now)) {
+                let secret = sign(&self.link, &self.reader, &name).await?;
+                self.saved.identities.insert(name, Token { secret, lease: Lease::granted(now, ttl.0 / 1_000_000_000, true, jitter()) });
+            }
+        }
+        Ok(())
+    }
+
+    async fn renew_vault_token(&mut self) -> Result<(), Failure> {
+        let Some(session) = &mut self.session else { return Ok(()) };
+        if session.renew_token(&mut self.saved.vault).await? {
+            return Ok(());
+        }
+        session.log_in(&mut self.saved.vault, &sign(&self.link, &self.reader, VAULT_NAME).await?).await
+    }
+
+    /// The saved response, unless it has expired.
+    fn usable(&self, request: &VaultRequest) -> Option<&vault::Cached> {
+        self.saved.vault.response(request).filter(|cached| !cached.lease.is_expired(clock::now()))
+    }
+
+    /// Makes the requests that are due, and gives the templates their responses. Returns whether all have a current one.
+    async fn serve(&mut self, requests: &BTreeMap<VaultRequest, bool>) -> bool {
+        let found = |response: serde_json::Value| Found::Vault(Arc::new(response));
+        let (mut results, mut outage, mut has_all) = (Vec::new(), None, true);
+        for (request, has_response) in requests {
+            let cached = self.usable(request).map(|cached| (found(cached.response.clone()), cached.lease.is_due(clock::now())));
+            let Some(session) = &mut self.session else { break };
+            let result = match (&cached, &outage) {
+                (Some((response, false)), _) => Ok(response.clone()),
+                // One timeout per round is enough.
+                (_, Some(outage)) => Err(Failure::clone(outage)),
+                (_, None) => session.refresh(&mut self.saved.vault, request).await.map(|response| response.map_or(Found::Absent, found)),
+            };
+            if let Err(failure @ Failure::Unavailable(_)) = &result {
+                outage = Some(failure.clone());
+                results.extend(cached.filter(|_| !has_response).map(|(response, _)| (request, Ok(response))));
+            }
+            has_all &= matches!(result, Ok(Found::Vault(_)));
+            results.push((request, result));
+        }
+        self.saved.vault.prune(requests.keys());
+        // Saved first: a new secret may restart the task, which must then get the same one.
+        has_all &= self.store().await.is_ok();
+        results.into_iter().for_each(|(request, result)| self.values.deliver(&self.reader, request, result));
+        has_all
+    }
+
+    /// Writes the record and the token files that have changed.
+    async fn store(&mut self) -> Result<(), LaunchError> {
+        if self.saved != self.stored {
+            self.storage.save(RECORD, self.saved.clone()).await?;
+            self.stored.clone_from(&self.saved);
+        }
+        let mut changed = self.files();
+        changed.retain(|path, token| self.written.get(path) != Some(token));
+        if !changed.is_empty() {
+            self.storage.write_tokens(changed.clone()).await?;
+            self.written.extend(changed);
+        }
+        Ok(())
+    }
+
+    async fn report(&mut self, message: String) {
+        if !std::mem::replace(&mut self.has_reported, true) {
+            tracing::warn!(alloc = %self.reader.alloc, task = %self.task.name, "{message}");
+            send(&self.events, Event::Templates(self.task.name.clone(), TemplateEvent::Token(message))).await;
+        }
+    }
+}
+
+fn next_backoff(backoff: Nanos) -> Nanos {
+    Nanos(backoff.0 * 2).min(MAX_RETRY)
+}
+
+async fn sign(link: &Link, reader: &Reader, name: &str) -> Result<String, Failure> {
+    link.sign_identity(&reader.alloc, &reader.workload.task, name).await.map_err(|error| match error {
+        LinkError::Refused { status: StatusCode::FORBIDDEN, .. } => Failure::Refused(error.to_string()),
+        _ => Failure::Unavailable(error.to_string()),
+    })
+}

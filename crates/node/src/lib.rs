@@ -1,0 +1,29 @@
+//! What every part of a client builds on: its directories, its clock, subprocesses, and the RPC connection to the servers.
+//!
+//! Nothing here knows about allocation runners.
+#![forbid(unsafe_code)]
+
+pub mod clock;
+pub mod crash;
+pub mod files;
+pub mod link;
+pub mod paths;
+pub mod report;
+pub mod subprocess;
+#[cfg(test)]
+#[path = "../../runtime/tests/it/support/swap.rs"]
+mod swap;
+
+use floe_model::Allocation;
+
+/// The names of an allocation's tasks.
+pub fn task_names(alloc: &Allocation) -> Vec<String> {
+    let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
+    group.map(|g| g.tasks.iter().map(|t| t.name.clone()).collect()).unwrap_or_default()
+}
+
+/// A random number from 0 to 1000. It only has to keep many tasks from starting in lockstep.
+pub fn jitter() -> u16 {
+    let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
+    u16::try_from(low % 1001).unwrap_or(0)
+}

@@ -1,0 +1,202 @@
+//! Configures the Caddy of an ingress node, and shares its certificates.
+//!
+//! One node, the issuer, has its Caddy order certificates and stores them in the cluster. The others forward ACME challenges to it and load
+//! what it stored. Caddy keeps its last configuration, so it serves and renews while the agent is stopped.
+
+mod certificates;
+mod loader;
+mod proxy;
+
+pub(crate) use proxy::is_running;
+
+use crate::settings::IngressSettings;
+use certificates::Certificates;
+use floe_api::rpc::{INGRESS, IngressState, SyncIngress};
+use floe_catalog::{
+    Catalog,
+    caddy::{self, Features},
+    ingress::RouteTable,
+};
+use floe_model::{
+    Node,
+    service::ingress::{INGRESS_EXPIRING, INGRESS_PROBLEM, INGRESS_WAITING, INGRESS_WARNING},
+};
+use floe_node::{
+    clock,
+    link::{Link, RESPONSE_TIMEOUT},
+};
+use loader::Loader;
+use proxy::Proxy;
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{sync::watch, time::Instant};
+
+/// How often certificates and Caddy are checked: normally, and while something is missing or about to expire.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a starting agent may wait for a server before it reports a problem, which makes another node the issuer.
+const START_GRACE: Duration = Duration::from_secs(10);
+/// How many host names a node attribute lists.
+const MAX_NAMED_HOSTS: usize = 5;
+
+struct Ingress {
+    link: Link,
+    node: watch::Sender<Arc<Node>>,
+    catalog: watch::Receiver<Catalog>,
+    /// The address of the node's DNS server, if it runs.
+    resolver: Option<Ipv4Addr>,
+    settings: IngressSettings,
+    proxy: Proxy,
+    loader: Loader,
+    routes: RouteTable,
+    certificates: Certificates,
+    /// The last response of a server, without its certificates.
+    cluster: Option<IngressState>,
+    /// Whether a server has sent all certificates at least once.
+    has_certificates: bool,
+    started: Instant,
+}
+
+/// Runs until it is dropped.
+pub(crate) async fn run(
+    settings: IngressSettings,
+    link: Link,
+    node: watch::Sender<Arc<Node>>,
+    mut catalog: watch::Receiver<Catalog>,
+    resolver: Option<Ipv4Addr>,
+) {
+    let mut ingress = Ingress {
+        proxy: Proxy::new(&settings),
+        loader: Loader::default(),
+        routes: RouteTable::default(),
+        certificates: Certificates::new(settings.proxy.acme_directory.clone()),
+        cluster: None,
+        has_certificates: false,
+        started: Instant::now(),
+        link,
+        node,
+        catalog: catalog.clone(),
+        resolver,
+        settings,
+    };
+    loop {
+        let has_catalog = catalog.borrow().version().is_some();
+        ingress.update_routes();
+        let is_settled = ingress.reconcile(has_catalog).await;
+        let next = Instant::now() + if is_settled { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL };
+        while matches!(tokio::time::timeout_at(next, catalog.changed()).await, Ok(Ok(()))) && !ingress.update_routes() {}
+    }
+}
+
+/// Joins the first few items, followed by a count of the rest.
+fn summary(items: &[String]) -> Option<String> {
+    let more = items.len().checked_sub(MAX_NAMED_HOSTS).filter(|more| *more > 0).map(|more| format!("{more} more"));
+    (!items.is_empty()).then(|| items.iter().take(MAX_NAMED_HOSTS).cloned().chain(more).collect::<Vec<_>>().join("; "))
+}
+
+impl Ingress {
+    /// Returns whether a route changed.
+    fn update_routes(&mut self) -> bool {
+        let catalog = self.catalog.borrow().clone();
+        self.routes.update(catalog.routes(), self.started.elapsed())
+    }
+
+    /// Syncs certificates and configures Caddy. Returns whether everything has converged.
+    async fn reconcile(&mut self, has_catalog: bool) -> bool {
+        let hosts = self.routes.hosts();
+        self.certificates.set_own(self.proxy.stored_certificates(hosts.clone()).await);
+        let synced = self.sync(&hosts).await;
+        self.has_certificates |= has_catalog && synced == Ok(false);
+        if let Err(error) = &synced {
+            tracing::debug!(error, "failed to fetch ingress certificates");
+        }
+        // An agent that has not reached a server lacks certificates, and must not replace the configuration that Caddy has.
+        if !self.has_certificates || synced == Ok(true) {
+            if let Some(error) = synced.as_ref().err().filter(|_| self.started.elapsed() > START_GRACE) {
+                self.report(INGRESS_PROBLEM, Some(format!("Caddy keeps its last configuration: {error}")));
+            }
+            return false;
+        }
+        let outcome = self.configure(&hosts).await;
+        let is_settled = self.report_certificates(&hosts, outcome.as_ref().ok().copied());
+        let has_issuer = self.cluster.as_ref().is_some_and(|cluster| !cluster.issuer.is_empty());
+        let is_settled = is_settled && has_issuer && outcome.is_ok() && !self.loader.is_waiting();
+        self.report(INGRESS_PROBLEM, outcome.err());
+        is_settled
+    }
+
+    /// Returns whether no certificate is missing or about to expire.
+    fn report_certificates(&self, hosts: &[String], features: Option<Features>) -> bool {
+        let now = clock::now();
+        let describe = |host: &String| {
+            let reason = self.certificates.describe_missing(host)?;
+            let can_order = features.is_none_or(|features| caddy::can_order(host, features));
+            Some(if can_order {
+                reason
+            } else {
+                format!("{reason} (a wildcard needs a stored certificate or client.ingress.dns_provider)")
+            })
+        };
+        let problem = self.cluster.iter().map(|cluster| cluster.problem.clone()).filter(|problem| !problem.is_empty());
+        let missing: Vec<_> = problem.chain(hosts.iter().filter_map(describe)).collect();
+        let expiring: Vec<_> = hosts.iter().filter_map(|host| self.certificates.overdue(host, now)).collect();
+        self.report(INGRESS_WAITING, summary(&missing));
+        self.report(INGRESS_EXPIRING, summary(&expiring));
+        missing.is_empty() && !hosts.iter().any(|host| self.certificates.is_urgent(host, now))
+    }
+
+    fn is_issuer(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.issuer == *self.link.node_id())
+    }
+
+    /// Exchanges certificates with a server. Returns whether any were received: more may follow, and Caddy is reloaded only once for all.
+    async fn sync(&mut self, hosts: &[String]) -> Result<bool, String> {
+        let obtained = self.certificates.to_upload(self.is_issuer());
+        let request = SyncIngress { node_id: self.link.node_id().clone(), known: self.certificates.versions(hosts), obtained };
+        let state = self.link.call::<IngressState>("fetch ingress certificates", INGRESS, &request, RESPONSE_TIMEOUT).await;
+        let mut state = state.map_err(|error| error.to_string())?;
+        let changed = std::mem::take(&mut state.changed);
+        let has_changed = !changed.is_empty();
+        self.certificates.update(hosts, changed);
+        self.cluster = Some(state);
+        Ok(has_changed)
+    }
+
+    async fn configure(&mut self, hosts: &[String]) -> Result<Features, String> {
+        let resolver = self.resolver.ok_or("ingress needs the node's DNS server, which is not running")?;
+        let (features, warnings) = self.loader.features(&self.proxy, &self.settings.proxy).await?;
+        self.report(INGRESS_WARNING, summary(&warnings));
+        let is_issuer = self.is_issuer();
+        let issuer =
+            self.cluster.as_ref().map(|cluster| cluster.issuer_address.as_str()).filter(|address| !is_issuer && !address.is_empty());
+        let inputs = caddy::Inputs {
+            settings: &self.settings.proxy,
+            features,
+            resolver: SocketAddr::new(resolver.into(), floe_network::DNS_PORT),
+            storage: self.proxy.storage(),
+            routes: self.routes.routes(),
+            issuer,
+        };
+        let plan = self.certificates.plan(hosts, |host| is_issuer && caddy::can_order(host, features), clock::now());
+        self.loader.load(&self.proxy, inputs, plan).await.map(|()| features)
+    }
+
+    fn report(&self, attribute: &str, text: Option<String>) {
+        if self.node.borrow().attributes.get(attribute) == text.as_ref() {
+            return;
+        }
+        match &text {
+            Some(text) if [INGRESS_EXPIRING, INGRESS_WARNING].contains(&attribute) => tracing::warn!("{attribute}: {text}"),
+            Some(text) => tracing::info!("{attribute}: {text}"),
+            None => {}
+        }
+        self.node.send_modify(|node| {
+            let attributes = &mut Arc::make_mut(node).attributes;
+            attributes.remove(attribute);
+            attributes.extend(text.map(|text| (attribute.to_owned(), text)));
+        });
+    }
+}

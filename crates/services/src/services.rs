@@ -1,0 +1,89 @@
+//! Starts the parts of service networking in order, and holds what allocations use of them.
+
+use crate::{
+    catalog::{self, consul::Registrar, routes},
+    connect::Connect,
+    dns::{self, Dns},
+    ingress,
+    settings::Settings,
+};
+use floe_catalog::Catalog;
+use floe_model::{AllocId, Allocation, Node, service::requirements};
+use floe_network::Network;
+use floe_node::{link::Link, paths::NodePaths};
+use std::{net::Ipv4Addr, path::PathBuf, sync::Arc};
+use tokio::sync::{mpsc, watch};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// A handle to the node's service networking. Clones share it.
+#[derive(Clone)]
+pub struct Services {
+    /// The DNS server.
+    pub dns: Arc<Dns>,
+    /// The proxy for `connect` services.
+    pub connect: Arc<Connect>,
+    /// The node's copy of the service catalog.
+    pub catalog: watch::Receiver<Catalog>,
+}
+
+/// The background tasks of [`Services`], before they are started.
+pub struct Background {
+    /// Why service addresses do not work, if they should.
+    pub problem: Option<String>,
+    settings: Settings,
+    link: Link,
+    network: Option<Network>,
+    catalog: watch::Sender<Catalog>,
+    journal_dir: PathBuf,
+    dns_server: dns::Prepared,
+    dns_address: Option<Ipv4Addr>,
+}
+
+impl Services {
+    /// Restores service addresses from the journal, binds the DNS sockets, and writes the resulting attributes into `node`. `live` are the
+    /// allocations that the agent resumes.
+    pub async fn restore(
+        settings: Settings,
+        paths: &NodePaths,
+        (network, link): (Option<&Network>, &Link),
+        live: Vec<&Allocation>,
+        node: &mut Node,
+    ) -> (Services, Background) {
+        node.attributes
+            .extend([requirements::SERVICE_HEALTH, requirements::ACKNOWLEDGES_CATALOG].map(|name| (name.to_owned(), "1".to_owned())));
+        settings.ingress.iter().for_each(|ingress| ingress.write_into(node));
+        let routes::Restored { catalog, subnet, problem } = routes::restore(&settings, paths, network).await;
+        let (dns, dns_server) = dns::prepare(&settings, paths, network, subnet, live).await;
+        let (catalog, dns_address) = (watch::Sender::new(catalog), dns.address);
+        node.attributes.extend(dns_address.map(|address| (dns::ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
+        let connect = Arc::new(Connect::new(&settings, link.clone(), catalog.subscribe()));
+        let services = Services { dns: Arc::new(dns), connect, catalog: catalog.subscribe() };
+        let (link, network, journal_dir) = (link.clone(), network.cloned(), paths.catalog());
+        (services, Background { problem, settings, link, network, catalog, journal_dir, dns_server, dns_address })
+    }
+}
+
+impl Background {
+    /// Spawns the tasks, which run until `stop`. Call it after the resumed allocations have registered with the DNS server. `failures`
+    /// receives a message for each allocation whose services Consul does not accept.
+    pub fn start(
+        self,
+        node: &watch::Sender<Arc<Node>>,
+        registered: watch::Receiver<bool>,
+        failures: mpsc::Sender<(AllocId, String)>,
+        (tasks, stop): (&TaskTracker, &CancellationToken),
+    ) {
+        let Background { settings, link, network, catalog, journal_dir, dns_server, dns_address, .. } = self;
+        let has_ingress = settings.ingress.is_some();
+        tasks.spawn(dns_server.run(catalog.subscribe(), stop.clone()));
+        if let Some(consul) = settings.consul {
+            let registrar = Registrar::new(consul, link.node_id().clone(), failures);
+            tasks.spawn(stop.clone().run_until_cancelled_owned(registrar.run(catalog.subscribe())));
+        }
+        if let Some(settings) = settings.ingress {
+            let ingress = ingress::run(settings, link.clone(), node.clone(), catalog.subscribe(), dns_address);
+            tasks.spawn(stop.clone().run_until_cancelled_owned(ingress));
+        }
+        catalog::start((catalog, journal_dir), (link, registered), network, has_ingress, (tasks, stop));
+    }
+}

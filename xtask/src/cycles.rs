@@ -1,0 +1,81 @@
+//! Checks that the top-level modules of a crate do not import each other in a circle.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+
+use anyhow::{Result, anyhow};
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
+
+/// The crates that are checked.
+pub(crate) const PACKAGES: &[&str] = &["floe-admission", "floe-client", "floe-inputs", "floe-node", "floe-services", "floe-storage"];
+
+/// The crate root. It imports every module, so using one of its items or re-exports closes a circle.
+const ROOT: &str = "lib";
+
+/// Names the modules that are part of a circle. `sources` has the text of each file by its path below `src`. Tests are left out.
+pub(crate) fn check<'a>(package: &str, sources: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Vec<String>> {
+    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (path, text) in sources.into_iter().filter(|(path, _)| !path.ends_with("tests.rs")) {
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let tokens = TokenStream::from_str(code).map_err(|error| anyhow!("{package}: {path}: {error}"))?;
+        let module = path.split(['/', '.']).next().unwrap_or_default();
+        let is_top_level = [format!("{module}.rs"), format!("{module}/mod.rs")].iter().any(|own| own == path);
+        collect(tokens, if is_top_level { &["crate", "super"] } else { &["crate"] }, imports.entry(module.to_owned()).or_default());
+    }
+    let modules: BTreeSet<String> = imports.keys().cloned().collect();
+    for (module, used) in &mut imports {
+        let owner = |name: &String| if modules.contains(name) { name.clone() } else { ROOT.to_owned() };
+        *used = if module == ROOT { modules.clone() } else { used.iter().map(owner).collect() };
+        used.remove(module);
+    }
+    let circular: Vec<&str> = modules.iter().filter(|module| reaches_itself(&imports, module)).map(String::as_str).collect();
+    let violation = format!("{package}: these modules import each other in a circle: {}", circular.join(", "));
+    Ok((!circular.is_empty()).then_some(violation).into_iter().collect())
+}
+
+/// Adds the first segment of each path that starts at one of `roots`.
+fn collect(stream: TokenStream, roots: &[&str], names: &mut BTreeSet<String>) {
+    let tokens: Vec<TokenTree> = stream.into_iter().collect();
+    for window in tokens.windows(4) {
+        let [TokenTree::Ident(root), TokenTree::Punct(_), TokenTree::Punct(_), next] = window else { continue };
+        match next {
+            _ if !roots.iter().any(|name| root == name) => {}
+            TokenTree::Group(group) if group.delimiter() == Delimiter::Brace => {
+                let items: Vec<TokenTree> = group.stream().into_iter().collect();
+                let paths = items.split(|token| matches!(token, TokenTree::Punct(punct) if punct.as_char() == ','));
+                names.extend(paths.filter_map(|path| path.first().map(ToString::to_string)));
+            }
+            name => _ = names.insert(name.to_string()),
+        }
+    }
+    for token in tokens {
+        if let TokenTree::Group(group) = token {
+            collect(group.stream(), roots, names);
+        }
+    }
+}
+
+fn reaches_itself(imports: &BTreeMap<String, BTreeSet<String>>, module: &String) -> bool {
+    let (mut seen, mut pending) = (BTreeSet::new(), vec![module]);
+    while let Some(next) = pending.pop() {
+        pending.extend(imports.get(next).into_iter().flatten().filter(|used| seen.insert(*used)));
+    }
+    seen.contains(module)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn circles_are_named() {
+        let circle = |last: &str| {
+            let sources = [("lib.rs", ""), ("a.rs", "use crate::{b::{X, Y}, c};"), ("b/x.rs", "fn f() { crate::c::g() }"), ("c.rs", last)];
+            check("p", sources).unwrap().concat().replace("p: these modules import each other in a circle: ", "")
+        };
+        assert_eq!(circle("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }"), "");
+        assert_eq!(circle("use super::b::X;"), "b, c");
+        assert_eq!(circle("use crate::Reexported;"), "a, b, c, lib");
+    }
+}
