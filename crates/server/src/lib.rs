@@ -21,7 +21,6 @@
 //! | RPC ([`rpc`]) | requests from nodes, servers and joining machines | responses, streams of desired allocation sets |
 #![forbid(unsafe_code)]
 
-pub mod admission;
 mod audit;
 mod autopilot;
 mod autoscaler;
@@ -31,9 +30,7 @@ pub mod floating_ip;
 mod hcloud;
 pub mod http;
 pub mod https;
-mod job_ingress;
-mod job_network;
-mod job_scope;
+
 mod keyring;
 mod leader;
 pub mod monitor;

@@ -92,7 +92,7 @@ pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<Ex
         Err(ApiError::Unreachable { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    let warnings = floe_server::admission::admit(&mut job, &[])?;
+    let warnings = floe_admission::validate(&mut job, &[])?;
     warnings.iter().for_each(|w| output::warning(w));
     output::line("Job validation successful (without an agent: none could be reached)");
     Ok(ExitCode::SUCCESS)

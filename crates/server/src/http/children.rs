@@ -4,11 +4,11 @@ use super::{
     Ctx,
     blocking::linearizable,
     reply::{Failure, Reply},
-    scheduler_config::check_accepts_jobs,
 };
 use crate::ServerError;
 use axum::http::StatusCode;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use floe_admission::Operation;
 use floe_api::types::{JobDispatchRequest, JobDispatchResponse, PeriodicStatus};
 use floe_model::{
     child_job::{MAX_DISPATCH_META_BYTES, MAX_PAYLOAD_BYTES},
@@ -75,8 +75,8 @@ fn dispatch_cause(ctx: &Ctx, request: JobDispatchRequest, payload: &[u8]) -> Res
 }
 
 async fn launch(ctx: &Ctx, id: &str, cause: LaunchCause) -> Result<Reply, Failure> {
-    check_accepts_jobs(ctx)?;
     let server = ctx.server()?;
+    ctx.admit(Operation::Dispatch, None, &[], &server.view())?;
     let launch = LaunchChild { parent: ctx.job_key(id), cause };
     // A flood of refused launches must not reach the log.
     if server.view().check_launch(&launch).is_err() {

@@ -15,7 +15,7 @@ use floe_api::{
 };
 use floe_keyring::jwt;
 use floe_model::{
-    Job, NodeId, Task,
+    NodeId,
     acl::Workload,
     identity::{Claims, is_jwt},
 };
@@ -66,14 +66,6 @@ pub(crate) async fn check_node(server: &Server, token: &str, node: &str) -> Resu
         verified if verified.node.as_str() == node => Ok(()),
         _ => Err("Permission denied: a client forwards variable requests only for its own tasks; use a server agent".to_owned()),
     }
-}
-
-/// Refuses a job whose tasks would wait for tokens that this cluster cannot sign.
-pub(super) fn check_job(server: &Server, state: &State, job: &Job) -> Result<(), Failure> {
-    if job.has_task(Task::needs_signed_tokens) && state.active_root_key().is_none() && server.keks().is_none() {
-        return Err(Failure::bad(format!("identity and vault blocks need a root key for signing: {}", crate::keyring::NO_KEK)));
-    }
-    Ok(())
 }
 
 pub(super) async fn jwks(ctx: &Ctx) -> Result<Reply, Failure> {

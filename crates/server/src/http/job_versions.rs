@@ -6,6 +6,7 @@ use super::{
     reply::{Failure, Reply},
     rollouts::check_id,
 };
+use floe_admission::Operation;
 use floe_api::types::{JobRegisterResponse, JobRevertRequest, JobStabilityRequest, JobVersionUpdateResponse, TagVersionRequest};
 use floe_model::{Job, JobKey};
 use floe_state::{
@@ -19,7 +20,6 @@ const MAX_TAG_NAME_BYTES: usize = 128;
 const MAX_TAG_DESCRIPTION_BYTES: usize = 4_096;
 
 pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    super::scheduler_config::check_accepts_jobs(ctx)?;
     let request = ctx.decode::<JobRevertRequest>()?.value;
     check_id("JobID", request.job_id.as_str(), &id)?;
     let version = request.job_version.ok_or_else(|| Failure::bad("JobVersion must be specified"))?;
@@ -34,10 +34,10 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     }
     // A repeated request only fetches its earlier outcome, and may have pushed its target out of the history.
     let target = state.job_version(&key, version).or(is_repeated.then_some(current));
-    let job = Job { version_tag: None, ..(**target.ok_or_else(|| Failure::bad(RolloutRefusal::NoVersion(version)))?).clone() };
+    let mut job = Job { version_tag: None, ..(**target.ok_or_else(|| Failure::bad(RolloutRefusal::NoVersion(version)))?).clone() };
     // The caller's permissions and the current namespace rules must allow what the old version uses.
     ctx.check_mounts(&job)?;
-    let warnings = crate::job_scope::check(&job, &state, ctx.server()?.now()).map_err(Failure::bad)?.join("\n");
+    let warnings = ctx.admit(Operation::Revert, Some(&mut job), &[], &state)?.join("\n");
     let submission = state.submission(&key, version).map(|source| (**source).clone());
     let register = RegisterJob { job: Box::new(job), submission, enforce_index: Some(current.job_modify_index), eval_priority: None };
     let (index, outcome) = ctx.write(Command::RegisterJob(register)).await?;

@@ -6,8 +6,8 @@ use super::{
     page::Order,
     reply::{Failure, Reply},
 };
-use crate::{admission, job_network};
 use axum::http::StatusCode;
+use floe_admission::{Operation, Rejection};
 use floe_api::types::{
     JobDeregisterResponse, JobListStub, JobRegisterRequest, JobRegisterResponse, JobValidateRequest, JobValidateResponse,
     JobVersionsResponse, JobsParseRequest,
@@ -68,43 +68,17 @@ pub(super) fn submitted_job(ctx: &Ctx, job: Option<Job>, namespace: Namespace, p
     Ok(job)
 }
 
-/// Admits a job against the cluster's state. Returns warnings.
-pub(super) async fn admit(ctx: &Ctx, job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Failure> {
-    // A lagging follower may not have the stored version or the namespace yet.
-    let is_namespaced = job.namespace != floe_model::ids::DEFAULT_NAMESPACE;
-    let needs_stored = floe_model::container_network::relies_on_default(job)
-        || floe_model::service_name::relies_on_default(job)
-        || floe_model::service::ingress::claims(job).next().is_some();
-    let state = if is_namespaced || needs_stored { ctx.current_state().await? } else { ctx.server()?.view() };
-    let stored = state.job(&admission::key_of(job)).cloned();
-    crate::job_scope::fill_defaults(job, &state, &ctx.server()?.config().region).map_err(Failure::bad)?;
-    floe_model::service_name::keep_legacy(job, stored.as_deref(), state.cluster_version());
-    let mut warnings = job_network::decide(job, stored.as_deref(), state.cluster_version()).map_err(Failure::bad)?;
-    ctx.server()?.config().issuer.add_vault_identities(job);
-    admission::default_disk::restore(job, stored.as_deref());
-    warnings.extend(admission::admit_with_networks(job, unknown).map_err(Failure::bad)?);
-    warnings.extend(admission::default_disk::keep_limits(job, stored.as_deref(), state.cluster_version()));
-    super::identity::check_job(ctx.server()?, &state, job)?;
-    warnings.extend(crate::job_ingress::decide(job, stored.as_deref(), &state).map_err(Failure::bad)?);
-    warnings.extend(job_network::warnings(job, &state, ctx.server()?));
-    warnings.extend(super::dependencies::check(ctx, job).await?);
-    warnings.extend(crate::job_scope::check(job, &state, ctx.server()?.now()).map_err(Failure::bad)?);
-    warnings.extend(super::volumes::data_left_behind(ctx, job).await?);
-    Ok(warnings)
-}
-
 pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply, Failure> {
-    super::scheduler_config::check_accepts_jobs(ctx)?;
     let decoded = ctx.decode::<JobRegisterRequest>()?;
     let request = decoded.value;
     let mut job = submitted_job(ctx, request.job, request.namespace, path_id)?;
     if request.preserve_counts {
-        admission::preserve_counts(&mut job, &ctx.server()?.view());
+        floe_admission::preserve_counts(&mut job, &ctx.server()?.view());
     }
     if request.preserve_resources {
-        admission::preserve_resources(&mut job, &ctx.current_state().await?);
+        floe_admission::preserve_resources(&mut job, &ctx.current_state().await?);
     }
-    let mut warnings = admit(ctx, &mut job, &decoded.unknown).await?;
+    let mut warnings = ctx.admit_submitted(Operation::Register, &mut job, &decoded.unknown).await?;
     if let Principal::User(_, Some(token)) | Principal::Operator(Some(token)) = &ctx.principal {
         job.nomad_token_id.clone_from(&token.accessor);
     }
@@ -170,11 +144,14 @@ pub(super) fn validate(ctx: &Ctx) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobValidateRequest>()?;
     let mut job = decoded.value.job.ok_or_else(|| Failure::bad("Job must be specified"))?;
     let mut response = JobValidateResponse { driver_config_validated: true, ..JobValidateResponse::default() };
-    match admission::admit(&mut job, &decoded.unknown) {
+    match floe_admission::validate(&mut job, &decoded.unknown) {
         Ok(warnings) => response.warnings = warnings.join("\n"),
         Err(rejection) => {
             response.error = rejection.to_string();
-            response.validation_errors = rejection.0;
+            response.validation_errors = match rejection {
+                Rejection::Invalid(problems) => problems,
+                other => vec![other.to_string()],
+            };
         }
     }
     Reply::plain(&response)

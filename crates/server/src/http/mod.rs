@@ -8,6 +8,7 @@ mod access;
 pub(crate) mod acl;
 mod act;
 mod actions;
+mod admission;
 mod agent;
 mod allocs;
 mod audit;

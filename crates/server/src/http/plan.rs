@@ -5,6 +5,7 @@ use super::{
     reply::{Failure, Reply},
 };
 use axum::http::StatusCode;
+use floe_admission::Operation;
 use floe_api::types::{JobPlanRequest, JobPlanResponse, PlanAnnotations};
 use floe_consensus::executor;
 use floe_model::{Job, Timestamp};
@@ -21,7 +22,7 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<JobPlanRequest>()?;
     let JobPlanRequest { job, diff, namespace, .. } = decoded.value;
     let mut job = jobs::submitted_job(ctx, job, namespace, Some(id))?;
-    let warnings = jobs::admit(ctx, &mut job, &decoded.unknown).await?;
+    let warnings = ctx.admit_submitted(Operation::Plan, &mut job, &decoded.unknown).await?;
     let server = ctx.server()?;
     let permit = tokio::time::timeout(PERMIT_TIMEOUT, server.plan_permits().acquire()).await;
     let _permit = permit.map_err(|_| busy())?.map_err(|_| busy())?;

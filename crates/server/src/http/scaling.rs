@@ -5,6 +5,7 @@ use super::{
     page::{Key, Order, Row},
     reply::{Failure, Reply},
 };
+use floe_admission::Operation;
 use floe_api::types::{JobRegisterResponse, JobScaleRequest, JobScaleStatus, ScalingPolicyListStub, TARGET_GROUP, TaskGroupScaleStatus};
 use floe_model::{
     AllocClientStatus, Job, JobKey, Namespace, StringMap, TaskGroup, acl::Capability, ids::DEFAULT_NAMESPACE, job::ScalingPolicy,
@@ -134,7 +135,7 @@ fn status_of(state: &State, job: &Job) -> JobScaleStatus {
 }
 
 pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
-    super::scheduler_config::check_accepts_jobs(ctx)?;
+    let warnings = ctx.admit(Operation::Scale, None, &[], &ctx.server()?.view())?.join("\n");
     let JobScaleRequest { count, mut target, message, error, meta, policy_override, job_modify_index } = ctx.decode()?.value;
     if id.is_empty() {
         return Err(Failure::bad("missing job ID"));
@@ -159,7 +160,7 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let (index, outcome) = ctx.write(Command::ScaleJob(Box::new(request))).await?;
     let (eval_id, job_modify_index) = jobs::job_outcome(outcome)?;
     let eval_create_index = if eval_id.is_empty() { 0 } else { index };
-    let response = JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings: String::new(), index };
+    let response = JobRegisterResponse { eval_id, eval_create_index, job_modify_index, warnings, index };
     Reply::written(&response, index)
 }
 

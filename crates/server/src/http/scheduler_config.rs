@@ -5,7 +5,6 @@ use super::{
     reply::{Failure, Reply},
 };
 use crate::ServerError;
-use axum::http::StatusCode;
 use floe_api::types::{SchedulerConfigResponse, SchedulerUpdateResponse};
 use floe_state::{
     Command, State, Table,
@@ -30,13 +29,4 @@ pub(super) async fn update(ctx: &Ctx) -> Result<Reply, Failure> {
         result => (true, result?.0),
     };
     Reply::written(&SchedulerUpdateResponse { updated, index }, index)
-}
-
-/// Refuses new work while `RejectJobRegistration` is set, except from a management token.
-pub(super) fn check_accepts_jobs(ctx: &Ctx) -> Result<(), Failure> {
-    if ctx.server()?.view().scheduler_config().reject_job_registration && !(ctx.agent.access.is_enabled() && ctx.principal.is_operator()) {
-        let message = "the scheduler configuration rejects job registration, dispatch and scaling: see floe operator scheduler get-config";
-        return Err(Failure::text(StatusCode::FORBIDDEN, message));
-    }
-    Ok(())
 }

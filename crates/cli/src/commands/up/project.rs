@@ -63,7 +63,7 @@ impl Project {
     fn add_job(&mut self, file: &Path, variables: &VariableArgs) -> anyhow::Result<()> {
         let source = source::read(&JobFileArgs { file: file.to_owned(), json: false, variables: variables.clone() })?;
         let mut job = source.job.clone();
-        floe_server::admission::admit(&mut job, &[])?;
+        floe_admission::validate(&mut job, &[])?;
         ensure!(self.jobs.iter().all(|(_, other)| other.id != job.id), "job {:?} is defined more than once", job.id);
         self.jobs.push((source, job));
         Ok(())

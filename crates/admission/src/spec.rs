@@ -1,34 +1,11 @@
-//! Job admission: fills in defaults, validates the job, and rejects features that floe does not support.
+//! The defaults and checks of a job that need no cluster.
 
-pub(crate) mod default_disk;
-
-use floe_model::{
-    Job, JobKey, Namespace, Task, canonical, change, group::Constraint, ids::DEFAULT_NAMESPACE, node::store_attribute, support, validate,
-};
-use floe_state::State;
+use floe_model::{Job, Task, canonical, change, group::Constraint, node::store_attribute, support, validate};
 use floe_template::{Delimiters, Store, TemplateError};
 use std::collections::BTreeSet;
 
-/// The reasons why a job was rejected.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} problem{} in the job:\n{}", .0.len(), if .0.len() == 1 { "" } else { "s" }, list(.0))]
-pub struct Rejection(pub Vec<String>);
-
-fn list(lines: &[String]) -> String {
-    lines.iter().map(|l| format!("  * {l}")).collect::<Vec<_>>().join("\n")
-}
-
-/// Fills in a job's defaults and validates it. Returns warnings.
-///
-/// # Errors
-/// Returns every problem found.
-pub fn admit(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection> {
-    let warnings = floe_model::container_network::apply_default(job, None);
-    Ok([warnings, admit_with_networks(job, unknown)?].concat())
-}
-
-/// Like [`admit`], for a job whose container networks are already decided.
-pub(crate) fn admit_with_networks(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Rejection> {
+/// Makes the job canonical and validates it. Returns warnings, or every problem found.
+pub(crate) fn canonicalize_and_check(job: &mut Job, unknown: &[String]) -> Result<Vec<String>, Vec<String>> {
     // Server-owned fields are never taken from the client.
     change::clear_server_fields(job);
     canonical::mark_default_disks(job);
@@ -40,10 +17,10 @@ pub(crate) fn admit_with_networks(job: &mut Job, unknown: &[String]) -> Result<V
         Err(found) => problems.extend(found.0),
     }
     problems.extend(support::unsupported(job));
-    problems.extend(crate::job_scope::schedule_problem(job));
+    problems.extend(crate::scope::schedule_problem(job));
     problems.extend(template_problems(job));
     problems.extend(scaling_schedule_problems(job));
-    if problems.is_empty() { Ok(warnings) } else { Err(Rejection(problems)) }
+    if problems.is_empty() { Ok(warnings) } else { Err(problems) }
 }
 
 fn scaling_schedule_problems(job: &Job) -> impl Iterator<Item = String> {
@@ -94,38 +71,6 @@ fn constrain(task: &mut Task, attribute: &str) {
     }
 }
 
-/// Keeps the group counts of the stored job, within each group's scaling bounds.
-pub fn preserve_counts(job: &mut Job, view: &State) {
-    let Some(stored) = view.job(&key_of(job)) else { return };
-    for group in &mut job.task_groups {
-        let Some(old) = stored.group(&group.name) else { continue };
-        // Without an explicit minimum, the count in the submitted job is the minimum.
-        if let Some(scaling) = &mut group.scaling {
-            scaling.min = scaling.min.or(group.count).or(Some(1));
-        }
-        let (min, max) = group.scaling_bounds();
-        group.count = Some(i64::from(old.count()).clamp(min, max.max(min)));
-    }
-}
-
-/// Gives each task the resources that it has in the stored job.
-pub fn preserve_resources(job: &mut Job, view: &State) {
-    let Some(stored) = view.job(&key_of(job)) else { return };
-    for group in &mut job.task_groups {
-        for task in &mut group.tasks {
-            if let Some(old) = stored.group(&group.name).and_then(|old| old.tasks.iter().find(|old| old.name == task.name)) {
-                task.resources.clone_from(&old.resources);
-            }
-        }
-    }
-}
-
-/// The key of a job that may not be canonical yet.
-pub fn key_of(job: &Job) -> JobKey {
-    let namespace = if job.namespace.is_empty() { Namespace::new(DEFAULT_NAMESPACE) } else { job.namespace.clone() };
-    JobKey { namespace, id: job.id.clone() }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
@@ -141,7 +86,7 @@ mod tests {
     #[test]
     fn minimal_job_is_admitted_with_defaults() {
         let mut j = job(|_| {});
-        assert_eq!(admit(&mut j, &[]), Ok(vec![]));
+        assert_eq!(crate::validate(&mut j, &[]), Ok(vec![]));
         assert_eq!((j.region.as_str(), j.priority), ("global", Some(50)));
     }
 
@@ -152,7 +97,7 @@ mod tests {
             v["TaskGroups"][0]["Tasks"][0]["Kind"] = json!("x");
             v["TaskGroups"][0]["Tasks"][0]["Templates"] = json!([{"EmbeddedTmpl": "{{ plugin \"x\" }}", "DestPath": "local/x"}]);
         });
-        let text = admit(&mut j, &[]).unwrap_err().to_string();
+        let text = crate::validate(&mut j, &[]).unwrap_err().to_string();
         for part in ["priority", "not supported yet: ", "kind", "template function \"plugin\""] {
             assert!(text.contains(part), "{part} in {text}");
         }
@@ -165,7 +110,7 @@ mod tests {
             v["Status"] = json!("dead");
             v["ModifyIndex"] = json!(7);
         });
-        admit(&mut j, &[]).unwrap();
+        crate::validate(&mut j, &[]).unwrap();
         assert_eq!((j.version, j.status, j.modify_index), (0, floe_model::JobStatus::Pending, 0));
     }
 
@@ -173,9 +118,9 @@ mod tests {
     fn reading_a_store_adds_a_node_constraint() {
         let reads = |source: &str| {
             let mut j = job(|v| v["TaskGroups"][0]["Tasks"][0]["Templates"] = json!([{"EmbeddedTmpl": source, "DestPath": "local/x"}]));
-            admit(&mut j, &[]).unwrap();
+            crate::validate(&mut j, &[]).unwrap();
             let once = j.clone();
-            admit(&mut j, &[]).unwrap();
+            crate::validate(&mut j, &[]).unwrap();
             assert_eq!(j, once, "admission is idempotent");
             j.task_groups[0].tasks[0].constraints.iter().map(|c| format!("{} {} {}", c.l_target, c.operand, c.r_target)).collect::<Vec<_>>()
         };
@@ -184,12 +129,12 @@ mod tests {
         assert_eq!(reads("secret {{ env \"key\" }}"), Vec::<String>::new());
         let block = json!({"Env": false, "DisableFile": true});
         let mut j = job(|v| v["TaskGroups"][0]["Tasks"][0]["Vault"] = block);
-        admit(&mut j, &[]).unwrap();
+        crate::validate(&mut j, &[]).unwrap();
         assert_eq!(j.task_groups[0].tasks[0].constraints.len(), 1);
     }
 
     #[test]
     fn unknown_fields_produce_warnings() {
-        assert_eq!(admit(&mut job(|_| {}), &["Foo".to_owned()]), Ok(vec!["unknown field Foo was ignored".to_owned()]));
+        assert_eq!(crate::validate(&mut job(|_| {}), &["Foo".to_owned()]), Ok(vec!["unknown field Foo was ignored".to_owned()]));
     }
 }

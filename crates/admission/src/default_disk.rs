@@ -3,7 +3,7 @@
 use floe_model::{Job, change::spec_changed, group::DEFAULT_DISK_SINCE};
 
 /// Restores `size_is_default` in a job that was read from the API and resubmitted: Nomad's client libraries drop unknown fields.
-/// Call it before admission, which clears the index.
+/// It runs before the job is made canonical, which clears the index.
 pub(crate) fn restore(job: &mut Job, stored: Option<&Job>) {
     let Some(stored) = stored.filter(|_| job.job_modify_index != 0) else { return };
     for group in job.task_groups.iter_mut().filter(|group| stored.group(&group.name).is_some_and(|old| !old.has_disk_limit())) {
@@ -12,7 +12,7 @@ pub(crate) fn restore(job: &mut Job, stored: Option<&Job>) {
 }
 
 /// Keeps the default size as a limit while older servers remain, and in a job that is otherwise unchanged: declared jobs are submitted again
-/// after every upgrade, and a new version would run a finished batch job again. Call it after admission. Returns a warning.
+/// after every upgrade, and a new version would run a finished batch job again. The job must be canonical. Returns a warning.
 pub(crate) fn keep_limits(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Option<String> {
     let group = job.task_groups.iter().find(|group| !group.has_disk_limit())?;
     let (name, size_mb) = (group.name.clone(), group.disk_mb());
@@ -57,7 +57,7 @@ mod tests {
     /// Returns the admitted job, and whether there was a warning.
     fn submit(mut job: Job, stored: Option<&Job>, version: u32) -> (Job, bool) {
         restore(&mut job, stored);
-        crate::admission::admit(&mut job, &[]).unwrap();
+        crate::validate(&mut job, &[]).unwrap();
         let warned = keep_limits(&mut job, stored, version).is_some();
         (job, warned)
     }

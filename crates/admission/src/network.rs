@@ -1,6 +1,6 @@
 //! The network checks of a job submission that depend on the cluster's state.
 
-use crate::Server;
+use crate::request::Cluster;
 use floe_model::{
     Job, Node, TaskGroup, container_network,
     host_network::{self, EXPOSED_ADDRESS, HOST_NETWORKS_SINCE, NETWORK_PROBLEMS},
@@ -49,11 +49,12 @@ pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) 
 }
 
 /// Warns about anything that would make the job's ports or host names unreachable, or would expose them.
-pub(crate) fn warnings(job: &Job, state: &State, server: &Server) -> Vec<String> {
+pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
+    let state = cluster.state;
     let unserved = claims(job).next().filter(|_| state.nodes().all(|node| !node.attributes.contains_key(INGRESS_PORT)));
     let no_ingress = unserved
         .map(|(host, _)| format!("no node serves {host}: set ingress = true for a host of the inventory, or configure client.ingress"));
-    let ingress_warnings = claims(job).next().into_iter().flat_map(|_| server.ingress_warnings(state)).take(MAX_NAMED_NODES);
+    let ingress_warnings = claims(job).next().into_iter().flat_map(|_| (cluster.ingress_warnings)()).take(MAX_NAMED_NODES);
     no_ingress.into_iter().chain(ingress_warnings).chain(broken_bridges(job, state)).chain(exposed_ports(job, state)).collect()
 }
 

@@ -1,0 +1,19 @@
+//! Job admission: one ordered pipeline of defaults and checks, shared by every operation that stores or starts a job.
+//!
+//! [`admit`] runs the stages that apply to the request's [`Operation`]. It reads no clock and does no I/O: the caller supplies the
+//! [`Cluster`], and has already checked the submitter's permissions.
+#![forbid(unsafe_code)]
+
+mod default_disk;
+mod dependencies;
+mod ingress;
+mod network;
+mod pipeline;
+mod preserve;
+mod request;
+mod scope;
+mod spec;
+
+pub use pipeline::{admit, needs_current_state, validate};
+pub use preserve::{preserve_counts, preserve_resources};
+pub use request::{Cluster, Operation, Rejection, Request};

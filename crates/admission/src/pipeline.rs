@@ -1,0 +1,165 @@
+//! The stages of admission, in order, with the operations that each applies to.
+
+use crate::{
+    default_disk, dependencies, ingress, network,
+    request::{
+        Cluster,
+        Operation::{self, Dispatch, Plan, Register, Revert, Scale, Validate},
+        Rejection, Request,
+    },
+    scope, spec,
+};
+use floe_model::{Job, Task, container_network, ids::DEFAULT_NAMESPACE, service, service_name};
+
+/// Warnings, or the rejection that ends the pipeline.
+type Outcome = Result<Vec<String>, Rejection>;
+
+/// A stage, by the inputs that it needs.
+enum Stage {
+    Cluster(fn(&Cluster<'_>) -> Outcome),
+    /// Also receives the unknown fields.
+    Job(fn(&mut Job, &[String]) -> Outcome),
+    Both(fn(&mut Job, &Cluster<'_>) -> Outcome),
+}
+
+const SUBMIT: &[Operation] = &[Register, Plan];
+
+const PIPELINE: &[(&[Operation], Stage)] = &[
+    (&[Register, Revert, Dispatch, Scale], Stage::Cluster(check_open)),
+    // Defaults that depend on the cluster or the stored job. They must see which fields the submitter left unset.
+    (SUBMIT, Stage::Both(|job, cluster| Ok(scope::fill_defaults(job, cluster.state, cluster.region).map(|()| Vec::new())?))),
+    (SUBMIT, Stage::Both(keep_service_names)),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(network::decide(job, cluster.stored(job), cluster.state.cluster_version())?))),
+    (&[Validate], Stage::Job(|job, _| Ok(container_network::apply_default(job, None)))),
+    (SUBMIT, Stage::Both(add_vault_identities)),
+    (SUBMIT, Stage::Both(restore_default_disks)),
+    // The job is canonical after this stage.
+    (&[Register, Plan, Validate], Stage::Job(|job, unknown| spec::canonicalize_and_check(job, unknown).map_err(Rejection::Invalid))),
+    (SUBMIT, Stage::Both(keep_disk_limits)),
+    (SUBMIT, Stage::Both(check_signing)),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::decide(job, cluster.stored(job), cluster.state)?))),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(network::warnings(job, cluster)))),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(dependencies::check(job, cluster.state)?))),
+    // An earlier version was admitted once and is stored unchanged, but its namespace may have other rules now.
+    (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(scope::check(job, cluster.state, cluster.now)?))),
+];
+
+/// Runs the stages of the request's operation. Returns warnings.
+///
+/// # Errors
+/// The first stage's rejection.
+pub fn admit(Request { operation, mut job, unknown_fields, cluster }: Request<'_>) -> Result<Vec<String>, Rejection> {
+    let mut warnings = Vec::new();
+    for (_, stage) in PIPELINE.iter().filter(|(operations, _)| operations.contains(&operation)) {
+        warnings.extend(match (stage, job.as_deref_mut(), cluster) {
+            (Stage::Cluster(run), _, Some(cluster)) => run(cluster),
+            (Stage::Job(run), Some(job), _) => run(job, unknown_fields),
+            (Stage::Both(run), Some(job), Some(cluster)) => run(job, cluster),
+            _ => Err(format!("admission of {operation:?} lacks the job or the cluster").into()),
+        }?);
+    }
+    Ok(warnings)
+}
+
+/// Fills in a job's defaults and validates it, without a cluster. Returns warnings.
+///
+/// # Errors
+/// [`Rejection::Invalid`], with every problem found.
+pub fn validate(job: &mut Job, unknown_fields: &[String]) -> Result<Vec<String>, Rejection> {
+    admit(Request { operation: Validate, job: Some(job), unknown_fields, cluster: None })
+}
+
+/// Whether a submitted job depends on recent writes, which a lagging follower may lack: its namespace, its stored version or other jobs.
+pub fn needs_current_state(job: &Job) -> bool {
+    job.namespace != DEFAULT_NAMESPACE
+        || container_network::relies_on_default(job)
+        || service_name::relies_on_default(job)
+        || service::ingress::claims(job).next().is_some()
+        || dependencies::external(job).next().is_some()
+}
+
+fn check_open(cluster: &Cluster<'_>) -> Outcome {
+    if cluster.state.scheduler_config().reject_job_registration && !cluster.is_management { Err(Rejection::Closed) } else { Ok(Vec::new()) }
+}
+
+fn keep_service_names(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
+    service_name::keep_legacy(job, cluster.stored(job), cluster.state.cluster_version());
+    Ok(Vec::new())
+}
+
+fn add_vault_identities(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
+    cluster.issuer.add_vault_identities(job);
+    Ok(Vec::new())
+}
+
+fn restore_default_disks(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
+    default_disk::restore(job, cluster.stored(job));
+    Ok(Vec::new())
+}
+
+fn keep_disk_limits(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
+    Ok(default_disk::keep_limits(job, cluster.stored(job), cluster.state.cluster_version()).into_iter().collect())
+}
+
+/// Refuses a job whose tasks would wait for tokens that this cluster cannot sign.
+fn check_signing(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
+    match cluster.keyring_problem {
+        Some(problem) if job.has_task(Task::needs_signed_tokens) && cluster.state.active_root_key().is_none() => {
+            Err(format!("identity and vault blocks need a root key for signing: {problem}").into())
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use floe_model::{Timestamp, identity::Issuer};
+    use floe_state::State;
+    use serde_json::json;
+
+    fn run(operation: Operation, job: Option<&mut Job>) -> Outcome {
+        let (state, issuer) = (State::default(), Issuer::default());
+        let cluster = Cluster {
+            state: &state,
+            now: Timestamp::default(),
+            region: "global",
+            issuer: &issuer,
+            keyring_problem: None,
+            is_management: false,
+            ingress_warnings: &Vec::new,
+        };
+        admit(Request { operation, job, unknown_fields: &[], cluster: Some(&cluster) })
+    }
+
+    fn job(namespace: &str) -> Job {
+        let task = json!({"Name": "t", "Driver": "exec", "Config": {"command": "/bin/true"}});
+        floe_model::wire::from_value(json!({"ID": "web", "Namespace": namespace, "TaskGroups": [{"Name": "g", "Tasks": [task]}]}))
+            .unwrap()
+            .value
+    }
+
+    #[test]
+    fn plan_admits_the_job_that_register_stores() {
+        let (mut planned, mut registered) = (job("default"), job("default"));
+        assert_eq!(run(Plan, Some(&mut planned)), run(Register, Some(&mut registered)));
+        assert_eq!(planned, registered);
+        assert_ne!(registered, job("default"));
+    }
+
+    #[test]
+    fn revert_changes_nothing_but_checks_the_namespace() {
+        let mut reverted = job("default");
+        run(Revert, Some(&mut reverted)).unwrap();
+        assert_eq!(reverted, job("default"));
+        assert!(matches!(run(Revert, Some(&mut job("deleted"))), Err(Rejection::Refused(_))));
+        assert!(validate(&mut job("deleted"), &[]).is_ok());
+    }
+
+    #[test]
+    fn only_dispatch_and_scale_need_no_job() {
+        let admitted = [Register, Plan, Validate, Revert, Dispatch, Scale].map(|operation| run(operation, None).is_ok());
+        assert_eq!(admitted, [false, false, false, false, true, true]);
+    }
+}
