@@ -1,6 +1,5 @@
 //! Container Device Interface (CDI) support, versions 0.3.0 to 1.1.0. Parses the specifications that vendor tools generate and computes the
-//! container
-//! edits that each device needs.
+//! container edits that each device needs.
 //!
 //! ```text
 //! spec files, by directory  --parse-->  Specification  --Registry::new-->  devices with their edits, plus a list of problems

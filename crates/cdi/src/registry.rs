@@ -141,8 +141,7 @@ impl Registry {
     }
 
     /// Vendors list a device under several names: by index, by ID and as part of `all`. If one device's nodes include another's, only the
-    /// smaller
-    /// is kept (the first, on a tie). Otherwise two containers could be assigned the same hardware.
+    /// smaller is kept (the first, on a tie). Otherwise two containers could be assigned the same hardware.
     fn remove_aliases(&mut self) {
         let mut order: Vec<_> = self.devices.iter().filter(|(_, d)| !d.node_paths.is_empty()).map(|(key, d)| (d, key)).collect();
         order.sort_by_key(|(d, (_, name))| (d.node_paths.len(), name == "all", d.file, name.clone()));

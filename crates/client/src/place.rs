@@ -1,9 +1,8 @@
 //! Moves artifact files that a helper process downloaded into a task's directory.
 //!
 //! Neither side is trusted: the helper parsed untrusted input, the task may have planted symlinks anywhere, and the client is root. Every
-//! path is therefore
-//! resolved beneath a descriptor on both sides, without following symlinks. Symlinks in the artifact must stay within it, and special files
-//! are skipped.
+//! path is therefore resolved beneath a descriptor on both sides, without following symlinks. Symlinks in the artifact must stay within it,
+//! and special files are skipped.
 
 use floe_node::files::{Attributes, WriteError, components, open_beneath, replace};
 use floe_runtime::Project;
@@ -238,8 +237,7 @@ fn entries(dir: &OwnedFd) -> Result<Vec<(OsString, SFlag)>, PlaceError> {
 }
 
 /// Whether a symlink `depth` directories deep stays within the artifact. `..` is allowed only at the start of the target, because after a
-/// name its
-/// meaning depends on other symlinks.
+/// name its meaning depends on other symlinks.
 fn stays_inside(target: &Path, depth: usize) -> bool {
     let mut parts = target.components().filter(|part| *part != Component::CurDir).peekable();
     let mut up = 0;

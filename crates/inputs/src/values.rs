@@ -1,10 +1,8 @@
 //! The data that templates read. One table per node is kept current by a single blocking query to the servers and by polling external
-//! stores
-//! ([`stores`]).
+//! stores ([`stores`]).
 //!
 //! A renderer takes a [`Subscription`] and declares its dependencies; each is fetched once, however many tasks need it. One background task
-//! queries
-//! the servers for all of them, and a server responds when something changes. Cached values are kept while no server is reachable.
+//! queries the servers for all of them, and a server responds when something changes. Cached values are kept while no server is reachable.
 
 pub mod stores;
 mod table;

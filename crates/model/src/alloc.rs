@@ -286,8 +286,7 @@ impl Allocation {
         self.deployment_status.as_ref().and_then(|s| s.healthy) == Some(false)
     }
     /// Whether the node prefetches this allocation's images, packages and (if `with_artifacts`) artifacts before the previous allocation
-    /// stops.
-    /// False if the previous allocation failed, since there is nothing to keep running.
+    /// stops. False if the previous allocation failed, since there is nothing to keep running.
     pub fn needs_prefetch(&self, with_artifacts: bool) -> bool {
         let previous = &self.previous_allocation;
         let failed = self.reschedule_tracker.as_ref().and_then(|t| t.events.last()).is_some_and(|e| e.prev_alloc_id == *previous);

@@ -8,8 +8,7 @@ use crate::{
 };
 
 /// The address and port of a service. The port comes from its label (the host side, or the allocation's own address), or is a literal, or
-/// is zero.
-/// The address is empty if the mode is `alloc_ipv6` and the allocation has no such address.
+/// is zero. The address is empty if the mode is `alloc_ipv6` and the allocation has no such address.
 pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> (String, i64) {
     let ports = &alloc.allocated_resources.shared.ports;
     let mapping: Option<&PortMapping> = ports.iter().find(|p| p.label == service.port_label);

@@ -1,8 +1,7 @@
 //! Safe reads and writes inside a task's directories.
 //!
 //! The client runs as root, and a task may have put anything there, symlinks in particular. Every path is therefore resolved beneath a
-//! descriptor of
-//! the directory, without following symlinks.
+//! descriptor of the directory, without following symlinks.
 
 use nix::{
     errno::Errno,

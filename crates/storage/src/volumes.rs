@@ -1,6 +1,5 @@
 //! Host volumes: the static ones in the node's configuration and the dynamic ones created through the cluster. They are advertised to the
-//! servers
-//! while their directories exist, and mounted into tasks.
+//! servers while their directories exist, and mounted into tasks.
 //!
 //! A missing directory affects only its own volume. Directories are rescanned, so a disk that is mounted late needs no agent restart.
 

@@ -1,6 +1,5 @@
 //! Queries NVIDIA's management library (NVML) for the model, attributes, health and statistics of the GPUs in the CDI files. The library
-//! ships
-//! with the driver and is loaded at run time. Without it, only the information in the files is available.
+//! ships with the driver and is loaded at run time. Without it, only the information in the files is available.
 
 use floe_api::node::{DeviceGroupStats, DeviceStats, StatObject, StatValue};
 use floe_cdi::Device;

@@ -33,8 +33,7 @@ pub(crate) async fn report_health(host: Arc<Host>, db: Db) {
 }
 
 /// Raises the advertised disk capacity, which starts as the free space at agent startup and may be tiny. Each change re-registers the node,
-/// so
-/// gains of up to 10% are ignored.
+/// so gains of up to 10% are ignored.
 fn raise_capacity(host: &Host) {
     let (offered_mb, free_mb) = (host.node().node_resources.disk.disk_mb, Space::of(host.paths.shims()).available_mb());
     if host.config.total.disk_mb.is_none() && free_mb > offered_mb.saturating_add(offered_mb / 10) {

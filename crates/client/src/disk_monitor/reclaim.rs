@@ -1,6 +1,5 @@
 //! Reclaims space on a nearly full disk by removing the directories of terminal allocations, before running allocations are affected.
-//! Otherwise
-//! the directories stay until the servers garbage-collect the allocation.
+//! Otherwise the directories stay until the servers garbage-collect the allocation.
 
 use super::{POLL_INTERVAL, pressure::Pressure};
 use crate::{

@@ -1,10 +1,8 @@
 //! Resolves a requested path inside the allocation directory, refusing escapes.
 //!
 //! Tasks control the contents of their directories, and the client runs as root. The kernel therefore confines resolution to the allocation
-//! directory,
-//! whatever symlinks point out of it. Only regular files and directories are opened, because opening a device has side effects and opening
-//! a FIFO blocks.
-//! The resolved path is checked again, so that a symlink cannot expose secrets.
+//! directory, whatever symlinks point out of it. Only regular files and directories are opened, because opening a device has side effects
+//! and opening a FIFO blocks. The resolved path is checked again, so that a symlink cannot expose secrets.
 
 use floe_api::node::{MAX_PATH_BYTES, NodeError};
 use nix::{

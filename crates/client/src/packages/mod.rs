@@ -105,8 +105,7 @@ struct Record {
 
 impl Packages {
     /// Locates Nix on this node, and releases the packages of every task that is not in `owners`. `peer_cache` is the URL of the binary
-    /// cache that
-    /// serves the other nodes' stores.
+    /// cache that serves the other nodes' stores.
     ///
     /// # Errors
     /// Why Nix is unavailable, and how to fix that.
@@ -197,8 +196,7 @@ impl Packages {
     }
 
     /// Builds a flake's package and returns its store paths. A flake can read any file on the evaluating host, so evaluation runs as
-    /// `nobody`. The
-    /// daemon builds whatever no cache has.
+    /// `nobody`. The daemon builds whatever no cache has.
     async fn evaluate(&self, package: &str, request: &PackageRequest, report: impl Fn(&str)) -> Result<Vec<String>, PackageError> {
         // The semaphore is never closed.
         let _permit = self.evaluations.acquire().await;

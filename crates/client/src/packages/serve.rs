@@ -1,6 +1,5 @@
 //! Serves the node's store to other nodes as a binary cache: narinfo files and NAR archives. Signing and signature checks are left to Nix;
-//! this
-//! module adds no trust.
+//! this module adds no trust.
 
 use super::{Packages, run_nix};
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 //!
 //! openraft records batch sizes in histograms but exposes them only with its `runtime-stats` feature, which floe does not enable. The real
 //! crate allocates 24 MiB of tables for them in every server. This crate has the same name and the part of the API that openraft uses
-//! (docs/decisions/0054-statistics-of-raft.md).
+//! (docs/decisions/0054-openraft-statistics.md).
 
 use std::{fmt, marker::PhantomData};
 

@@ -169,8 +169,7 @@ impl Poller {
     }
 
     /// Reads all these values in batches. If a whole batch finds the store unavailable, the remaining ones are skipped. A single unreadable
-    /// value does
-    /// not affect the others.
+    /// value does not affect the others.
     async fn read_all(&mut self, due: Vec<(Key, bool)>) -> Vec<(Key, Result<Found, Failure>)> {
         let mut read = Vec::with_capacity(due.len());
         let mut outage = None;

@@ -1,6 +1,5 @@
 //! Golden tests. Each file in `golden/` is parsed, and the result (the job's JSON without empty fields, or the errors) must match the file
-//! of the same name plus `.out`. To accept changes, run
-//! `FLOE_ACCEPT=1 cargo test -p floe-jobspec --test it golden`.
+//! of the same name plus `.out`. To accept changes, run `FLOE_ACCEPT=1 cargo test -p floe-jobspec --test it golden`.
 
 use floe_jobspec::{Format, MemoryFiles, ParseInput, parse};
 use serde_json::Value;

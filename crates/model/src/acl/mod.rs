@@ -1,8 +1,7 @@
 //! Access control: policies, tokens and the permissions that they grant.
 //!
 //! A policy consists of its source text and the [`Rules`] parsed from it. A token names policies, whose rules merge into its
-//! [`Permissions`].
-//! No type here holds a token's secret: tokens are looked up by its hash.
+//! [`Permissions`]. No type here holds a token's secret: tokens are looked up by its hash.
 
 mod auth;
 pub(crate) mod pattern;

@@ -25,9 +25,8 @@ use tokio::sync::watch;
 /// Retry delay after failing to open the probe sockets.
 const OPEN_RETRY: Duration = Duration::from_secs(60);
 /// How many rounds after a host becomes unreachable the proxy's connections to it are reset. Otherwise a request on a pooled connection
-/// would hang for
-/// many minutes. The first reset waits for the proxy's next DNS lookup; the second lets WebSockets and slow requests outlast a short
-/// outage.
+/// would hang for many minutes. The first reset waits for the proxy's next DNS lookup; the second lets WebSockets and slow requests outlast
+/// a short outage.
 const RESETS: [(u64, Reset); 2] = [(1, Reset::Stalled), (20, Reset::All)];
 
 /// Runs until dropped. Idle while no service spans two hosts.

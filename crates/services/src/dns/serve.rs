@@ -200,8 +200,7 @@ fn responder(context: &Context, sockets: &Sockets) -> Responder {
 }
 
 /// Whether the address belongs to this node, whose queries to the gateway are masqueraded to any of its addresses. The route to a local
-/// address
-/// has that address as its source. Connecting a UDP socket only looks up the route.
+/// address has that address as its source. Connecting a UDP socket only looks up the route.
 fn is_own_address(address: IpAddr) -> bool {
     let source = || {
         let socket = std::net::UdpSocket::bind((std::net::Ipv4Addr::UNSPECIFIED, 0))?;

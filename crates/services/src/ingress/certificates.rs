@@ -89,8 +89,7 @@ impl Certificates {
     }
 
     /// Caddy's certificates that are better than the cluster's. Only the issuer replaces one from another ACME directory; otherwise two
-    /// nodes
-    /// with different configurations would keep overwriting each other's.
+    /// nodes with different configurations would keep overwriting each other's.
     pub(super) fn to_upload(&self, is_issuer: bool) -> Vec<IngressCertificate> {
         let is_better = |own: &&Inspected| match self.current(&own.pem.host) {
             Some(shared) => own.validity.as_ref().is_ok_and(|own| own.not_after > shared.not_after),
@@ -112,8 +111,8 @@ impl Certificates {
     }
 
     /// Caddy keeps managing a certificate that it obtained until another replaces it, even on a node that is no longer the issuer, so no
-    /// chain is in
-    /// both lists or moves between them. Among the other host names, Caddy orders those that are due and that `may_order` accepts.
+    /// chain is in both lists or moves between them. Among the other host names, Caddy orders those that are due and that `may_order`
+    /// accepts.
     pub(super) fn plan(&self, hosts: &[String], may_order: impl Fn(&str) -> bool, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         for host in hosts {

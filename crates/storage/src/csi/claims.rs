@@ -1,8 +1,7 @@
 //! The node's volume claim records, and claim release.
 //!
 //! A claim is released once its allocation has terminated on this node. The records cover mounts that the servers have revoked; the
-//! servers' list covers
-//! claims without a record, as after a reboot.
+//! servers' list covers claims without a record, as after a reboot.
 
 use super::{
     Csi,

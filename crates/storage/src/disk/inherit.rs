@@ -25,8 +25,7 @@ pub struct Inherited {
 }
 
 /// The allocation to inherit data from, if the disk is sticky: the newest ancestor with data on this node, or else the oldest known
-/// ancestor.
-/// Ancestors in between were replaced before they inherited anything, for example because of a mistyped image.
+/// ancestor. Ancestors in between were replaced before they inherited anything, for example because of a mistyped image.
 pub fn data_source(paths: &NodePaths, alloc: &Allocation, ancestors: &[AllocId]) -> Option<AllocId> {
     wants_data(alloc).then(|| ancestors.iter().find(|id| has_data(&paths.alloc(id))).or(ancestors.last()).cloned()).flatten()
 }

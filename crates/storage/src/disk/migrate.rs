@@ -1,6 +1,5 @@
 //! Ephemeral disk migration between nodes. The previous allocation's node archives the data, the request is routed through a server, and
-//! the
-//! successor's node unpacks it. A migration is all or nothing.
+//! the successor's node unpacks it. A migration is all or nothing.
 
 use super::inherit::{Inherited, inherit_data, sticky_dirs};
 use bytes::Bytes;

@@ -2,8 +2,8 @@
 //! the allocation.
 //!
 //! Each allocation directory has its own project. Directories cannot be moved between projects, so an allocation that inherits a sticky
-//! disk also
-//! inherits its project. A failure here never prevents an allocation from running: without a quota it is still measured like all others.
+//! disk also inherits its project. A failure here never prevents an allocation from running: without a quota it is still measured like all
+//! others.
 
 use super::{has_data, has_limit, log_allowance, measure, size_bytes, watch};
 use floe_model::{AllocId, Allocation};

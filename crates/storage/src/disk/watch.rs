@@ -55,8 +55,7 @@ impl ScanSchedule {
     }
 
     /// Records a scan that began at `started` with `free_bytes` free. Returns the allocations to stop: those far above their size, and
-    /// those above it in two
-    /// consecutive scans.
+    /// those above it in two consecutive scans.
     pub fn record_scan(
         &mut self,
         levels: &[(AllocId, UsageLevel)],

@@ -1,6 +1,5 @@
 //! Rules for volume locations. A volume must not contain or lie inside the agent's data directory, which holds keys. The exception is the
-//! dedicated
-//! volumes directory within it.
+//! dedicated volumes directory within it.
 
 use super::DynamicVolume;
 

@@ -1,8 +1,7 @@
 //! Creates, registers, persists and removes dynamic host volumes on this node.
 //!
 //! An operation runs to completion even if its caller goes away. A volume's record is written before the volume is advertised, and deleted
-//! after its
-//! directory, so repeating the request recovers from a crash in between.
+//! after its directory, so repeating the request recovers from a crash in between.
 
 use super::{DynamicVolume, VolumeDirs, manifest, mkdir, plugin};
 use floe_api::node::{MadeHostVolume, NodeError};

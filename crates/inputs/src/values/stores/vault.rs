@@ -1,6 +1,5 @@
 //! Reads secrets from the KV engine (versions 1 and 2) of Vault and OpenBao. Other engines generate a secret on each read, with a lease
-//! that must be
-//! renewed, so they are detected and refused before anything is read.
+//! that must be renewed, so they are detected and refused before anything is read.
 
 use super::{Failure, encode_path, get};
 use crate::settings::StoreSettings;
