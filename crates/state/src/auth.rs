@@ -8,9 +8,9 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The cluster version that introduces all of these.
+/// The cluster version that introduces roles, auth methods, binding rules and one-time tokens.
 pub const AUTH: u32 = 13;
-/// How many roles, how many auth methods and how many binding rules a cluster stores.
+/// The maximum number of roles, of auth methods and of binding rules. The limit applies to each kind separately.
 pub const MAX_AUTH_OBJECTS: usize = 4_096;
 
 /// A secret that can be exchanged once for the secret of an ACL token.
@@ -33,7 +33,8 @@ pub enum AuthChange {
     PutRole(AclRole),
     /// Deletes the role with this ID. Tokens lose its policies.
     DeleteRole(String),
-    /// Creates or replaces an auth method. Without a secret, the stored one stays unless the method has none any more.
+    /// Creates or replaces an auth method, with its encrypted client secret. If no secret is given, the stored one is kept, unless the
+    /// method no longer has a client secret.
     PutMethod(Box<AuthMethod>, Option<Sealed>),
     /// Deletes the auth method with this name, and its binding rules.
     DeleteMethod(String),
@@ -67,7 +68,7 @@ pub enum AuthRefusal {
     /// Another token has the accessor or the secret.
     #[error("a token with this AccessorID or SecretID already exists")]
     TokenExists,
-    /// The table of this kind is full.
+    /// The table for this kind of object is at [`MAX_AUTH_OBJECTS`].
     #[error("there are {MAX_AUTH_OBJECTS} ACL {0}s already: delete some first")]
     TooMany(String),
     /// The one-time token cannot be exchanged.
@@ -75,7 +76,7 @@ pub enum AuthRefusal {
     OneTimeInvalid,
 }
 
-/// Whether a command stores something that older servers would drop.
+/// Whether a command needs cluster version [`AUTH`]: it stores a token with roles, which older servers would drop.
 pub(crate) fn is_needed_by(command: &Command) -> bool {
     let Command::Acl(change) = command else { return false };
     matches!(&**change, AclChange::CreateToken(token) | AclChange::UpdateToken(token) if !token.roles.is_empty())
@@ -97,7 +98,7 @@ impl State {
         self.roles().find(|role| role.name == name)
     }
 
-    /// The names of a token's own policies and of those of its roles.
+    /// The names of a token's policies, including those of its roles.
     pub fn policy_names(&self, token: &Token) -> Vec<String> {
         let role_policies = token.roles.iter().filter_map(|id| self.role(id)).flat_map(|role| &role.policies);
         token.policies.iter().chain(role_policies.map(|link| &link.name)).cloned().collect()

@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 /// The current CA and any rotation in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaState {
-    /// The index of the last change. An agent ignores CA state from an earlier round than the one it has.
+    /// The index of the last step change, which identifies the current rotation step. An agent ignores CA state from an earlier round than
+    /// the one it has.
     pub round: u64,
     /// The current CA's certificate, in DER.
     pub present: Vec<u8>,

@@ -1,4 +1,5 @@
-//! Launches of child jobs. A command names the parent and apply copies it, so the log entry is small whatever the job's size.
+//! Launches of child jobs. The command only names the parent job, which is copied during apply, so the log entry is small whatever the
+//! job's size.
 
 use crate::{State, command::Refusal};
 use floe_model::{Job, JobKey, StringMap, Timestamp, job::JobChildrenSummary};
@@ -7,7 +8,7 @@ use std::sync::Arc;
 
 /// The cluster version that introduces child jobs.
 pub const CHILD_JOBS: u32 = 13;
-/// How many unfinished children one job may have.
+/// The maximum number of unfinished children per job.
 pub const MAX_ACTIVE_CHILDREN: i64 = 25_000;
 
 /// A request to launch a child of `parent`.
@@ -26,7 +27,7 @@ pub enum LaunchCause {
     Schedule {
         /// The scheduled time.
         time: Timestamp,
-        /// The parent's index when the time was computed.
+        /// The parent's job modify index when the time was computed.
         job_modify_index: u64,
     },
     /// A user runs a periodic job now.
@@ -46,11 +47,11 @@ pub struct Dispatch {
     pub id_prefix: String,
     /// Overrides the parent's priority.
     pub priority: Option<i64>,
-    /// While a child with this token exists, it is returned instead of a new one.
+    /// If a child with this token already exists, it is returned and no new child is launched.
     pub idempotency_token: String,
 }
 
-/// The last scheduled time that was handled. It outlives the child, which may be garbage-collected.
+/// A periodic job's last handled launch time. Stored separately from the child job, which may be garbage-collected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PeriodicLaunch {
     /// The periodic job.
@@ -59,7 +60,7 @@ pub struct PeriodicLaunch {
     pub time: Timestamp,
     /// The index of the entry that handled it.
     pub modify_index: u64,
-    /// The time up to which the schedule had been handled when the leader's clock stepped back. Kept until the clock catches up.
+    /// The last launch time that had been handled when the leader's clock jumped back. Kept until the clock catches up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewound_from: Option<Timestamp>,
 }
@@ -67,7 +68,7 @@ pub struct PeriodicLaunch {
 /// Why no child was launched.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum LaunchRefusal {
-    /// The job's kind or state, or the arguments, do not allow it.
+    /// The job's type or state, or the dispatch arguments, do not allow the launch.
     #[error("cannot launch job {:?}: {reason}", job.id)]
     Invalid {
         /// The parent.
@@ -91,13 +92,14 @@ impl State {
         self.job(self.derived.children(parent)?.by_token.get(token)?)
     }
 
-    /// The time up to which a job's schedule is handled. A new version of the job starts at its submission.
+    /// The last launch time that was handled for a periodic job, or the job's submit time if none has been handled for this version.
     pub fn launched_until(&self, job: &Job) -> Timestamp {
         let last = self.periodic_launches.get(&job.key()).filter(|last| last.modify_index > job.job_modify_index);
         last.map_or(Timestamp(job.submit_time), |last| last.time)
     }
 
-    /// See [`PeriodicLaunch::rewound_from`]. That time is not launched again.
+    /// The last launch time that was handled before the clock jumped back, so that it is not launched twice. See
+    /// [`PeriodicLaunch::rewound_from`].
     pub fn rewound_from(&self, job: &JobKey) -> Option<Timestamp> {
         self.periodic_launches.get(job)?.rewound_from
     }

@@ -1,8 +1,8 @@
-//! Adjusts running timers after a step of the leader's clock.
+//! Adjusts running timers after the leader's clock has jumped (a clock step).
 //!
-//! A timer is stored as a wall-clock time. After a step forward it moves by the step, so that it does not expire early. After a step back
-//! it restarts, so that it never has more than its full duration left. There is no way to tell which time was right, so historical
-//! timestamps and token expiry are left unchanged.
+//! A timer is stored as a wall-clock time. After a forward jump it is moved by the same amount, so that it does not expire early. After a
+//! backward jump it restarts, so that it never has more than its full duration left. There is no way to tell which time was right, so
+//! historical timestamps and token expiry are left unchanged.
 
 use crate::{State, children::PeriodicLaunch, locks::Lock};
 use floe_model::{
@@ -15,28 +15,29 @@ pub const CLOCK_STEPS: u32 = 14;
 /// Clocks that differ by at most this much count as equal.
 pub const TOLERANCE: Nanos = Nanos::from_secs(5);
 
-/// Whether a time that should be in the past was taken from a clock that was ahead of this one.
+/// Whether `time` is more than [`TOLERANCE`] after `now`. For a timestamp that should be in the past, this means that it came from a clock
+/// that was ahead.
 pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
     time > now.plus(TOLERANCE)
 }
 
-/// The clock after a step.
+/// A jump of the leader's clock. `now` is the time after the jump.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Step {
     pub(crate) now: Timestamp,
-    /// Zero for a step back.
+    /// The size of a forward jump; zero for a backward jump.
     pub(crate) forward: Nanos,
 }
 
 impl Step {
-    /// The new deadline of a timer that runs for `duration`; `None` if it stays.
+    /// The new deadline of a timer that runs for `duration`; `None` if it is unchanged.
     fn deadline(self, deadline: Timestamp, duration: Nanos) -> Option<Timestamp> {
         let latest = self.now.plus(duration.max(Nanos::ZERO));
         let moves = self.forward > Nanos::ZERO || is_future(deadline, latest);
         (moves && !deadline.is_never()).then(|| deadline.plus(self.forward).min(latest))
     }
 
-    /// The new start of a timer; `None` if it stays.
+    /// The new start time of a timer; `None` if it is unchanged.
     fn start(self, start: Timestamp) -> Option<Timestamp> {
         self.deadline(start, Nanos::ZERO)
     }
@@ -45,7 +46,7 @@ impl Step {
         self.deadline(lock.expires, lock.ttl).map(|expires| Lock { expires, ..lock.clone() })
     }
 
-    /// The drain deadline, and the time from which `lost_after` counts.
+    /// Adjusts a node's drain deadline, and the status timestamp from which `lost_after` is measured.
     fn node(self, node: &Node) -> Option<Node> {
         let deadline = node.drain_strategy.as_ref().and_then(|drain| self.deadline(drain.force_deadline, drain.deadline));
         let since = self.start(Timestamp(Nanos::from_secs(node.status_updated_at).0)).filter(|_| node.status.is_unreachable());
@@ -64,14 +65,14 @@ impl Step {
         (new != *old).then_some(new)
     }
 
-    /// A delayed evaluation. After a step forward it just runs early.
+    /// Adjusts a delayed evaluation after a backward jump. After a forward jump it is left to run early.
     fn eval(self, eval: &Evaluation) -> Option<Evaluation> {
         let created = Timestamp(eval.create_time);
         let is_late = !eval.is_terminal() && eval.wait_until > self.now && is_future(created, self.now);
         is_late.then(|| Evaluation { wait_until: self.now.plus(eval.wait_until.since(created)), create_time: self.now.0, ..eval.clone() })
     }
 
-    /// The times from which `join_timeout` counts.
+    /// Adjusts the creation times of booting machines, from which `join_timeout` is measured.
     fn pool(self, old: &PoolScaling) -> Option<PoolScaling> {
         let mut new = old.clone();
         for machine in new.machines.values_mut().filter(|machine| machine.state == MachineState::Booting) {
@@ -81,7 +82,7 @@ impl Step {
     }
 }
 
-/// A row whose timer has moved.
+/// A row with adjusted timers.
 #[derive(Debug)]
 pub(crate) enum Adjusted {
     Lock(Lock),
@@ -98,7 +99,7 @@ impl State {
         self.adjusted(Step { now, forward: Nanos::ZERO }).next().is_some()
     }
 
-    /// The rows that a step changes.
+    /// The rows whose timers a clock jump changes, with their new values.
     pub(crate) fn adjusted(&self, step: Step) -> impl Iterator<Item = Adjusted> {
         let launches = self.jobs().filter(|job| job.is_scheduled()).filter_map(move |job| {
             let until = self.launched_until(job);

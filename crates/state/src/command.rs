@@ -104,9 +104,9 @@ pub enum Command {
         /// The nodes with their new status.
         updates: Vec<NodeStatusUpdate>,
     },
-    /// The leader's clock has stepped; see [`crate::clock`].
+    /// Adjusts running timers after the leader's clock has jumped; see [`crate::clock`].
     AdjustTimers {
-        /// The size of a step forward; zero for a step back.
+        /// The size of a forward jump; zero for a backward jump.
         forward: floe_model::Nanos,
     },
     /// Purges nodes that are down.
@@ -221,7 +221,7 @@ pub enum Command {
     },
     /// Records that an agent has completed the current CA rotation step.
     NoteRotation {
-        /// Identifies the step: see [`crate::ca::Authorities::round`].
+        /// Identifies the step: see [`crate::ca::CaState::round`].
         round: u64,
         /// The agent ID, derived from its key.
         id: String,
@@ -258,12 +258,13 @@ pub enum Command {
     LaunchChild(Box<crate::children::LaunchChild>),
     /// Changes a namespace, a node pool or the scheduler's settings.
     Tenancy(Box<crate::tenancy::TenancyChange>),
-    /// A node's agent stopped and left its tasks running. It is in the log so that a new leader grants the restart grace too.
+    /// Records that a node's agent stopped and left its tasks running. Replicated so that a new leader also grants the restart grace
+    /// period.
     MarkRestarting {
         /// The node.
         node: NodeId,
     },
-    /// A `lost_after` has passed on a disconnected node.
+    /// Marks a disconnected node's allocations as lost once their `lost_after` has passed.
     ExpireDisconnected {
         /// The node.
         node: NodeId,
@@ -451,7 +452,7 @@ pub enum Outcome {
     Deployment {
         /// The evaluation that acts on the change.
         eval_id: EvalId,
-        /// The job version that `auto_revert` returned to.
+        /// The job version that `auto_revert` rolled back to.
         reverted_to: Option<u64>,
     },
     /// Evaluations were created, updated or deleted.
@@ -581,7 +582,7 @@ pub enum Refusal {
     /// A drain or eligibility change was refused.
     #[error(transparent)]
     Drain(#[from] DrainRefusal),
-    /// Why a CSI volume was not changed.
+    /// A CSI volume change was refused.
     #[error(transparent)]
     Csi(#[from] crate::csi::CsiRefusal),
     /// A host volume change was refused.
@@ -605,7 +606,7 @@ pub enum Refusal {
     /// A namespace, node pool or scheduler setting prevents the change.
     #[error(transparent)]
     Tenancy(#[from] crate::tenancy::TenancyRefusal),
-    /// Why a role, an auth method, a binding rule or a one-time token was not changed.
+    /// A change to a role, an auth method, a binding rule or a one-time token was refused.
     #[error(transparent)]
     Auth(#[from] crate::auth::AuthRefusal),
     /// The token grants a different role.

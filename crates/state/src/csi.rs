@@ -24,7 +24,7 @@ pub struct CsiChange {
     pub namespace: floe_model::Namespace,
     /// Its ID.
     pub id: String,
-    /// What to do.
+    /// The change to apply.
     pub action: CsiAction,
 }
 
@@ -34,7 +34,7 @@ pub struct CsiChange {
 pub enum CsiAction {
     /// Creates or updates the row, with its secrets encrypted for [`secrets_key`]. Attachments are kept.
     Put { volume: Box<CsiVolume>, secrets: Option<Sealed> },
-    /// Stops new claims of an unused volume, before the provider deletes it.
+    /// Blocks new claims on an unused volume, before the provider deletes it.
     Close,
     /// Removes the row. `force` drops the attachments of terminal allocations.
     Remove { force: bool },
@@ -42,14 +42,15 @@ pub enum CsiAction {
     Claim { alloc: AllocId, label: String },
     /// A node has unmounted the volume for an allocation.
     Release { node: NodeId, alloc: AllocId },
-    /// Drops the claims of a node that has not released them. Without `force`, only if [`State::can_fence`].
+    /// Drops the claims that a node has not released. Without `force`, this happens only if [`State::can_fence`] is true.
     Revoke { node: NodeId, force: bool },
-    /// The controller's response for the attachment with this create index, which was in `state`.
+    /// Records the result of the controller plugin's attach or detach call. Ignored unless the attachment still has this `create_index` and
+    /// `state`.
     Report { node: NodeId, create_index: u64, state: AttachmentState, context: StringMap, error: String },
 }
 
 impl CsiAction {
-    /// The command that applies it to a volume.
+    /// Builds the command that applies this action to a volume.
     pub fn on(self, (namespace, id): CsiKey) -> crate::Command {
         crate::Command::Csi(Box::new(CsiChange { namespace, id, action: self }))
     }
@@ -61,12 +62,13 @@ pub enum CsiRefusal {
     /// No such volume.
     #[error("CSI volume {0:?} not found")]
     NotFound(String),
-    /// The volume, and what prevents the change.
+    /// The volume's state prevents the change. Holds the volume ID and the reason.
     #[error("CSI volume {0:?} {1}")]
     Conflict(String, String),
 }
 
-/// The variable that holds a volume's secrets, so that key rotation covers them. No request can name the empty namespace.
+/// The key of the variable that stores a volume's secrets. Storing them as a variable includes them in root key rotation. The variable is
+/// in the empty namespace, which no request can name.
 pub fn secrets_key((namespace, id): &CsiKey) -> VariableKey {
     VariableKey { namespace: floe_model::Namespace::default(), path: format!("csi/{namespace}/{id}") }
 }
@@ -75,10 +77,11 @@ pub(crate) fn uses(alloc: &Allocation) -> Vec<CsiUse> {
     alloc.job.as_deref().map(|job| CsiUse::all(job, alloc)).unwrap_or_default()
 }
 
-/// Whether an attachment on some node excludes a use on `node`.
+/// Whether an existing attachment, on the node `holder`, prevents the `wanted` use on `node`.
 fn excludes((holder, attachment): (&NodeId, &CsiAttachment), wanted: &CsiUse, node: &NodeId) -> bool {
     let is_detaching = attachment.state == AttachmentState::Detaching;
-    // The claims of a fenced node are gone, but its tasks may write until the provider has detached the volume.
+    // Count a detaching volume as written: a fenced node's claims are gone, but its tasks may write until the provider has detached the
+    // volume.
     let writes = is_detaching || attachment.claims.values().any(|writes| *writes);
     (is_detaching && holder == node) || wanted.conflicts(attachment.capability, writes, holder == node)
 }
@@ -108,7 +111,8 @@ impl State {
         self.node(node).is_none_or(|node| node.status.is_unreachable())
     }
 
-    /// Whether the controller may take the volume from a node: the node is unreachable, and its allocations are lost.
+    /// Whether the controller may fence the node, that is, forcibly detach the volume from it: the node is unreachable, and its allocations
+    /// are lost.
     pub fn can_fence(&self, node: &NodeId, attachment: &CsiAttachment) -> bool {
         attachment.by_controller
             && attachment.state != AttachmentState::Detaching
@@ -116,7 +120,7 @@ impl State {
             && attachment.claims.keys().all(|id| self.alloc(id).is_none_or(|alloc| !alloc.holds_resources()))
     }
 
-    /// The node whose attachment prevents a claim, and a description.
+    /// The node whose attachment prevents a claim, and the reason.
     pub fn csi_holder<'v>(&self, volume: &'v CsiVolume, wanted: &CsiUse, node: &NodeId) -> Option<(&'v NodeId, String)> {
         let (holder, attachment) = volume.attachments.iter().find(|entry| excludes(*entry, wanted, node))?;
         let name = self.node(holder).map_or(holder.as_str(), |node| node.name.as_str());
@@ -133,7 +137,7 @@ impl State {
         Some((holder, reason))
     }
 
-    /// Why a new allocation cannot have its CSI volumes on `node`, given a plan's placements and stops.
+    /// Why a new allocation cannot use its CSI volumes on `node`, given a plan's placements and stops; `None` if it can.
     pub fn csi_obstacle(
         &self,
         pending: PendingAlloc<'_>,
@@ -146,7 +150,8 @@ impl State {
         if wanted.is_empty() {
             return None;
         }
-        // Another job's allocation on another node is seen once it has claimed. If two race, the later claim waits.
+        // Other jobs' allocations on other nodes are considered only once they have claimed the volume. If two allocations race, the later
+        // claim waits.
         let attachments = wanted.iter().filter_map(|used| self.csi_volume(&used.key)).flat_map(|volume| volume.attachments.values());
         let claimants = attachments.flat_map(|attachment| attachment.claims.keys()).filter_map(|id| self.alloc(id));
         let job = pending.job.key();
@@ -195,7 +200,8 @@ impl State {
         if others.iter().any(|(is_local, other)| other.key == wanted.key && wanted.conflicts(other.capability, other.writes, *is_local)) {
             return Some(format!("is in use, and {} does not allow sharing it", wanted.capability.access_mode));
         }
-        // Without a replacement, the lost allocation runs on when its node returns.
+        // Refuse the placement if the volume cannot be detached from an unreachable node. The lost allocation then has no replacement, and
+        // keeps running when its node reconnects.
         let is_stuck = |entry: (&NodeId, &CsiAttachment)| {
             !entry.1.by_controller && self.is_node_unreachable(entry.0) && excludes(entry, wanted, &node.id)
         };

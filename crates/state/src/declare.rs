@@ -10,7 +10,7 @@ use crate::{
 use serde::{Serialize, de::DeserializeOwned};
 use std::sync::Arc;
 
-/// Tables up to this cluster version appear in snapshots and digests even when they are empty.
+/// Tables introduced up to this cluster version appear in snapshots and digests even when they are empty.
 const ALWAYS_LISTED: u32 = 12;
 
 /// What backups and restores do with a table.
@@ -40,18 +40,19 @@ pub(crate) struct Declaration {
     pub(crate) copy: fn(&mut State, &State),
     pub(crate) redact: fn(&mut State),
     pub(crate) load: Load,
-    /// The highest `modify_index`, for a table with `write`.
+    /// Returns the highest `modify_index` in a table that has a `#[write]` attribute; zero for other tables.
     pub(crate) newest: fn(&State) -> u64,
 }
 
 impl State {
-    /// The tables to list in snapshots and digests. Newer tables are left out while empty, so that older servers compute the same.
+    /// The tables to list in snapshots and digests. Newer tables are left out while empty, so that older servers produce the same snapshots
+    /// and digests.
     pub(crate) fn listed_tables(&self) -> impl Iterator<Item = (&'static Declaration, &dyn AnyTable)> {
         let all = crate::tables::DECLARATIONS.iter().map(|table| (table, (table.of)(self)));
         all.filter(|(table, rows)| table.since <= ALWAYS_LISTED || rows.count() > 0)
     }
 
-    /// Takes the tables of the given kinds from `source`.
+    /// Replaces the tables of the given backup kinds with those of `source`.
     pub(crate) fn with_tables_of(mut self, source: &State, kinds: &[Backup]) -> State {
         for table in crate::tables::DECLARATIONS.iter().filter(|table| kinds.contains(&table.backup)) {
             (table.copy)(&mut self, source);
@@ -121,11 +122,11 @@ impl<R: Serialize> AnyTable for Option<Arc<R>> {
     }
 }
 
-/// Typed access to a table or a singleton, whose key is `()`.
+/// Typed access to a table or a singleton. A singleton's key is `()`.
 pub(crate) trait Storage: Default {
     type Key;
     type Row;
-    /// The form of its snapshot field.
+    /// The type that the table's snapshot field decodes to.
     type Encoded: IntoIterator<Item = Self::Row> + Default;
     fn find(&self, key: &Self::Key) -> Option<&Arc<Self::Row>>;
     fn all(&self) -> impl Iterator<Item = &Arc<Self::Row>>;
@@ -282,7 +283,8 @@ macro_rules! tables {
 }
 pub(crate) use tables;
 
-/// For the tables that [`crate::encode`] reads itself. A new table without `rows` would be lost on restart, so it does not compile.
+/// A no-op loader for the older tables that [`crate::encode`] loads itself. Fails to compile for a new table without `#[rows]`, whose data
+/// would be lost on restart.
 pub(crate) const fn loaded_separately(since: u32) -> Load {
     assert!(since <= ALWAYS_LISTED, "a new table needs #[rows(..)]");
     |_, _| Ok(())

@@ -1,4 +1,4 @@
-//! Whether the `depends_on` blocks of a group are met.
+//! Evaluates the `depends_on` blocks of task groups.
 
 use crate::{State, rollout::CURRENT_OUTCOMES};
 use floe_model::{
@@ -51,7 +51,7 @@ impl State {
         all
     }
 
-    /// Whether a blocked evaluation queued a group for dependencies that no longer block it.
+    /// Whether a blocked evaluation has a group that was queued behind its dependencies and is no longer blocked by them.
     pub fn is_released(&self, eval: &Evaluation) -> bool {
         let unplaced = |name: &str| eval.failed_tg_allocs.get(name).map_or(0, |metric| metric.coalesced_failures + 1);
         eval.queued_allocations.iter().filter(|(name, queued)| **queued > unplaced(name)).any(|(name, _)| {
@@ -60,7 +60,7 @@ impl State {
         })
     }
 
-    /// The jobs that a live job depends on. Garbage collection keeps the record of their completion.
+    /// The jobs that a non-dead job depends on. Garbage collection keeps them, so that their completion stays on record.
     pub fn required_jobs(&self) -> BTreeSet<JobKey> {
         let mut required = BTreeSet::new();
         for job in self.jobs().filter(|job| job.status != JobStatus::Dead) {
@@ -79,7 +79,7 @@ impl State {
         if target.stop {
             return Some("the job is stopped".to_owned());
         }
-        // After another job's failed update, its previous version still serves.
+        // If the target is another job whose update failed, accept any version: its previous version is still serving.
         let failed =
             self.latest_deployment(&target.key()).is_some_and(|d| d.job_version == target.version && d.status == DeploymentStatus::Failed);
         let any_version = failed && !dependency.job.is_empty();
@@ -94,7 +94,7 @@ impl State {
             let counts = (any_version || runs_version(alloc, job)) && !alloc.is_canary();
             let outcome =
                 if uses_current_outcomes { alloc.batch_outcome() } else { alloc.ran_successfully().then_some(BatchOutcome::Succeeded) };
-            // It ended before the stop reached it, so the scheduler does not run it again.
+            // The allocation succeeded before the stop reached it. It still counts, since the scheduler does not run it again.
             let ended_first =
                 uses_current_outcomes && alloc.desired_status == AllocDesiredStatus::Stop && outcome == Some(BatchOutcome::Succeeded);
             if (alloc.is_server_terminal() && !ended_first) || (alloc.is_terminal() && !counts) {

@@ -70,7 +70,7 @@ impl State {
         Digest::of(&(indexes, self.cluster_version, &self.restored, staging, self.table_digests()))
     }
 
-    /// The digest of each table's rows, by the table's name; always in the same order. Tables newer than version 12 are left out while empty.
+    /// The name and digest of each table, always in the same order. Tables introduced after cluster version 12 are left out while empty.
     pub fn table_digests(&self) -> Vec<(&'static str, Digest)> {
         self.listed_tables().map(|(table, rows)| (table.name, rows.checksum())).collect()
     }

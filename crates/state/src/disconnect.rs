@@ -1,11 +1,11 @@
-//! Allocations of nodes that miss their heartbeats.
+//! Rules for the allocations of nodes that miss their heartbeats.
 //!
-//! | event | an allocation that its [`Policy`] keeps | any other |
+//! | event | allocation that its disconnect [`Policy`] keeps | any other allocation |
 //! |---|---|---|
-//! | the node misses its heartbeat | `unknown`; the scheduler may place a replacement beside it | `lost`, and replaced |
+//! | the node misses its heartbeat | `unknown`; the scheduler may place a replacement alongside it | `lost`, and replaced |
 //! | `lost_after` passes | `lost`, unless `replace = false` | |
-//! | the node registers again | `unknown` until the node reports it | adopted as `unknown` if it has no replacement, else stopped |
-//! | the node reports it | `disconnect.reconcile` stops it or its replacement | runs on |
+//! | the node registers again | `unknown` until the node reports it | adopted (back to `unknown`) if it has no replacement, else stopped |
+//! | the node reports it | `disconnect.reconcile` stops it or its replacement | keeps running |
 //!
 //! A node is `disconnected` until the longest `lost_after` of its allocations has passed, then `down`.
 
@@ -22,7 +22,8 @@ pub(crate) fn is_needed_by_job(job: &Job) -> bool {
     blocks.any(|d| d.lost_after.is_some() || d.replace == Some(false) || !matches!(d.reconcile.as_str(), "" | "best_score"))
 }
 
-/// How long an unreachable node has had its status. The node records whole seconds, so this may be up to a second less, never more.
+/// How long an unreachable node has had its current status. The status time is stored in whole seconds, so the result may be up to a second
+/// too short, but never too long.
 pub fn downtime(node: &Node, now: Timestamp) -> Nanos {
     now.since(Timestamp(node.status_updated_at.saturating_add(1).saturating_mul(1_000_000_000))).max(Nanos::ZERO)
 }
@@ -38,7 +39,7 @@ impl State {
         }
     }
 
-    /// The `unknown` allocations of a node that are lost after `downtime`.
+    /// A node's `unknown` allocations that must be marked lost once it has been unreachable for `downtime`.
     pub fn expired_allocs(&self, node: &NodeId, downtime: Nanos) -> Vec<Arc<Allocation>> {
         let unknown = self.allocs_of_node(node).filter(|a| a.client_status == AllocClientStatus::Unknown && !a.is_server_terminal());
         unknown.filter(|a| !Policy::of(a).keeps(downtime)).cloned().collect()
@@ -60,8 +61,8 @@ impl State {
         !job.stop && job.group(&alloc.task_group).is_some() && (job.job_type.is_system() || self.replacement_of(alloc).is_none())
     }
 
-    /// The allocation of a service or batch job that has the name of `alloc` now. It is found by name because garbage collection breaks
-    /// chains of replacements.
+    /// The allocation of a service or batch job that has replaced `alloc`. It is looked up by name, because garbage collection breaks
+    /// `next_allocation` chains.
     pub(crate) fn replacement_of(&self, alloc: &Allocation) -> Option<Arc<Allocation>> {
         let key = alloc.job_key();
         let others = self.allocs_of_job(&key).filter(|a| a.name == alloc.name && a.id != alloc.id && a.next_allocation.is_empty());

@@ -139,11 +139,11 @@ impl State {
         body.table("nodes", &self.nodes);
         body.rows("evals", self.evals.values(), |eval, out| pack_compact(&**eval, "", out));
         for (table, rows) in self.listed_tables() {
-            // Job versions were written above, as "versions".
+            // Skip the tables that were written above. `job_versions` was written as "versions".
             if table.name != "job_versions" && !body.fields.contains(&table.name) {
                 body.table(table.name, rows);
             }
-            // Released snapshots have these fields here.
+            // Write these fields right after "founding", to keep the field order of released snapshots.
             if table.name == "founding" {
                 body.field("restored", &self.restored);
                 body.field("staging", &self.staging.as_deref());
@@ -181,7 +181,7 @@ impl State {
     }
 }
 
-/// Joins the stored table indexes. Tables that an older build did not know get index zero.
+/// Concatenates the two stored lists of table indexes. Tables that an older build did not know get index zero.
 fn table_index(first: &[u64], later: &[u64]) -> [u64; TABLES] {
     let mut all = [0; TABLES];
     for (to, from) in all.iter_mut().zip(first.iter().chain(later)) {
@@ -207,7 +207,7 @@ fn build(body: &Fields<'_>, executor: Executor) -> Result<State, DecodeError> {
     Ok(state)
 }
 
-/// Loads jobs and the tables that follow from them, which make up nearly all of the state.
+/// Loads jobs, nodes, allocations, evaluations, deployments and services, which make up nearly all of the state.
 fn load_workload(state: &mut State, body: &Fields<'_>, executor: Executor) -> Result<(), DecodeError> {
     let jobs = body.rows("jobs", executor, |job: Job| Ok(Arc::new(job)))?;
     let job_at = |slot: u32, referrer: &str| jobs.get(slot as usize).cloned().ok_or_else(|| DecodeError::MissingJob(referrer.to_owned()));

@@ -10,7 +10,7 @@ pub use usage::Usage;
 /// The cluster version from which jobs can request devices. Older servers would apply a plan without checking who holds them.
 pub const EXCLUSIVE_DEVICES: u32 = 5;
 
-/// The cluster version from which tasks can reserve CPU cores, for the same reason.
+/// The cluster version from which tasks can reserve CPU cores. Older servers would apply a plan without checking who holds them.
 pub const EXCLUSIVE_CORES: u32 = 10;
 
 /// Why a set of allocations does not fit on a node.

@@ -123,7 +123,8 @@ impl ClaimKey {
     pub(crate) fn for_volume(job: &JobKey, alloc_name: &str, volume: &DataVolume) -> Self {
         Self(job.clone(), alloc_name.to_owned(), Self::name(&volume.name, volume.is_named))
     }
-    /// No host volume's name has a control character, so the two kinds never collide.
+    /// The volume's name in the key. A container's named volume gets a NUL prefix; host volume names have no control characters, so the two
+    /// kinds never collide.
     fn name(volume: &str, is_named: bool) -> String {
         if is_named { format!("\0{volume}") } else { volume.to_owned() }
     }
@@ -204,8 +205,8 @@ impl State {
         }
     }
 
-    /// Why an allocation cannot use its volumes on a node that offers volumes with those names. `others` returns the volumes used by the
-    /// node's other allocations.
+    /// Why an allocation cannot use its host volumes on a node that offers volumes with those names; `None` if it can. `others` returns the
+    /// volumes used by the node's other allocations.
     pub fn volume_obstacle(
         &self,
         pending: PendingAlloc<'_>,
@@ -233,7 +234,7 @@ impl State {
         let mode = AccessMode::of(request);
         let is_sticky = is_sticky(pending.job, request);
         if offered.id.is_empty() {
-            // The use of static volumes is not tracked.
+            // This is a static volume. Its users are not tracked, so it cannot be sticky or single-writer.
             let needs_tracking = is_sticky || mode == AccessMode::SingleWriter;
             return needs_tracking.then(|| " that was made or registered through the API".to_owned());
         }

@@ -10,7 +10,7 @@ use floe_model::{
     acl::{Permissions, Workload},
 };
 
-/// Whether a command stores something that only servers with workload identity act on.
+/// Whether a command stores data that servers without workload identity support would ignore.
 pub(crate) fn is_needed_by(command: &Command) -> bool {
     match command {
         Command::RegisterJob(registration) => registration.job.has_task(Task::needs_credentials),
@@ -26,7 +26,8 @@ impl State {
         workload.permissions(self.policies().map(|policy| &**policy))
     }
 
-    /// An allocation that may hold a token signed by this retired key. Tokens are not recorded, so it is any that ran while the key could sign.
+    /// Finds an allocation that may hold a workload identity token signed by this retired key. Issued tokens are not recorded, so any
+    /// allocation that ran while the key could sign counts.
     pub fn token_holder(&self, key: &WrappedKey) -> Option<&Allocation> {
         if key.signing.is_none() || matches!(key.state, KeyState::Prepublished { .. }) {
             return None;
@@ -36,7 +37,7 @@ impl State {
             group.is_some_and(|group| group.tasks.iter().any(|task| task.exposed_identities().next().is_some()))
         };
         let mut live = self.allocs().map(|alloc| &**alloc).filter(|alloc| !alloc.client_status.is_terminal());
-        // Retiring a key is its last change, apart from new wraps.
+        // `modify_index` is no earlier than the key's retirement: afterwards, the key changes only when it is rewrapped.
         live.find(|alloc| alloc.create_index <= key.modify_index && has_tokens(alloc))
     }
 }

@@ -136,7 +136,7 @@ pub enum KeyringChange {
     },
     /// Stores a CA's private key, encrypted with the active root key. Replaces any earlier copy.
     SealAuthority(EncryptedCa),
-    /// Gives the root key that encrypts it a signing key, unless it has one.
+    /// Adds a signing key to the root key that encrypts its private part. Ignored if that root key already has one.
     AddSigningKey(SigningKey),
 }
 

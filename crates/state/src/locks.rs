@@ -1,4 +1,5 @@
-//! Locks on variables. A lease is a time in the state and each renewal is a write, so expiry needs no timer and survives a change of leader.
+//! Locks on variables. The expiry time is stored in the state and each renewal is a Raft write, so expiry needs no timer and survives a
+//! leader change.
 
 use crate::State;
 use floe_model::{Nanos, Sealed, Timestamp, VariableKey};
@@ -17,13 +18,13 @@ pub struct Lock {
     pub id: String,
     /// How long the lock is held after each renewal.
     pub ttl: Nanos,
-    /// How long others must wait after it has expired, so that the holder can stop.
+    /// How long other callers must wait after the lock has expired, so that the holder has time to stop.
     pub delay: Nanos,
-    /// When it expires. Apply sets this.
+    /// The expiry time. Set when the command is applied.
     pub expires: Timestamp,
 }
 
-/// See [`crate::Command::Lock`]. Strings are lock IDs.
+/// See [`crate::Command::Lock`]. The `String` fields are lock IDs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockChange {
     /// Takes a lock, and writes the variable.
@@ -32,7 +33,7 @@ pub enum LockChange {
         lock: Lock,
         /// The new items.
         items: Sealed,
-        /// Whether an existing variable keeps its own items instead.
+        /// If the variable already exists, keep its items and ignore `items`.
         keeps_items: bool,
     },
     /// Writes the items of a variable whose lock the caller holds, with an optional check of the modify index.
@@ -44,7 +45,7 @@ pub enum LockChange {
 }
 
 impl State {
-    /// The lock that excludes others from a variable: it is held, or expired less than its delay ago.
+    /// The variable's lock, if it is held or expired less than its `delay` ago. In both cases other callers are locked out.
     pub fn lock(&self, key: &VariableKey, now: Timestamp) -> Option<&Arc<Lock>> {
         self.variable_locks.get(key).filter(|lock| now < lock.expires.plus(lock.delay))
     }

@@ -1,5 +1,7 @@
-//! Machines that the autoscaler created. Apply enforces the rules that must hold whichever leader proposes a change: the limit on their number,
-//! and that a machine with work or host volumes is never released for deletion.
+//! Machines that the autoscaler created through a backend, such as a cloud provider.
+//!
+//! The state machine enforces the rules that must hold whichever leader proposes a change: a pool stays within its machine limit, and a
+//! machine with allocations or host volumes is never marked for deletion.
 
 use crate::State;
 use floe_model::{Nanos, NodeId, Timestamp, scaling::PoolScaling};
@@ -16,20 +18,20 @@ pub struct MachineChange {
     pub pool: String,
     /// The machine's name; may be empty for [`MachineAction::Note`].
     pub machine: String,
-    /// What happens.
+    /// The change to apply.
     pub action: MachineAction,
-    /// The event to record.
+    /// The message of the pool event to record.
     pub message: String,
     /// Whether the event is an error.
     pub error: bool,
 }
 
-/// A step in a machine's life.
+/// A transition in a machine's lifecycle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MachineAction {
     /// Only records the event.
     Note,
-    /// Counts a machine and creates its join token, before the target is called.
+    /// Adds a machine to the pool and creates its join token, before the backend is asked to create the machine.
     Reserve {
         /// The maximum number of machines in the pool afterwards.
         limit: usize,
@@ -38,17 +40,17 @@ pub enum MachineAction {
         /// When the token expires.
         expires: Timestamp,
     },
-    /// The outcome of the create request is known.
+    /// Records the result of the backend's create request.
     Created {
-        /// The target's ID; empty if the request failed.
+        /// The machine's ID in the backend; empty if the request failed.
         server_id: String,
     },
-    /// Its node has registered.
+    /// The machine's node has registered.
     Joined {
         /// Whether the node is in the pool that the machine was created for.
         in_pool: bool,
     },
-    /// Drains its node.
+    /// Drains the machine's node.
     Drain {
         /// The minimum number of booting and ready machines that must remain.
         keep: usize,
@@ -57,30 +59,30 @@ pub enum MachineAction {
         /// Leave system jobs running.
         ignore_system_jobs: bool,
     },
-    /// Gives up removing a draining machine.
+    /// Cancels the removal of a draining machine.
     Keep,
-    /// Releases it for deletion, and revokes its token and node.
+    /// Marks the machine for deletion, and revokes its join token and node.
     Delete {
-        /// Counts as a failure to join.
+        /// Whether the machine timed out before joining, which counts as a join failure.
         timed_out: bool,
     },
-    /// The target no longer has it.
+    /// The machine no longer exists in the backend.
     Gone {
-        /// Purge its node.
+        /// Whether to purge its node.
         purge: bool,
     },
 }
 
-/// Why a change of a machine was refused.
+/// Why a [`MachineChange`] was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MachineRefusal {
     /// The pool would have too many or too few machines.
     #[error("the pool is at its limit of {0} machines")]
     Limit(usize),
-    /// The decision was made from an older state.
+    /// The change was based on stale state.
     #[error("the machine or its node has changed")]
     Changed,
-    /// Its node has data.
+    /// The machine's node has this volume, which may hold data.
     #[error("the node has the host volume {0:?}")]
     HasVolume(String),
 }
@@ -96,8 +98,8 @@ impl State {
         self.pool_scaling.values()
     }
 
-    /// The name of a host volume that may hold data on the node: a dynamic one, a writable one of its configuration, or a claimed
-    /// named volume.
+    /// The name of a volume that may hold data on the node: a dynamic host volume, a writable static host volume, or a container's named
+    /// volume that is claimed.
     pub fn volume_with_data(&self, id: &NodeId) -> Option<&str> {
         let dynamic = self.host_volumes().find(|volume| !id.is_empty() && volume.node_id == *id).map(|volume| volume.name.as_str());
         let named = || self.volume_claims().find(|c| c.named_volume && !c.released && c.node_id == *id).map(|c| c.volume_name.as_str());

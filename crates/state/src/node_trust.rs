@@ -5,7 +5,7 @@ use floe_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A cluster that starts at this version leaves both decisions to the servers.
+/// In a cluster created at this version or later, the servers control node names and which nodes are ingress nodes.
 const SERVER_CONTROLLED_NODES: u32 = 14;
 
 /// Marks a cluster that was upgraded from an older version, or restored from the snapshot of one.
@@ -16,12 +16,14 @@ pub(crate) struct LegacyNodeTrust {
 }
 
 impl State {
-    /// Whether the cluster predates the servers' control of names and ingress nodes. Its operator opts in with `server.ingress_nodes`.
+    /// Whether the cluster was created before servers controlled node names and ingress nodes. The operator of such a cluster opts in to
+    /// that control with `server.ingress_nodes`.
     pub fn trusts_nodes_by_default(&self) -> bool {
         self.legacy_node_trust.is_some() || (1..SERVER_CONTROLLED_NODES).contains(&self.cluster_version)
     }
 
-    /// Keeps the behaviour of a state that was at version `before`. A new cluster is at version 0.
+    /// Keeps trusting nodes if the state was upgraded or restored from the older cluster version `before`. For a new cluster, `before` is
+    /// 0.
     pub(crate) fn preserve_node_trust(&mut self, before: u32, now: Timestamp) {
         if (1..SERVER_CONTROLLED_NODES).contains(&before) && self.cluster_version >= SERVER_CONTROLLED_NODES {
             self.legacy_node_trust = Some(Arc::new(LegacyNodeTrust { since: now }));

@@ -20,11 +20,12 @@ pub struct Plan {
     pub based_on: u64,
     /// All placements or none.
     pub all_at_once: bool,
-    /// The job whose version the placements run; sent once, not with each allocation. `None` when only stopping.
+    /// The job version used by the placements. Sent once, not with each allocation. `None` if the plan only stops allocations.
     pub job: Option<Box<Job>>,
     /// Allocations to stop.
     pub stops: Vec<Stop>,
-    /// New allocations, and existing ones (same id) to be updated in place. Their `job` field is set only for an earlier version.
+    /// New allocations, and existing ones (same ID) to update in place. An allocation's `job` field is set only if it runs an earlier
+    /// version than the plan's `job`.
     pub placements: Vec<Allocation>,
     /// A deployment to create, or an existing one with new desired totals.
     pub deployment: Option<Deployment>,
@@ -32,8 +33,8 @@ pub struct Plan {
     pub deployment_updates: Vec<DeploymentUpdate>,
     /// Follow-up evaluations that the stops refer to. Written even if some placements are rejected.
     pub evals: Vec<Evaluation>,
-    /// Evaluations to write only if every placement is accepted: the plan's own as complete, and a blocked one for unplaced allocations.
-    /// They share the plan's log entry, so that an evaluation costs one disk write.
+    /// Evaluations to write only if every placement is accepted: this plan's evaluation, marked complete, and a blocked evaluation for any
+    /// unplaced allocations. They share the plan's log entry, so that an evaluation costs one disk write.
     pub on_commit: Vec<Evaluation>,
 }
 

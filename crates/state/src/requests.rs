@@ -1,7 +1,7 @@
 //! Idempotent writes. A write that is retried with the same ID is not applied again, and returns the original outcome.
 //!
-//! Only writes with an ID are recorded: the newest [`MAX_REQUESTS`] within [`REQUEST_TTL`]. Time comes from the entries' stamps, so every
-//! server keeps the same set.
+//! Only writes with an ID are recorded: the newest [`MAX_REQUESTS`] within [`REQUEST_TTL`]. Time comes from the leader's timestamp in each
+//! log entry, so every server keeps the same set.
 
 use crate::{command::Outcome, digest::Digest, state::State};
 use floe_model::{Nanos, Timestamp};

@@ -301,7 +301,7 @@ impl State {
             log_index: self.log_index,
             offset: index - self.log_index,
             cluster_version: self.cluster_version,
-            // `State::table_index` falls back on the restore's index for the others.
+            // Set only the base tables' indexes. For newer tables, `State::table_index` falls back on the restore's index.
             table_index: std::array::from_fn(|table| if table < BASE_TABLES { index } else { 0 }),
             refused_agents,
             refused_clients,

@@ -7,7 +7,8 @@ use floe_model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The cluster version that adds these commands, canaries, rollbacks, start-first replacement and `depends_on`.
+/// The cluster version that introduces these commands, canaries, rollbacks, `depends_on`, and starting a replacement before the old
+/// allocation stops.
 pub const ROLLOUTS: u32 = 13;
 /// The cluster version from which submitting a service job again retries its failed deployment, and an update that cannot be placed has a deadline.
 pub const DEPLOYMENT_RETRIES: u32 = 14;
@@ -55,9 +56,9 @@ pub enum RolloutChange {
 pub enum DeploymentAction {
     /// Promotes the canaries of these groups, or of all if the list is empty.
     Promote(Vec<String>),
-    /// Pauses or resumes it.
+    /// Pauses (`true`) or resumes (`false`) the deployment.
     Pause(bool),
-    /// Fails it.
+    /// Marks the deployment as failed.
     Fail,
     /// Sets the health of allocations. An unhealthy one fails the deployment.
     SetHealth(Vec<(AllocId, bool)>),
@@ -66,9 +67,9 @@ pub enum DeploymentAction {
 /// What an operator does to a job version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VersionAction {
-    /// Sets whether `auto_revert` may return to it.
+    /// Sets whether the version is stable, so that `auto_revert` may roll back to it.
     SetStable(bool),
-    /// Tags it.
+    /// Tags the version.
     Tag {
         /// Unique within the job.
         name: String,
@@ -89,13 +90,13 @@ pub enum RolloutRefusal {
     /// The named group does not await promotion.
     #[error("the deployment has no canaries to promote in group {0:?}")]
     NoCanariesIn(String),
-    /// The group, and its healthy and desired canaries.
+    /// Not all canaries are healthy. Holds the group name, and the healthy and desired canary counts.
     #[error("group {0:?} has {1} of {2} healthy canaries; all must be healthy before promotion")]
     UnhealthyCanaries(String, i64, i64),
     /// The allocation is unknown, terminal or in another deployment.
     #[error("allocation {0:?} is not an active allocation of this deployment")]
     ForeignAlloc(AllocId),
-    /// The version is not kept.
+    /// The job version does not exist or is no longer retained.
     #[error("job version {0} not found; floe job history lists the versions")]
     NoVersion(u64),
     /// No version has the tag.
@@ -104,16 +105,16 @@ pub enum RolloutRefusal {
     /// Another version has the tag.
     #[error("tag {0:?} already exists on version {1}; unset it first")]
     TagInUse(String, u64),
-    /// The limit on tags.
+    /// The job is at [`MAX_VERSION_TAGS`].
     #[error("the job already has {MAX_VERSION_TAGS} tagged versions; unset one first")]
     TooManyTags,
-    /// The job would close this cycle.
+    /// The job would create this dependency cycle.
     #[error("depends_on forms a cycle: {0}; remove one of these dependencies")]
     Cycle(String),
-    /// The host name, and the job and namespace that have it.
+    /// Another service has the host name. Holds the host name, and the ID and namespace of the job that owns it.
     #[error("host name {0:?} belongs to another service, in job {1:?} of namespace {2:?}; remove it there first, or stop that job")]
     HostnameTaken(String, floe_model::JobId, floe_model::Namespace),
-    /// Another conflict over a host name or one of its paths.
+    /// Any other conflict over a host name or one of its paths.
     #[error("{0}")]
     Route(String),
 }
@@ -132,12 +133,12 @@ impl State {
         group.placed_canaries.iter().filter_map(|id| self.alloc(id)).map(|alloc| i64::from(alloc.is_available())).sum()
     }
 
-    /// Whether a deployment's group waits only for its promotion.
+    /// Whether a deployment's group needs promotion and has enough healthy canaries for it.
     pub fn is_promotable(&self, group: &DeploymentState) -> bool {
         group.needs_promotion() && group.healthy_allocs >= group.desired_canaries && self.healthy_canaries(group) >= group.desired_canaries
     }
 
-    /// The replacement that was started beside `old`, even if it failed and awaits rescheduling.
+    /// The replacement that was started while `old` kept running, even if it has failed and awaits rescheduling.
     pub(crate) fn overlapping_replacement(&self, old: &Allocation) -> Option<&Allocation> {
         let key = old.job_key();
         let newer = self.allocs_of_job(&key).filter(|a| a.create_index > old.create_index && a.name == old.name && !a.is_canary());
@@ -145,12 +146,12 @@ impl State {
         open.max_by_key(|a| a.create_index).filter(|_| self.cluster_version() >= ROLLOUTS && !old.is_canary()).map(|alloc| &**alloc)
     }
 
-    /// Whether the replacement that was started beside `old` is healthy, so that `old` can stop.
+    /// Whether the replacement that was started while `old` kept running is healthy, so that `old` can stop.
     pub fn has_healthy_replacement(&self, old: &Allocation) -> bool {
         self.overlapping_replacement(old).is_some_and(Allocation::is_available)
     }
 
-    /// Whether no allocation refers to the evaluation. Allocations are garbage-collected through theirs.
+    /// Whether no allocation refers to the evaluation. An allocation needs its evaluation in order to be garbage-collected.
     pub fn is_eval_deletable(&self, eval: &Evaluation) -> bool {
         self.allocs_of_job(&eval.job_key()).all(|alloc| alloc.eval_id != eval.id)
     }

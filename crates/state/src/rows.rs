@@ -50,7 +50,8 @@ impl State {
     /// Bulk-loads a snapshot's allocations, with their digests, into an empty table.
     pub(crate) fn set_allocs(&mut self, allocs: Vec<(Arc<Allocation>, Digest)>, executor: Executor) {
         if !allocs.is_sorted_by(|(a, _), (b, _)| a.id < b.id) {
-            // Snapshots that we wrote have no duplicates. Other input might, and a replaced row must be removed from the derived index.
+            // Fall back to single inserts. Snapshots written by floe are sorted and have no duplicates, but other input might, and a
+            // replaced row must be removed from the derived index.
             allocs.into_iter().for_each(|(alloc, _)| drop(self.set_alloc(alloc)));
             return;
         }

@@ -63,7 +63,7 @@ pub enum ScalingRefusal {
         /// The maximum.
         max: i64,
     },
-    /// A deployment is active, and tracks the current count.
+    /// The job has an active deployment, which is based on the current count.
     #[error("job scaling blocked due to active deployment: wait until it finishes (floe job status {0})")]
     Deployment(String),
 }

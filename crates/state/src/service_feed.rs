@@ -20,7 +20,7 @@ pub struct ServiceFeed {
 }
 
 impl ServiceFeed {
-    /// For a node that has the version `known`, if any.
+    /// Creates a feed for a node. `known` is the catalog version that the node already has, if any.
     pub fn new(node: NodeId, known: Option<CatalogVersion>) -> Self {
         Self { node, known, sent: None }
     }
@@ -59,7 +59,7 @@ impl State {
     }
 }
 
-/// Roughly the encoded size of an instance.
+/// Estimates the encoded size of an instance.
 fn size(row: &ServiceRegistration) -> usize {
     let maps = row.meta.iter().chain(&row.tagged_addresses).flat_map(|(key, value)| [key, value]);
     let exposure = row.exposure.as_ref().and_then(|exposure| rmp_serde::to_vec(exposure).ok()).map_or(0, |bytes| bytes.len());

@@ -1,11 +1,12 @@
-//! Service lookup by name, for readers.
+//! Service lookup by name, with a fallback between the two default names of an unnamed group service.
 
 use crate::State;
 use floe_model::{Namespace, service::ServiceRegistration, service_name};
 use std::sync::Arc;
 
 impl State {
-    /// The instances of a service. If it has none and `name` is a default name, those under the group's other default name.
+    /// The instances of a service. An unnamed group service is called `JOB-GROUP`, or `JOB-GROUP-group` in older cluster versions. If
+    /// `name` is one of these and has no instances, returns the instances registered under the other.
     pub fn resolve_service(&self, namespace: &Namespace, name: &str) -> Vec<Arc<ServiceRegistration>> {
         let mut found: Vec<_> = self.service(namespace, name).cloned().collect();
         if found.is_empty() {

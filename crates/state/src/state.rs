@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(crate) use crate::tables::TABLES;
 pub use crate::tables::{State, Table};
 
-/// How many table indexes cluster version 12 has. Later ones are stored only once their tables have been written.
+/// The number of table indexes at cluster version 12. The indexes of newer tables are stored only once those tables have been written.
 pub(crate) const BASE_TABLES: usize = 12;
 
 /// The number of versions kept per job, in addition to the tagged ones.

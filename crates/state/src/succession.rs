@@ -18,7 +18,7 @@ pub const PREFETCH: u32 = 7;
 /// The cluster version from which prefetching includes artifacts.
 pub const ARTIFACT_PREFETCH: u32 = 9;
 
-/// The maximum length of a followed chain of successors, each of which was replaced before it ran.
+/// The maximum number of links to follow in a chain of allocations, each of which was replaced before it ran.
 pub(crate) const MAX_SUCCESSORS: usize = 32;
 
 impl State {
@@ -44,7 +44,8 @@ impl State {
         self.awaits_successor(alloc) && !drain().is_some_and(|drain| is_past_deadline(drain, now))
     }
 
-    /// The allocation whose data this one inherits: the nearest predecessor that did not end before it was prepared.
+    /// The allocation whose data this one inherits: the nearest predecessor, skipping those that ended before their directories were set
+    /// up.
     pub fn data_source(&self, alloc: &Allocation) -> Option<&Allocation> {
         let predecessors = std::iter::successors(self.alloc(&alloc.previous_allocation), |later| self.alloc(&later.previous_allocation));
         predecessors
@@ -53,8 +54,8 @@ impl State {
             .map(|found| &**found)
     }
 
-    /// Whether the allocation holds a sticky disk, or links to one, that is still needed: no successor has taken over the data, and the job
-    /// is not stopped.
+    /// Whether the allocation is still needed for a sticky ephemeral disk, because it holds the data or is in the replacement chain that
+    /// leads to it. True until a successor has taken over the data or the job is stopped.
     pub fn is_data_needed(&self, alloc: &Allocation) -> bool {
         let job = self.job(&alloc.job_key()).filter(|job| !job.stop && !job.job_type.is_batch());
         let is_sticky = job.and_then(|job| job.group(&alloc.task_group)?.ephemeral_disk.as_ref()?.sticky) == Some(true);

@@ -79,7 +79,8 @@ impl Row for Allocation {
         let rollout = (deployment_id, deployment_status, followup_eval_id, previous_allocation, next_allocation, reschedule_tracker);
         let indexes = (create_index, modify_index, alloc_modify_index, create_time, modify_time);
         let row = (key, identity, allocated_resources, metrics, desired, reported, rollout, indexes);
-        // Without values and checks the digest is the one that older servers compute.
+        // Hash the service values and checks only if there are any, so that the digest otherwise matches the one that older servers
+        // compute.
         if service_values.is_empty() && checks.is_empty() { Digest::of(&row) } else { Digest::of(&(row, service_values, checks)) }
     }
 }

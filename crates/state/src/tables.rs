@@ -200,7 +200,7 @@ tables! {
         #[rows(OneTimeToken, key = |row| row.hash.clone())]
         one_time_tokens: Rows<String, Arc<OneTimeToken>>,
 
-        /// A restore keeps them, because their holders are still running.
+        /// A restore keeps the current locks, because their holders are still running.
         #[table(since = 13, backup = Excluded, redact = clear)]
         #[rows(Lock, key = |row| row.key.clone())]
         variable_locks: Rows<VariableKey, Arc<Lock>>,

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// The cluster version that introduces namespaces, node pools, scheduler settings and preemption.
 pub const TENANCY: u32 = 13;
-/// How many namespaces, and how many node pools, a cluster stores.
+/// The maximum number of namespaces, and separately of node pools.
 pub const MAX_ENTRIES: usize = 10_000;
 
 /// A change of a namespace, a node pool or the scheduler's settings.
@@ -35,7 +35,7 @@ pub enum TenancyChange {
     },
 }
 
-/// Why a change was refused. Objects are named like `namespace "apps"`.
+/// Why a [`TenancyChange`] was refused. Objects are described by kind and name, such as `namespace "apps"`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TenancyRefusal {
     /// A job or volume names a namespace that does not exist.
@@ -47,7 +47,8 @@ pub enum TenancyRefusal {
     /// The object is built in.
     #[error("{0} is built in and cannot be {1}")]
     BuiltIn(String, String),
-    /// The first object still contains the second. Terraform's provider retries on "has non-terminal" and "has nodes".
+    /// The object (first field) still has contents (second field). Nomad's Terraform provider retries if the message contains "has
+    /// non-terminal" or "has nodes".
     #[error("cannot delete {0}: it has {1}")]
     InUse(String, String),
     /// The table is at [`MAX_ENTRIES`].
@@ -85,7 +86,7 @@ impl State {
         if exists { Ok(()) } else { Err(TenancyRefusal::UnknownNamespace(name.clone())) }
     }
 
-    /// All node pools by name: the stored ones, the built-in ones, and those that only nodes name.
+    /// All node pools by name: stored pools, built-in pools, and pools that exist only because a node refers to them.
     pub fn node_pools(&self) -> BTreeMap<&str, Arc<NodePool>> {
         let mut pools: BTreeMap<_, _> = self.node_pools.values().map(|pool| (pool.name.as_str(), pool.clone())).collect();
         let node_named = self.nodes().map(|node| (node.node_pool.as_str(), "")).filter(|(name, _)| !name.is_empty());

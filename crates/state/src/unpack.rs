@@ -9,7 +9,7 @@ pub type WorkItem<'a> = Box<dyn FnOnce() + Send + 'a>;
 /// An executor: runs all work items, in any order or in parallel, and returns when they have finished.
 pub type Executor = fn(Vec<WorkItem<'_>>);
 
-/// A [`Executor`] executor that runs the items sequentially.
+/// An [`Executor`] that runs the items sequentially.
 pub(crate) fn run_serially(work: Vec<WorkItem<'_>>) {
     work.into_iter().for_each(|item| item());
 }

@@ -82,10 +82,10 @@ pub enum VariableRefusal {
          var purge)"
     )]
     NoRoom,
-    /// Another caller has its lock.
+    /// Another caller holds the variable's lock.
     #[error("the variable is locked")]
     Locked,
-    /// The caller does not have its lock.
+    /// The caller does not hold the variable's lock.
     #[error("the lock with this ID is not held: it has expired or was released")]
     NotHeld,
 }

@@ -15,9 +15,10 @@ use floe_model::{
 };
 use std::sync::Arc;
 
-/// The first cluster version in which every written host volume and named volume is claimed, and claims are released instead of deleted.
+/// The cluster version from which allocations claim every host volume and named volume that they write, and claims are released instead of
+/// deleted.
 pub const DATA_CLAIMS: u32 = 14;
-/// How many claims of removed jobs are kept. Beyond that the released ones go first, then the oldest.
+/// The maximum number of claims kept for removed jobs. Beyond it, released claims are evicted first, then the oldest.
 pub const MAX_RETAINED_CLAIMS: usize = 16_384;
 
 /// Where an allocation's data is.
@@ -25,11 +26,11 @@ pub const MAX_RETAINED_CLAIMS: usize = 16_384;
 pub struct DataLocation<'a> {
     /// The volume that the job requests.
     pub volume: DataVolume,
-    /// The claim on it.
+    /// The claim on the volume.
     pub claim: &'a VolumeClaim,
-    /// The node that has it. It may no longer exist.
+    /// The node that has the data. The node may no longer exist.
     pub node: &'a NodeId,
-    /// Whether the allocation must run there. Otherwise it prefers the node.
+    /// Whether the allocation must run on that node. Otherwise the node is only preferred.
     pub is_binding: bool,
 }
 
@@ -40,7 +41,7 @@ impl State {
         self.volume_claims.range(first..).map(|(_, claim)| claim).take_while(move |c| c.job_id == job.id && c.namespace == job.namespace)
     }
 
-    /// The claimed volumes among those that `pending` writes.
+    /// The data locations of the volumes that `pending` writes. Volumes without a claim are omitted.
     pub fn data_locations(&self, pending: PendingAlloc<'_>) -> Vec<DataLocation<'_>> {
         if self.cluster_version() < DATA_CLAIMS {
             return Vec::new();
@@ -51,7 +52,8 @@ impl State {
     fn locate(&self, pending: PendingAlloc<'_>, volume: DataVolume) -> Option<DataLocation<'_>> {
         let job = pending.job.key();
         let own = self.volume_claims.get(&ClaimKey::for_volume(&job, pending.name, &volume));
-        // A renamed group has new allocation names.
+        // Renaming a group changes its allocation names, so fall back to a claim of a removed group with the same volume and allocation
+        // index.
         let is_inherited = |claim: &&Arc<VolumeClaim>| {
             pending.job.group(&claim.task_group).is_none()
                 && volume.matches(claim)

@@ -26,7 +26,7 @@ impl Writer<'_> {
             let key = alloc.job_key();
             if old.client_status == AllocClientStatus::Unknown && self.state.cluster_version() >= crate::disconnect::DISCONNECTS {
                 if self.state.is_unreachable(&old.node_id) {
-                    // The node repeats its reports after it has registered again.
+                    // Ignore the update: the client sends it again after its node has re-registered.
                     continue;
                 }
                 alloc = self.reconcile_reported(alloc);
@@ -56,21 +56,23 @@ impl Writer<'_> {
         Ok(Outcome::Evals(evals))
     }
 
-    /// Whether a service allocation that a restore brought back turns out to be terminal, because it was stopped after the backup was
-    /// taken. Its node may report that only after a later plan has updated the allocation in place.
+    /// Whether a service allocation from a restored backup is now reported as terminal, which means that it was stopped after the backup
+    /// was taken. The report may arrive after a later plan has updated the allocation in place.
     fn ended_after_backup(&self, old: &Allocation, new: &Allocation) -> bool {
         let is_service = new.job.as_ref().is_some_and(|j| !j.job_type.is_batch());
         let since = if self.state.cluster_version() >= RESTORED_ALLOC_EVALS { old.create_index } else { old.modify_index };
         is_service && new.client_status.is_terminal() && since < self.state.restored().index
     }
 
-    /// A service never ends by itself, but recovery from quorum loss can discard the entry that stopped it.
+    /// Whether a service allocation is reported as terminal. A service never exits by itself, but recovery from quorum loss can discard the
+    /// log entry that stopped it.
     fn is_ended_service(&self, alloc: &Allocation) -> bool {
         let is_service = alloc.job.as_ref().is_some_and(|job| job.job_type == floe_model::JobType::Service);
         self.has_rollouts() && is_service && alloc.client_status.is_terminal()
     }
 
-    /// Interrupted work is placed again, and a timeout ends the groups that depend on the work. Both need an evaluation.
+    /// Whether a batch allocation was interrupted or timed out. Both need an evaluation: interrupted work is placed again, and a timeout
+    /// ends the groups that depend on the work.
     fn is_unfinished_batch(&self, alloc: &Allocation) -> bool {
         self.state.cluster_version() >= crate::rollout::CURRENT_OUTCOMES
             && alloc.batch_outcome().is_some_and(|outcome| outcome != floe_model::alloc::BatchOutcome::Succeeded)

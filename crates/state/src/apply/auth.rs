@@ -112,7 +112,7 @@ impl Writer<'_> {
         self.finish_rekeying();
     }
 
-    /// At most one per ACL token is kept, which bounds the table.
+    /// Stores a one-time token. Removes expired ones and any earlier one for the same ACL token, which bounds the table size.
     fn create_one_time(&mut self, token: &OneTimeToken) -> Result<(), AuthRefusal> {
         self.state.token(&token.accessor).ok_or_else(|| not_found("token"))?;
         let obsolete = self.state.one_time_tokens.values().filter(|old| old.accessor == token.accessor || old.expires <= self.now);

@@ -55,7 +55,7 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    /// The CA state, if a rotation is in progress and still at `round`.
+    /// The CA state, if a rotation is in progress and still at the step that `round` identifies.
     fn rotation_at(&self, round: u64) -> Result<CaState, Refusal> {
         let ca = self.state.authorities.as_ref().filter(|ca| ca.rotation.is_some() && ca.round == round);
         ca.map(|ca| CaState::clone(ca)).ok_or(Refusal::NoSuchRotation)

@@ -38,7 +38,7 @@ impl Writer<'_> {
         }
         let mark = self.state.rewound_from(&parent.key()).filter(|mark| time <= *mark);
         if let Some(mark) = mark.filter(|mark| self.now >= *mark) {
-            // The clock has caught up again, and this launch time was handled before it stepped back.
+            // Skip the launch: this time was already handled before the leader's clock jumped back, and the clock has since caught up.
             self.put(PeriodicLaunch { job: parent.key(), time: mark, modify_index: self.index, rewound_from: None });
             return Outcome::Done;
         }
@@ -47,7 +47,7 @@ impl Writer<'_> {
         let overlaps =
             parent.periodic.as_ref().is_some_and(|periodic| periodic.prohibit_overlap) && children.pending + children.running > 0;
         let child = periodic_child(parent, time);
-        // Children launched before the clock stepped back must not suppress new launches.
+        // An existing child with this ID suppresses the launch, except after the clock jumped back: it may date from before the jump.
         let exists = mark.is_none() && self.state.job(&child.key()).is_some();
         if overlaps || exists { Outcome::Done } else { self.add_child(child, EvalTrigger::PeriodicJob) }
     }
@@ -71,7 +71,7 @@ impl Writer<'_> {
     }
 
     fn add_child(&mut self, mut child: Job, trigger: EvalTrigger) -> Outcome {
-        // For example two forced launches within one second.
+        // Add a random suffix if the ID is taken, for example by another forced launch in the same second.
         while self.state.job(&child.key()).is_some() {
             child.name = format!("{}-{}", child.id, short(&self.ids.next_uuid()));
             child.id = child.name.as_str().into();

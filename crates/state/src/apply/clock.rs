@@ -1,4 +1,4 @@
-//! Moves running timers after a step of the leader's clock.
+//! Adjusts running timers after the leader's clock has jumped.
 
 use super::writer::Writer;
 use crate::{

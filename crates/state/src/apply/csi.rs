@@ -1,4 +1,4 @@
-//! CSI volumes, their claims and their attachments.
+//! Applies changes to CSI volumes, their claims and their attachments.
 
 use super::writer::Writer;
 use crate::{
@@ -83,7 +83,8 @@ impl Writer<'_> {
         if old.is_some_and(changes_identity) {
             return Err(conflict(volume, "exists with another plugin_id or external_id: deregister it first"));
         }
-        // Two rows for one volume would have separate claims. Providers return the existing volume for a name that they know.
+        // Refuse a second row for the same provider volume, because the rows would track claims separately. Before a volume has an external
+        // ID, compare names: providers return the existing volume for a known name.
         let is_alias = |other: &CsiVolume| match volume.external_id.as_str() {
             "" => other.name == volume.name,
             id => other.external_id == id,
@@ -154,7 +155,7 @@ impl Writer<'_> {
         if let Some(live) = allocs.iter().find(|alloc| alloc.holds_resources()) {
             return Err(conflict(volume, format!("is used by allocation {}: stop it first", short(live.id.as_str()))));
         }
-        // Without its volume, a lost allocation must not run on when the node returns.
+        // Clear `adopt`, so that a lost allocation does not keep running without its volume when its node reconnects.
         for alloc in allocs.iter().filter(|alloc| alloc.desired_transition.adopt) {
             let mut alloc = (**alloc).clone();
             alloc.desired_transition.adopt = false;

@@ -36,13 +36,15 @@ impl Writer<'_> {
         }
     }
 
-    /// Creates a plan's deployment. An existing one takes only the desired totals: its health counts may be newer than the plan.
+    /// Creates a plan's deployment. If it already exists, only the desired counts are updated, because its health counts may be newer than
+    /// the plan.
     pub(super) fn plan_deployment(&mut self, planned: &Deployment) {
         let Some(current) = self.state.deployment(&planned.id).filter(|_| self.state.cluster_version() >= SYSTEM_DEPLOYMENTS) else {
             return self.put_deployment(Deployment { create_index: 0, ..planned.clone() });
         };
         if !current.is_active() {
-            // It ended without the nodes that the plan adds, and no health report will wake the scheduler for them.
+            // The deployment finished without the nodes that this plan adds. Create an evaluation for them, since no health report will
+            // trigger one.
             return self.continue_deployment(&planned.job_key(), planned.id.clone());
         }
         let mut deployment = (**current).clone();
@@ -59,11 +61,12 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes an active deployment with new counts. Returns whether they complete it.
+    /// Writes an active deployment with updated counts, and marks it successful if it is complete. Returns whether it is complete.
     pub(super) fn put_progress(&mut self, mut deployment: Deployment) -> bool {
         self.auto_promote(&mut deployment);
         let (id, key, version) = (deployment.id.clone(), deployment.job_key(), deployment.job_version);
-        // A drained allocation and its replacement are both counted until the former stops.
+        // A drained allocation and its replacement both count as healthy until the former stops, so the deployment is not complete while
+        // both are available.
         let complete = deployment.is_complete() && !self.has_overlap(&key, |alloc| alloc.deployment_id == id && alloc.is_available());
         if complete {
             deployment.status = DeploymentStatus::Successful;

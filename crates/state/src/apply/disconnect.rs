@@ -1,4 +1,5 @@
-//! Applies the rules of [`crate::disconnect`]. A node's return and its effect on allocations are one entry, so no client acts on half of it.
+//! Applies the rules of [`crate::disconnect`]. A node's reconnection and the resulting allocation changes are applied in one log entry, so
+//! clients never see only part of them.
 
 use super::writer::Writer;
 use crate::{
@@ -13,7 +14,7 @@ use floe_model::{
 use std::{collections::BTreeSet, sync::Arc};
 
 impl Writer<'_> {
-    /// Records that a node's agent stopped and left its tasks running. The next registration clears the mark.
+    /// Records that a node's agent stopped and left its tasks running. The next registration clears the flag.
     pub(super) fn mark_restarting(&mut self, id: &NodeId) -> Result<Outcome, Refusal> {
         let node = self.state.node(id).ok_or_else(|| Refusal::NodeNotFound(id.clone()))?;
         if node.status == NodeStatus::Ready && !node.restarting {
@@ -24,8 +25,9 @@ impl Writer<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Marks the allocations that are kept on an unreachable node as `unknown`, and marks `unknown` ones that are no longer kept as lost.
-    /// Returns the evaluations for the latter. The scheduler handles all other allocations.
+    /// Updates the allocations of an unreachable node. Allocations whose `disconnect` policy keeps them become `unknown`, and `unknown`
+    /// allocations that it no longer keeps become lost. Returns the evaluations for the lost ones. The scheduler handles all other
+    /// allocations.
     pub(super) fn disconnect_allocs(&mut self, id: &NodeId, status: NodeStatus) -> Vec<EvalId> {
         if self.state.cluster_version() < DISCONNECTS {
             return Vec::new();
@@ -44,7 +46,8 @@ impl Writer<'_> {
         self.mark_lost(id, &lost, EvalTrigger::NodeUpdate)
     }
 
-    /// Ends the wait for the allocations of a disconnected node whose `lost_after` has passed. After the last one the node is down.
+    /// Marks a disconnected node's allocations as lost once their `lost_after` has passed. When the longest `lost_after` has passed, the
+    /// node is marked down.
     pub(super) fn expire_disconnected(&mut self, id: &NodeId) -> Result<Outcome, Refusal> {
         let Some(node) = self.state.node(id).filter(|n| n.status == NodeStatus::Disconnected) else { return Ok(Outcome::Done) };
         let downtime = downtime(node, self.now);
@@ -64,7 +67,8 @@ impl Writer<'_> {
         jobs.iter().filter_map(|key| self.eval_for_node(key, node, trigger)).collect()
     }
 
-    /// Whether an allocation that is about to be marked lost is stopped for no other reason.
+    /// Whether an allocation that is about to be marked lost may be adopted (keep running) if its node reconnects. This requires that the
+    /// unreachable node is the only reason to stop it.
     pub(super) fn is_adoption_candidate(&self, alloc: &Allocation) -> bool {
         self.state.cluster_version() >= DISCONNECTS
             && !alloc.is_terminal()
@@ -74,12 +78,13 @@ impl Writer<'_> {
             && group_of(alloc).is_some_and(|group| group.stop_on_client_after().is_none())
     }
 
-    /// Adopts the lost allocations of a node that has registered again, and makes the node report all that are `unknown`.
+    /// Handles a node's reconnection: adoptable lost allocations go back to `unknown` and keep running, and the client is prompted to
+    /// report every `unknown` allocation.
     pub(super) fn reconnect_allocs(&mut self, id: &NodeId) {
         let is_open = |a: &&Arc<Allocation>| a.desired_transition.adopt || a.client_status == AllocClientStatus::Unknown;
         let open: Vec<Arc<Allocation>> = self.state.allocs_of_node(id).filter(is_open).cloned().collect();
         for old in open {
-            // A client reports an allocation whenever this index changes.
+            // Raise `alloc_modify_index`, which makes the client report the allocation.
             let mut alloc = Allocation { alloc_modify_index: self.index, ..(*old).clone() };
             alloc.desired_transition.adopt = false;
             if old.desired_transition.migrate != Some(true) && self.state.would_adopt(&old) {
@@ -92,8 +97,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Settles the first report of an allocation that was `unknown`: if it has a replacement, one of the two stops and names the other as
-    /// its successor. Returns the reported allocation, for the caller to write.
+    /// Reconciles an `unknown` allocation when its client first reports it again. If it has a replacement, one of the two is stopped, with
+    /// the other as its `next_allocation`. Returns the reported allocation, for the caller to write.
     pub(super) fn reconcile_reported(&mut self, mut alloc: Allocation) -> Allocation {
         if alloc.is_terminal() || alloc.next_allocation.is_empty() {
             return alloc;
@@ -141,7 +146,8 @@ impl Writer<'_> {
         Some(id)
     }
 
-    /// A node that reconnected with allocations of the plan's job after the plan was made. The plan may stop or replace what runs there.
+    /// Finds a node that runs allocations of the plan's job and reconnected after the plan was made. Such a plan is stale: it may stop or
+    /// replace those allocations.
     pub(super) fn reconnected_since(&self, plan: &Plan) -> Option<NodeId> {
         let key = self.state.eval(&plan.eval_id)?.job_key();
         if plan.is_empty() || !self.state.open_evals_of_job(&key).any(|e| e.create_index > plan.based_on) {

@@ -105,8 +105,8 @@ impl Writer<'_> {
         node.last_drain = Some(DrainMetadata { started_at, updated_at: self.now, status, meta, ..before });
     }
 
-    /// Marks allocations for migration and creates one evaluation per job. An open evaluation may have read the state before the mark, so a
-    /// newly marked allocation always needs a new one.
+    /// Marks allocations for migration and creates one evaluation per job. A non-terminal evaluation may have read the state before the
+    /// allocation was marked, so a newly marked allocation always needs a new evaluation.
     fn migrate_allocs(&mut self, ids: &[AllocId]) -> Vec<EvalId> {
         let mut jobs: BTreeMap<JobKey, Arc<Job>> = BTreeMap::new();
         for id in ids {

@@ -18,7 +18,7 @@ impl Writer<'_> {
                 eval.create_time = old.create_time;
             }
             if eval.status == EvalStatus::Blocked {
-                // System jobs block once per node.
+                // Cancel only those for the same node: a system job has one blocked evaluation per node.
                 let reason = format!("superseded by evaluation {}", eval.id);
                 self.cancel_blocked(&eval.job_key(), &reason, |e| e.id != eval.id && e.node_id == eval.node_id);
             }

@@ -101,7 +101,8 @@ impl Writer<'_> {
     fn check_name(&self, spec: &HostVolume, node: &Node) -> Result<(), HostVolumeRefusal> {
         let has_name = |v: &&Arc<HostVolume>| v.name == spec.name && v.node_id == node.id && v.id != spec.id;
         let taken = self.state.host_volumes().find(has_name).map(|v| v.id.clone());
-        // An entry with an ID that is not in the table belongs to a deleted volume, and does not reserve the name.
+        // Check only the node's static volumes (those without an ID). A reported volume whose ID is not in the table was deleted, and does
+        // not reserve the name.
         let configured = || node.host_volumes.get(&spec.name).filter(|info| info.id.is_empty()).map(|_| VolumeId::default());
         match taken.or_else(configured) {
             Some(id) => Err(HostVolumeRefusal::NameTaken { node: node.id.clone(), name: spec.name.clone(), id }),

@@ -41,7 +41,7 @@ impl Writer<'_> {
         }
         // The new evaluation covers everything that a blocked one was waiting for.
         self.cancel_blocked(&key, "superseded by a newer version of the job", |_| true);
-        // A job that becomes periodic or parameterized has to stop its own allocations.
+        // Periodic and parameterized jobs need no evaluation, except when a regular job becomes one: its allocations must then be stopped.
         let stops_allocs =
             self.state.cluster_version() >= crate::children::CHILD_JOBS && current.as_ref().is_some_and(|old| !old.is_template());
         let eval_id = if job.is_template() && !stops_allocs {
@@ -54,7 +54,7 @@ impl Writer<'_> {
     }
 
     /// Whether this is a service job whose deployment failed. Resubmitting it unchanged then creates a new version, with its own canaries,
-    /// deadline and dependencies. Nothing else retries: an evaluation must not resume a broken update.
+    /// deadline and dependencies. Only a resubmission retries the deployment: an evaluation must not resume a failed update.
     fn awaits_retry(&self, job: &Job) -> bool {
         self.state.cluster_version() >= DEPLOYMENT_RETRIES && job.job_type == JobType::Service && self.state.has_failed_deployment(job)
     }
@@ -144,7 +144,7 @@ impl Writer<'_> {
         match (job.stop, has_allocs, job.job_type.is_batch()) {
             (true, ..) | (false, true, true) => JobStatus::Dead,
             (false, true, false) => JobStatus::Running,
-            // A child with nothing to place must not block the next launch.
+            // A child job with nothing to place counts as dead, so that it does not block the next launch.
             (false, false, _) if !job.parent_id.is_empty() => JobStatus::Dead,
             (false, false, _) => JobStatus::Pending,
         }

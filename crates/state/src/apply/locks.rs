@@ -31,7 +31,7 @@ impl Writer<'_> {
                 Outcome::Done
             }
             LockChange::Release(key, id) => {
-                // The holder may also end the delay after an expiry.
+                // The holder may also release an expired lock, which ends the lock delay early.
                 self.state.lock(key, self.now).filter(|lock| lock.id == *id).ok_or(VariableRefusal::NotHeld)?;
                 self.state.variable_locks.remove(key);
                 self.touch_variable(key).unwrap_or(Outcome::Done)

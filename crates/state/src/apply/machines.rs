@@ -1,4 +1,4 @@
-//! Writes the autoscaler's machines.
+//! Applies changes to the machines that the autoscaler manages.
 
 use super::writer::Writer;
 use crate::{
@@ -65,7 +65,7 @@ impl Writer<'_> {
                 (machine.state, pool.last_scaled) = (MachineState::Draining, self.now);
             }
             (MachineAction::Keep, MachineState::Draining) => {
-                // An operator who cancelled the drain has also chosen the eligibility.
+                // Cancel the drain, unless an operator already has: the eligibility that the operator chose must not be overwritten.
                 if self
                     .state
                     .node(&node)
@@ -95,7 +95,8 @@ impl Writer<'_> {
         self.state.volume_with_data(node).map_or(Ok(()), |name| Err(MachineRefusal::HasVolume(name.to_owned())))
     }
 
-    /// Afterwards the machine can neither join nor reconnect, so it gets no new work or data.
+    /// Marks an unused machine for deletion, and revokes its node and join token. The machine can then neither join nor reconnect, so it
+    /// gets no new work or data.
     fn release_machine(&mut self, pool: &mut PoolScaling, machine: &mut Machine) -> Result<(), Refusal> {
         let is_unused = match self.state.node(&machine.node_id) {
             None => machine.state == MachineState::Booting,
@@ -112,7 +113,7 @@ impl Writer<'_> {
         for (expired, _) in pool.revoked.extract_if(.., |_, at| at.plus(REVOCATION_TTL) <= self.now).collect::<Vec<_>>() {
             self.state.refused_clients.remove(&expired);
         }
-        // A full revocation list must not keep a machine running.
+        // Ignore a failed revocation, so that a full revocation list does not prevent the machine's deletion.
         if !id.is_empty() && !self.state.is_agent_revoked(id) && self.revoke_client(id).is_ok() {
             pool.revoked.insert(id.to_owned(), self.now);
         }
@@ -138,7 +139,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Ties a machine to the node that used its token. A node's name or metadata would prove nothing.
+    /// Binds a machine to the node that used its join token. The token is used because a node could report any name or metadata.
     pub(super) fn bind_machine(&mut self, token_hash: &str, node: &str) {
         let is_waiting = |machine: &Machine| machine.token_hash == token_hash && machine.node_id.is_empty();
         let Some(pool) = self.state.scaled_pools().find(|pool| pool.machines.values().any(is_waiting)) else { return };

@@ -7,7 +7,8 @@ use floe_model::{
 };
 
 impl Writer<'_> {
-    /// Sets the status description of a node that registers, and records a change as an event. Returns whether a problem has ended.
+    /// Sets a registering node's status description to its reported storage problem, and adds a node event if that changed. Returns whether
+    /// the node has recovered.
     pub(super) fn record_problem(&self, node: &mut Node, old: Option<&Node>) -> bool {
         let problem = node.attributes.get(STORAGE_PROBLEM).filter(|_| self.state.cluster_version() >= STORAGE_PROBLEMS_SINCE);
         node.status_description = problem.cloned().unwrap_or_default();

@@ -22,12 +22,13 @@ impl Writer<'_> {
         let mut node = node.clone();
         let old = self.state.node(&node.id).cloned();
         let was_not_ready = old.as_ref().is_none_or(|o| o.status != NodeStatus::Ready);
-        // Apart from the fields compared here, a running agent reports the fingerprint that it took at startup.
+        // Detect the changes that need new evaluations. The rest of the fingerprint is taken at agent startup, and does not change while
+        // the agent runs.
         let devices_changed = self.state.cluster_version() >= EXCLUSIVE_DEVICES
             && old.as_ref().is_some_and(|o| o.node_resources.devices != node.node_resources.devices);
         let networks_changed = self.state.cluster_version() >= super::services::DYNAMIC_SERVICES
             && old.as_ref().is_some_and(|o| floe_model::host_network::changed(o, &node));
-        // System jobs have no blocked evaluation that would wake.
+        // A newly healthy CSI plugin also needs evaluations, because system jobs have no blocked evaluation that it would unblock.
         let has_new_plugin =
             node.csi_node_plugins.iter().any(|(id, info)| info.healthy && old.as_ref().is_some_and(|o| o.healthy_csi_plugin(id).is_none()));
         match &old {
@@ -72,7 +73,7 @@ impl Writer<'_> {
         for update in updates {
             let Some(node) = self.state.node(&update.id) else { continue };
             if node.status == update.status {
-                // A revoked node never returns to the allocations that were kept for it.
+                // A revoked node can never reconnect, so its `unknown` allocations are now lost.
                 if update.status == NodeStatus::Down && self.state.is_agent_revoked(update.id.as_str()) {
                     evals.extend(self.disconnect_allocs(&update.id, update.status));
                 }

@@ -140,7 +140,7 @@ impl Writer<'_> {
         !wanted.iter().any(|used| self.state.exceeds_csi_limit(node, &used.key, &node_volumes))
     }
 
-    /// The earlier job version that a new allocation runs instead of the plan's.
+    /// The job version that a new allocation runs, if it is an earlier one than the plan's.
     fn pinned_version<'p>(&self, placement: &'p Allocation) -> Option<&'p Job> {
         placement.job.as_deref().filter(|_| self.has_rollouts() && self.state.alloc(&placement.id).is_none())
     }
@@ -195,7 +195,7 @@ impl Writer<'_> {
             if alloc.job.is_none() {
                 alloc.job.clone_from(&old.job);
             }
-            // The plan may predate the latest health report.
+            // Keep the stored health, because the plan may predate the latest health report.
             if !joins_deployment {
                 alloc.deployment_status.clone_from(&old.deployment_status);
             }
@@ -236,14 +236,15 @@ impl Writer<'_> {
         if let Some(group) = deployment.task_groups.get_mut(&alloc.task_group) {
             group.placed_allocs += 1;
             let is_canary = alloc.is_canary() && self.has_rollouts();
-            // A system job's plan may be older than the promotion.
+            // Clear the canary status if the group is already promoted: a system job's plan may predate the promotion.
             if is_canary && group.promoted && alloc.job.as_ref().is_some_and(|job| job.job_type.is_system()) {
                 alloc.deployment_status = None;
             }
             group.placed_canaries.extend(is_canary.then(|| alloc.id.clone()));
-            // The deadline may have passed while a canary that is now drained or lost waited for promotion.
+            // A new canary restarts the progress deadline, which may have passed while an earlier canary, now drained or lost, waited for
+            // promotion.
             let restarts = is_canary && alloc.reschedule_tracker.is_none();
-            // Time spent waiting for capacity must not shorten the first allocation's time to become healthy.
+            // The first placement also restarts the deadline: time spent waiting for capacity must not shorten its time to become healthy.
             let restarts = restarts || (group.placed_allocs == 1 && self.state.cluster_version() >= crate::rollout::DEPLOYMENT_RETRIES);
             if (restarts || group.require_progress_by.is_never()) && group.progress_deadline.0 > 0 {
                 group.require_progress_by = now.plus(group.progress_deadline);

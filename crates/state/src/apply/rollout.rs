@@ -1,5 +1,5 @@
-//! Promotion, pauses, manual health and rollbacks. Automatic promotion and rollback happen in the entry that causes them, so a leader
-//! change can neither lose nor repeat one.
+//! Applies deployment operations: promotion, pausing, manually set health and rollback. Automatic promotion and rollback happen in the log
+//! entry that causes them, so a leader change can neither lose nor repeat one.
 
 use super::writer::Writer;
 use crate::{
@@ -82,7 +82,7 @@ impl Writer<'_> {
         self.state.deployment(id).map(|found| (**found).clone()).ok_or_else(|| Refusal::DeploymentNotFound(id.clone()))
     }
 
-    /// The groups that a promotion of everything covers. One that still waits for a dependency is promoted later.
+    /// The groups to promote when the request names none. A group that is still waiting for a dependency is left for a later promotion.
     fn groups_to_promote(&self, deployment: &Deployment) -> Vec<String> {
         let job = self.state.job(&deployment.job_key());
         let waits = |name: &str| job.and_then(|job| self.state.blocking_dependency(job, job.group(name)?)).is_some();
@@ -94,7 +94,8 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// Changes nothing if it fails. The caller writes the deployment.
+    /// Promotes the canaries of the requested groups, or of all groups if the list is empty. Changes nothing on failure. The caller writes
+    /// the deployment.
     fn promote(&mut self, deployment: &mut Deployment, named: &[String]) -> Result<(), RolloutRefusal> {
         let names = if named.is_empty() { self.groups_to_promote(deployment) } else { named.to_vec() };
         if names.is_empty() {
@@ -133,7 +134,7 @@ impl Writer<'_> {
     }
 
     /// Starts the progress deadline of each group whose update the evaluation could not place. A group that has no earlier version running
-    /// waits without a deadline: it has nothing to return to, and must still start when capacity appears.
+    /// gets no deadline: it has nothing to roll back to, and must still start when capacity becomes available.
     pub(super) fn start_deadline_of_unplaced(&mut self, eval: &Evaluation) {
         if self.state.cluster_version() < DEPLOYMENT_RETRIES || eval.failed_tg_allocs.is_empty() {
             return;
@@ -157,7 +158,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether two of a service job's live allocations that match `counts` share a name.
+    /// Whether a service job has two non-terminal allocations with the same name, such as an allocation and its replacement. Only
+    /// allocations that match `predicate` are considered.
     pub(super) fn has_overlap(&self, key: &JobKey, counts: impl Fn(&Allocation) -> bool) -> bool {
         let mut names = BTreeSet::new();
         self.has_rollouts()
@@ -172,7 +174,7 @@ impl Writer<'_> {
             found.ok_or_else(|| RolloutRefusal::ForeignAlloc(alloc_id.clone()))?;
             changed.push((*healthy, alloc_id));
         }
-        // The failure comes before the healthy allocations, which could otherwise complete the deployment.
+        // Fail the deployment before marking allocations healthy, which could otherwise complete it.
         let (healthy, unhealthy): (Vec<_>, Vec<_>) = changed.into_iter().partition(|(healthy, _)| *healthy);
         let mut reverted_to = None;
         if !unhealthy.is_empty() {
@@ -191,7 +193,8 @@ impl Writer<'_> {
         self.put_alloc(alloc);
     }
 
-    /// Writes a new status, and rolls the job back if a group with `auto_revert` failed. Returns the version that it returned to.
+    /// Writes a new status, and rolls the job back if a group with `auto_revert` failed. Returns the job version that was rolled back to,
+    /// if any.
     pub(super) fn set_deployment_status(&mut self, mut deployment: Deployment, status: DeploymentStatus, description: &str) -> Option<u64> {
         let has_failed =
             |g: &DeploymentState| description == FAILED_BY_OPERATOR || g.healthy_allocs < g.desired_total || g.needs_promotion();
@@ -226,7 +229,8 @@ impl Writer<'_> {
         self.register_job(&request).map(|_| stable.version).map_err(|refusal| refusal.to_string())
     }
 
-    /// Checked here because two concurrent submissions could each add half of a cycle.
+    /// Refuses a job that would create a dependency cycle. Checked during apply, because two concurrent submissions could each add half of
+    /// a cycle.
     pub(super) fn refuse_dependency_cycle(&self, job: &Job) -> Result<(), RolloutRefusal> {
         let cycle = dependency::find_cycle(job, |id| self.state.sibling_job(job, id).filter(|other| !other.stop));
         cycle.map_or(Ok(()), |cycle| Err(RolloutRefusal::Cycle(cycle)))

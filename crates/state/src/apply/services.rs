@@ -24,7 +24,8 @@ pub(super) const DYNAMIC_SERVICES: u32 = 13;
 const DEFAULT_SERVICE_PORT: u32 = 14;
 
 impl Writer<'_> {
-    /// Registers running instances again after the cluster version rose from `before`, so that old and new ones share a service port.
+    /// Re-registers routed services when the cluster version rises from `before` to [`DEFAULT_SERVICE_PORT`] or later, so that existing and
+    /// new instances use the same service port.
     pub(super) fn upgrade_services(&mut self, before: u32) {
         if before >= DEFAULT_SERVICE_PORT || self.state.cluster_version() < DEFAULT_SERVICE_PORT {
             return;
@@ -34,21 +35,22 @@ impl Writer<'_> {
         allocs.values().for_each(|alloc| self.sync_services(alloc));
     }
 
-    /// Moves the ports and services of a node's allocations to the addresses that it has just registered.
+    /// Updates the ports and services of a node's allocations to the node's newly registered addresses.
     pub(super) fn follow_node_address(&mut self, id: &NodeId) {
         let Some(node) = self.state.node(id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES).cloned() else { return };
         let live: Vec<_> = self.state.allocs_of_node(id).filter(|alloc| !alloc.client_status.is_terminal()).cloned().collect();
         for alloc in live {
             match readdressed(&alloc, &node) {
                 Some(moved) => self.put_alloc(moved),
-                // A service without a port label is at the node's own address. Services that were removed wait for the client's report.
+                // Update the services anyway: one without a port label uses the node's own address. If the services were removed, the
+                // client's next report registers them again.
                 None if self.state.services_of_alloc(&alloc.id).next().is_some() => self.sync_services(&alloc),
                 None => {}
             }
         }
     }
 
-    /// A placement on its node's current addresses, which may be newer than the plan.
+    /// A copy of the placement that uses its node's current addresses, which may be newer than the plan.
     pub(super) fn at_current_address(&self, placement: &Allocation) -> Allocation {
         let node = self.state.node(&placement.node_id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES);
         node.and_then(|node| readdressed(placement, node)).unwrap_or_else(|| placement.clone())
@@ -62,7 +64,8 @@ impl Writer<'_> {
         let current: Vec<_> = self.state.services_of_alloc(&alloc.id).cloned().collect();
         let DesiredServices { by_id: registrations, lacks_values } =
             node.map(|node| desired(alloc, node, version, &current)).unwrap_or_default();
-        // After an in-place update the old registrations stay until the client reports the new values. An older client never reports any.
+        // After an in-place update, keep the old registrations until the client reports the new interpolated values. Do not wait for an
+        // older client, which never reports any.
         if lacks_values && version >= DYNAMIC_SERVICES && (alloc.alloc_modify_index == self.index || !alloc.service_values.is_empty()) {
             return;
         }
@@ -119,7 +122,7 @@ impl Writer<'_> {
 #[derive(Default)]
 struct DesiredServices {
     by_id: BTreeMap<String, ServiceRegistration>,
-    /// A field refers to a variable, and the client has not reported its value.
+    /// Whether a service field needs an interpolated value that the client has not reported yet.
     lacks_values: bool,
 }
 
@@ -144,7 +147,7 @@ fn desired(alloc: &Allocation, node: &Node, version: u32, current: &[Arc<Service
         let Some(mut registration) = registration(alloc, node, job, group, owner, &service) else { return };
         if version >= DYNAMIC_SERVICES {
             let previous = current.iter().find(|old| old.id == registration.id).map(|old| old.health());
-            // An older client reports no checks.
+            // An older client reports no checks, so its services count as passing.
             let is_reported = node.attributes.contains_key(SERVICE_HEALTH);
             let status = if is_reported { service.status(owner, &alloc.checks, previous) } else { CheckStatus::Passing };
             let route = if version >= DEFAULT_SERVICE_PORT { Routing::of } else { Routing::of_version_13 };
@@ -215,7 +218,7 @@ fn registration(
     })
 }
 
-/// Adds the fields of [`DYNAMIC_SERVICES`].
+/// Adds the registration fields that were introduced with [`DYNAMIC_SERVICES`].
 fn with_details(registration: ServiceRegistration, node: &Node, service: Service, status: CheckStatus) -> ServiceRegistration {
     let Service { meta, tagged_addresses, weights, provider, .. } = service;
     let (node_name, node_address) = (node.name.clone(), node_address(node));

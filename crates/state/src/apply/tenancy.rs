@@ -66,7 +66,7 @@ impl Writer<'_> {
         if let Some(user) = user {
             return Err(TenancyRefusal::InUse(object, user));
         }
-        // A dead job could be scaled or evaluated back to life.
+        // Purge the namespace's dead jobs, because scaling or evaluating one could start it again.
         let dead: Vec<_> = state.jobs().filter(|job| job.namespace == *name).map(|job| job.key()).collect();
         for key in &dead {
             self.remove_job(key);

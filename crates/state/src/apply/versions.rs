@@ -1,4 +1,4 @@
-//! Tags and stability of job versions.
+//! Applies changes to the tags and `stable` flag of job versions.
 
 use super::writer::Writer;
 use crate::{
@@ -41,7 +41,8 @@ impl Writer<'_> {
         Ok(self.put_version(&current, Job { version_tag: None, ..(*tagged).clone() }))
     }
 
-    /// The current version is always written, because blocking queries on the history watch its index.
+    /// Writes one version of a job. The current version is always rewritten too, because blocking queries on the job history watch its
+    /// index.
     fn put_version(&mut self, current: &Job, job: Job) -> Outcome {
         if job.version == current.version {
             self.put_job(job);

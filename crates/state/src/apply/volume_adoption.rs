@@ -1,16 +1,16 @@
-//! Dynamic host volumes follow a machine that rejoins under a new node ID.
+//! Reassigns dynamic host volumes when their machine rejoins under a new node ID.
 //!
-//! A volume moves only after an operator has revoked or removed its node. A node that is merely down keeps its volumes: the other machine could be
-//! a clone with stale data.
+//! A volume is reassigned only after an operator has revoked or removed its old node. A node that is merely down keeps its volumes: the new
+//! node could be a clone with stale data.
 
 use super::writer::Writer;
 use floe_model::{HostVolume, NodeId};
 
-/// The first cluster version in which volumes move.
+/// The cluster version that introduces volume adoption.
 const VOLUME_ADOPTION: u32 = 13;
 
 impl Writer<'_> {
-    /// Gives a node the volumes of revoked nodes that it offers.
+    /// Reassigns to this node the volumes that it reports and that still belong to a revoked node.
     pub(super) fn adopt_volumes(&mut self, id: &NodeId) {
         if self.state.cluster_version() < VOLUME_ADOPTION || self.state.is_agent_revoked(id.as_str()) {
             return;
@@ -28,7 +28,7 @@ impl Writer<'_> {
     }
 
     /// Runs volume adoption for all affected nodes. Called after a revocation, since the machine may have rejoined already, and when the
-    /// cluster version enables data claims.
+    /// cluster version reaches [`crate::volume_claims::DATA_CLAIMS`].
     pub(super) fn reassign_volumes(&mut self) {
         let nodes = self.state.nodes().filter(|node| self.has_data_claims() || !node.host_volumes.is_empty());
         let nodes: Vec<NodeId> = nodes.map(|node| node.id.clone()).collect();

@@ -1,4 +1,4 @@
-//! Writes the claims that keep allocations with their data. See [`crate::volume_claims`].
+//! Maintains volume claims, which tie an allocation name to the node that has its data. See [`crate::volume_claims`].
 
 use super::writer::Writer;
 use crate::{
@@ -13,7 +13,8 @@ use floe_model::{
 };
 use std::sync::Arc;
 
-/// How long after its placement an allocation is believed never to have started. A client that lost its state reports the same of an old one.
+/// How long after placement a report that an allocation never started is trusted. A client that lost its state sends the same report for
+/// old allocations that did run.
 const FIRST_START_WINDOW: Nanos = Nanos::from_mins(30);
 
 impl Writer<'_> {
@@ -21,7 +22,7 @@ impl Writer<'_> {
         self.state.cluster_version() >= DATA_CLAIMS
     }
 
-    /// Points the claims of an allocation's name at its node.
+    /// Claims an allocation's volumes on its node, replacing any earlier claims for the same allocation name.
     pub(super) fn claim_data(&mut self, alloc: &Allocation) {
         let Some(node) = self.state.node(&alloc.node_id).cloned() else { return };
         for volume in volumes_of(alloc) {
@@ -53,7 +54,7 @@ impl Writer<'_> {
         });
     }
 
-    /// Corrects the claims of an allocation that has just ended or been stopped.
+    /// Transfers or removes the claims of an allocation that has just become terminal.
     pub(super) fn settle_claims(&mut self, old: Option<&Allocation>, alloc: &Allocation) {
         let has_changed = |old: &Allocation| old.client_status != alloc.client_status || old.next_allocation != alloc.next_allocation;
         if !self.has_data_claims() || !alloc.is_terminal() || !old.is_some_and(has_changed) {
@@ -63,17 +64,17 @@ impl Writer<'_> {
         for volume in volumes_of(alloc) {
             let key = key_of(alloc, &volume);
             let Some(claim) = self.state.volume_claims.get(&key).filter(|claim| claim.alloc_id == alloc.id) else { continue };
-            // A replacement can give way to the allocation that it was to replace.
+            // A replacement can be stopped in favour of the original allocation, which then takes the claims back.
             if let Some(kept) = self.state.alloc(&alloc.next_allocation).filter(|kept| !kept.is_terminal() && kept.name == alloc.name) {
                 self.claim_data(&kept.clone());
             } else if claim.create_index == alloc.create_index && is_recent && never_ran(alloc) && !volume.is_sticky {
-                // Nothing was written, and the node may be the reason for the failure.
+                // Remove the claim: no data was written, and the node may be the cause of the failure.
                 self.remove::<VolumeClaim>(&key);
             }
         }
     }
 
-    /// Brings the claims on a node up to date after an upgrade, a reset, or a change of its storage.
+    /// Updates the claims on a node after it was upgraded or reset, or its storage changed.
     pub(super) fn refresh_claims(&mut self, id: &NodeId) {
         let Some(node) = self.state.node(id).cloned().filter(|_| self.has_data_claims()) else { return };
         let is_successor = |claim: &&Arc<VolumeClaim>| {
@@ -112,7 +113,7 @@ impl Writer<'_> {
         self.state.job(&job).is_some() && latest.is_some_and(|latest| latest.id == alloc.id)
     }
 
-    /// Lets replacements start elsewhere if they cannot stay.
+    /// Releases the matching claims, so that replacements may be placed on another node if the claimed one cannot take them.
     pub(super) fn release_claims(&mut self, matches: impl Fn(&VolumeClaim) -> bool) {
         if !self.has_data_claims() {
             return self.remove_claims(matches);
@@ -121,7 +122,8 @@ impl Writer<'_> {
         claims.iter().for_each(|claim| self.put_claim(VolumeClaim { released: true, ..(**claim).clone() }));
     }
 
-    /// Keeps the claims of a removed job for its next registration. A periodic or dispatched job never has one.
+    /// Keeps the claims of a removed job in case it is registered again. The claims of a periodic or dispatched child are removed, because
+    /// a child is never registered again.
     pub(super) fn retain_claims(&mut self, job: &JobKey, is_child: bool) {
         if self.state.claims_of_job(job).next().is_none() {
             return;
@@ -145,13 +147,14 @@ fn key_of(alloc: &Allocation, volume: &DataVolume) -> ClaimKey {
     ClaimKey::for_volume(&alloc.job_key(), &alloc.name, volume)
 }
 
-/// The ID to claim, which only a dynamic volume has; `None` if the data is not tied to the node.
+/// The volume ID to store in a claim, which is empty unless the volume is dynamic. `None` if the data is not tied to the node.
 fn claimable(node: &Node, volume: &DataVolume) -> Option<VolumeId> {
     if volume.is_named {
         return Some(VolumeId::default());
     }
     let id = VolumeId::from(node.host_volumes.get(&volume.name)?.id.as_str());
-    // An older client does not report it. Its static volume may be shared storage, and its upgrade may need a drain.
+    // An older client does not report whether a volume is local. Its static volumes are then not claimed: they may be shared storage, and
+    // upgrading the client may require a drain.
     (volume.is_sticky || is_local(node, &volume.name).unwrap_or(!id.is_empty())).then_some(id)
 }
 

@@ -52,7 +52,7 @@ impl Writer<'_> {
         self.state.set_job(job.clone());
         self.state.job_versions.insert((key.clone(), job.version), job.clone());
         let versions = self.state.job_versions(&key);
-        // `auto_revert` needs the latest stable version, however many failed after it.
+        // Also keep the latest stable version for `auto_revert`, however many versions failed after it.
         let stable = versions.iter().find(|j| j.stable && self.has_rollouts()).map(|j| j.version);
         let untagged = versions.into_iter().filter(|j| j.version_tag.is_none());
         for old in untagged.skip(TRACKED_JOB_VERSIONS).filter(|j| Some(j.version) != stable) {

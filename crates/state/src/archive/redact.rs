@@ -81,10 +81,10 @@ impl State {
     }
 }
 
-/// For a table without secrets.
+/// Leaves a table unchanged, because it holds no secrets.
 pub(crate) fn keep<T>(_: &mut T) {}
 
-/// For a table with shared rows or derived indexes, which [`State::redacted`] rewrites itself.
+/// Does nothing. Marks a table with shared rows or derived indexes, which [`State::redacted`] rewrites itself.
 pub(crate) fn separately<T>(_: &mut T) {}
 
 /// Drops all rows.
@@ -171,7 +171,7 @@ fn submission(old: &JobSubmission) -> JobSubmission {
     new
 }
 
-/// Hides what may hold credentials of a storage provider.
+/// Redacts the fields that may hold a storage provider's credentials.
 pub(crate) fn csi_volume(volume: &mut floe_model::csi::CsiVolume) {
     volume.redact();
     volume.parameters.values_mut().chain(volume.context.values_mut()).for_each(hide);

@@ -374,7 +374,7 @@ fn full_placement_cancels_blocked_evaluations() {
     assert_eq!(m.state.eval(&"five".into()).unwrap().status, EvalStatus::Complete);
 }
 
-/// A job whose deployment `d` has `desired` allocations as its total. Nothing is placed yet.
+/// A job with a deployment `d` whose desired total is `desired`. Nothing is placed yet.
 fn deploying(desired: i64) -> (StateMachine, Job) {
     let mut m = StateMachine::with_node();
     let j = job("a", JobType::Service);

@@ -63,7 +63,7 @@ proptest! {
         let decoded = State::decode(&bytes).unwrap();
         prop_assert_eq!(dump(&decoded), dump(&m.state));
         prop_assert_eq!(decoded.encode(), bytes);
-        // Decoding recomputes the sums, so this also checks the incrementally maintained ones.
+        // Decoding recomputes each table's hash sum, so this also checks the incrementally maintained sums.
         prop_assert_eq!(decoded.table_digests(), m.state.table_digests());
         prop_assert_eq!(decoded.digest(), m.state.digest());
     }

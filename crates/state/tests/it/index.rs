@@ -84,7 +84,7 @@ fn apply_event(m: &mut StateMachine, event: &Event) {
         Event::Place { j, n, port, two, deploy } => return place(m, *j, *n, *port, *two, *deploy),
         Event::Replace { nth: i, n, cpu } => {
             let Some(mut row) = nth(m, *i) else { return };
-            // The node may change. No scheduler does that, but the old node's index must still drop the row.
+            // This may move the allocation to another node. No scheduler does that, but the old node's index must still drop the row.
             row.node_id = format!("n{n}").into();
             row.allocated_resources.tasks.get_mut("server").unwrap().cpu.cpu_shares = *cpu;
             Command::Plan(Box::new(Plan { placements: vec![row], ..Plan::default() }))

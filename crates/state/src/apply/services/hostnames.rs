@@ -14,14 +14,14 @@ use floe_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Why another job holds its routes.
+/// Why another job's routes are reserved.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Hold {
-    /// Its newest version declares them.
+    /// The job's newest version declares the routes.
     Declared,
-    /// An allocation serves them, or is about to.
+    /// One of the job's allocations serves the routes, or is about to.
     Served,
-    /// `auto_revert` may return to a version that declares them.
+    /// `auto_revert` may roll the job back to a version that declares the routes.
     Revertible,
 }
 
@@ -96,7 +96,7 @@ impl<'a> RequestedRoutes<'a> {
     }
 }
 
-/// The version to which a failure of the job's deployment would return.
+/// The job version that `auto_revert` would roll back to if the job's deployment failed.
 fn revert_target(state: &State, job: &Job) -> Option<std::sync::Arc<Job>> {
     let reverts = job.task_groups.iter().any(|group| group.update.as_ref().is_some_and(|update| update.auto_revert == Some(true)));
     if job.stable || !reverts {
@@ -106,7 +106,7 @@ fn revert_target(state: &State, job: &Job) -> Option<std::sync::Arc<Job>> {
 }
 
 impl Writer<'_> {
-    /// Refuses a job with a route that another job holds.
+    /// Refuses a job that declares a route reserved by another job.
     pub(in crate::apply) fn refuse_claimed_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
         if self.state.cluster_version() < INGRESS_ROUTES {
             return self.refuse_declared_hostname(job);
@@ -129,7 +129,7 @@ impl Writer<'_> {
         others().filter_map(|other| revert_target(self.state, other)).try_for_each(|old| check(&old, Hold::Revertible))
     }
 
-    /// The rule before [`INGRESS_ROUTES`], which looks only at each job's newest version.
+    /// The check used before cluster version [`INGRESS_ROUTES`]. It considers only each job's newest version.
     fn refuse_declared_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
         let mut requested = BTreeMap::new();
         for (host, service) in ingress::claims(job).filter(|_| !job.stop) {
