@@ -1,4 +1,4 @@
-//! Checks that the top-level modules of a crate do not import each other in a circle.
+//! Checks that there are no import cycles among the top-level modules of a crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -9,10 +9,10 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 /// The crates that are checked.
 pub(crate) const PACKAGES: &[&str] = &["floe-admission", "floe-client", "floe-inputs", "floe-node", "floe-services", "floe-storage"];
 
-/// The crate root. It imports every module, so using one of its items or re-exports closes a circle.
+/// The crate root. It counts as importing every module, so using one of its items or re-exports creates a cycle.
 const ROOT: &str = "lib";
 
-/// Names the modules that are part of a circle. `sources` has the text of each file by its path below `src`. Tests are left out.
+/// Reports the modules that are part of a cycle, ignoring test code. `sources` yields each file's path relative to `src`, and its text.
 pub(crate) fn check<'a>(package: &str, sources: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Vec<String>> {
     let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (path, text) in sources.into_iter().filter(|(path, _)| !path.ends_with("tests.rs")) {
@@ -33,7 +33,7 @@ pub(crate) fn check<'a>(package: &str, sources: impl IntoIterator<Item = (&'a st
     Ok((!circular.is_empty()).then_some(violation).into_iter().collect())
 }
 
-/// Adds the first segment of each path that starts at one of `roots`.
+/// Adds to `names` the segment that follows the root in each path that starts with one of `roots`, such as `a` in `crate::a::B`.
 fn collect(stream: TokenStream, roots: &[&str], names: &mut BTreeSet<String>) {
     let tokens: Vec<TokenTree> = stream.into_iter().collect();
     for window in tokens.windows(4) {

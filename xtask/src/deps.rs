@@ -1,7 +1,8 @@
-//! The dependency policy of deny.toml, checked from `cargo metadata` alone.
+//! Checks the dependency policy in deny.toml, using only `cargo metadata`.
 //!
-//! deny.toml is cargo-deny's own file. Building cargo-deny takes longer than testing floe, so this reads the same file and checks the same
-//! four things: licences, sources, duplicate versions, and which crate may use which. What it cannot do is look up known vulnerabilities.
+//! deny.toml is cargo-deny's configuration file. Building cargo-deny takes longer than testing floe, so this module reads the same file and
+//! checks the same four things: licences, sources, duplicate versions, and which crate may use which. It does not look up known
+//! vulnerabilities.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -142,7 +143,7 @@ fn crate_name(entry: &Table) -> Option<String> {
     Some(entry.get("crate")?.as_str()?.split('@').next()?.to_owned())
 }
 
-/// The list `field` of each entry of `key`, by crate.
+/// Maps the crate name of each entry in the array `key` to that entry's string list `field`.
 fn per_crate(table: &Table, key: &str, field: &str) -> BTreeMap<String, BTreeSet<String>> {
     entries(table, key).filter_map(|entry| Some((crate_name(entry)?, strings(entry, field)))).collect()
 }

@@ -1,4 +1,4 @@
-//! Checks that every change to a stored type is recorded in `formats/`, under a new cluster version and with a test of its gate.
+//! Checks that every change to a stored type is recorded in `formats/`, under a new cluster version and with a test of its version gate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,9 +6,10 @@ use anyhow::{Context, Result};
 
 use crate::schema::Types;
 
-/// Raft entries and rows.
+/// Root types and files of the replicated schema: Raft log entries and state rows.
 const REPLICATED: &[&str] = &["state::Entry", "state::State", "consensus/src/server_id.rs"];
-/// Records that only one machine reads: client state, shim records, images, log cursors and identity files.
+/// Root types and files of the local schema, which only one machine reads: client state, shim records, images, log cursors and identity
+/// files.
 const LOCAL: &[&str] = &[
     "client::Change",
     "storage/src/volumes/manifest.rs",
@@ -22,7 +23,8 @@ const LOCAL: &[&str] = &[
     "agent/src/departure.rs",
 ];
 
-/// Rust names that have changed since `formats/` recorded them, as (current, recorded). None of them is serialized. They apply in order.
+/// Rust names that have changed since `formats/` recorded them, as (current, recorded). None of them is serialized. Replacements apply in
+/// order.
 const RENAMED: &[(&str, &str)] = &[
     ("ArchiveChunk", "Piece"),
     ("CaState", "Authorities"),
@@ -42,7 +44,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("storage::Manifest", "client::Manifest"),
 ];
 
-/// A member with the names under which it is recorded. Only whole words are replaced.
+/// Replaces the current Rust names in a member (a line describing one field or variant) with their recorded names. Only whole words are
+/// replaced.
 fn with_recorded_names(member: &str) -> String {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     RENAMED.iter().fold(member.to_owned(), |mut text, (current, recorded)| {
@@ -63,7 +66,8 @@ pub(crate) struct Current {
 }
 
 impl Current {
-    /// `sources` has all Rust files, by their paths relative to `crates/`.
+    /// Extracts the schema, version and test names from `sources`, which maps the path of every Rust file, relative to `crates/`, to its
+    /// text.
     pub(crate) fn read(sources: &BTreeMap<String, String>) -> Result<Self> {
         let mut types = Types::default();
         for (path, text) in sources.iter().filter(|(path, _)| path.contains("/src/")) {
@@ -85,7 +89,8 @@ impl Current {
     }
 }
 
-/// `records` has the text of each `VERSION.schema`. The first is a whole schema, and the others are changes to it.
+/// Compares the current schema with the recorded one. `records` maps each version to the text of its `VERSION.schema`. The first record is
+/// a full schema, and the later ones are diffs.
 pub(crate) fn check(current: &Current, records: &BTreeMap<u32, String>) -> Vec<String> {
     let mut violations = Vec::new();
     let mut recorded = BTreeSet::new();
@@ -106,7 +111,7 @@ pub(crate) fn check(current: &Current, records: &BTreeMap<u32, String>) -> Vec<S
                     let is_change = if sign == "+" { recorded.insert(member.to_owned()) } else { recorded.remove(member) };
                     let is_replicated = member.starts_with("raft ");
                     let is_new_field = sign == "+" && member.contains(": ") && older_types.contains(type_of(member));
-                    // A new table is left out of the digest while it is empty.
+                    // A new table needs no new digest version, because the state digest omits empty tables.
                     let is_table = type_of(member) == "state::State";
                     let changes_digests = is_replicated && is_new_field && !is_table && !member.contains("skip_serializing_if");
                     [

@@ -1,20 +1,20 @@
 //! The allowed dependencies between crates: the table in ARCHITECTURE.md as data, and a check of the manifests against it.
 //!
-//! It rules out a pure crate that reaches an I/O crate, server code that depends on the container runtime, and two crates that use the same
-//! edge library (each has one owner, so replacing it touches one crate).
+//! The check rejects a pure crate that depends on an I/O crate, server code that depends on the container runtime, and use of a restricted
+//! third-party library outside its owning crate (each has one owner, so replacing it touches one crate).
 
 use std::collections::BTreeSet;
 
 use crate::metadata::{DepKind, Dependency, Graph, Package};
 
-/// What a crate may do.
+/// A crate's category, which determines what it may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// No I/O, no clock, no threads, no randomness: the same input gives the same output.
     Pure,
     /// API requests, responses and the API client.
     Contract,
-    /// Talks to a disk, a network, the kernel, or other processes.
+    /// Does I/O: uses a disk, the network, the kernel, or other processes.
     Edge,
     /// The binary: it may use every crate.
     Front,
@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     Test,
 }
 
-/// One row of the table.
+/// One crate's row in the layer table.
 struct Layer {
     name: &'static str,
     kind: Kind,
@@ -222,12 +222,12 @@ const IMPURE_TRANSITIVE: &[&str] =
 /// The package and layer name of the binary. Every other package is called floe-NAME.
 const BINARY: (&str, &str) = ("floe", "cli");
 
-/// What kind of crate `package` is, or `None` when the table has no row for it.
+/// The kind of crate that `package` is, or `None` if it is not in the layer table.
 pub(crate) fn kind_of(package: &str) -> Option<Kind> {
     find_layer(package).map(|layer| layer.kind)
 }
 
-/// All edges of the workspace that the table does not allow.
+/// Reports every dependency in the workspace that the layer table does not allow.
 pub(crate) fn check(graph: &Graph) -> Vec<String> {
     let mut violations = Vec::new();
     for package in graph.members().filter(|package| package.name != "xtask") {

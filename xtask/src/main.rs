@@ -2,7 +2,7 @@
 //!
 //! | name | checks that |
 //! |---|---|
-//! | `layers` | crates depend on each other only as ARCHITECTURE.md allows, pure crates stay pure, and the client's modules form no circle |
+//! | `layers` | crates depend on each other only as ARCHITECTURE.md allows, pure crates stay pure, and the client's modules have no import cycles |
 //! | `deps` | dependencies follow deny.toml: licences, sources, duplicates and library owners |
 //! | `formats [ROOT]` | every change to a stored type is recorded in formats/, with a version gate |
 //! | `again LOG [CARGO ARGS]` | the possibly flaky tests that failed in this `cargo test` output pass in isolation |
@@ -168,7 +168,7 @@ fn rust_files(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Source files with their paths relative to the crate, such as `src/lib.rs`.
+/// Reads the Rust files below `directory`. Paths are relative to its parent, such as `src/lib.rs`.
 fn read_sources(directory: &Path) -> Result<Vec<(PathBuf, String)>> {
     let base = directory.parent().unwrap_or(directory);
     rust_files(directory)?

@@ -30,7 +30,7 @@ pub(crate) struct Dependency {
 pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) version: String,
-    /// The SPDX expression of the manifest.
+    /// The SPDX licence expression from the manifest.
     pub(crate) license: Option<String>,
     /// Where it was fetched from; `None` for a package of this workspace.
     pub(crate) source: Option<String>,
@@ -38,7 +38,7 @@ pub(crate) struct Package {
     pub(crate) directory: PathBuf,
     pub(crate) is_member: bool,
     pub(crate) declared: Vec<Dependency>,
-    /// Package ids it depends on after resolution, per kind.
+    /// The resolved dependencies, as package ID and dependency kind.
     pub(crate) resolved: Vec<(String, DepKind)>,
 }
 
@@ -77,7 +77,7 @@ impl Graph {
                 package.resolved = parse_resolved(node);
             }
         }
-        // Packages that only other platforms use are listed, but no node refers to them.
+        // Drop unreachable packages: the metadata also lists those that only other platforms use.
         let mut graph = Self { packages };
         let reachable = graph.closure(graph.member_ids(), &[DepKind::Normal, DepKind::Build, DepKind::Dev]);
         graph.packages.retain(|id, _| reachable.contains(id));
@@ -121,7 +121,7 @@ impl Graph {
     }
 }
 
-/// Runs cargo and returns what it prints.
+/// Runs cargo and returns its standard output.
 fn cargo(root: &Path, arguments: &[&str]) -> Result<String> {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let subcommand = arguments.first().copied().unwrap_or_default();
@@ -132,7 +132,7 @@ fn cargo(root: &Path, arguments: &[&str]) -> Result<String> {
     String::from_utf8(output.stdout).with_context(|| format!("read the output of cargo {subcommand}"))
 }
 
-/// `serde v1.0.229 (*)` is serde, 1.0.229.
+/// Extracts the name and version from a `cargo tree` line, such as `serde v1.0.229 (*)`.
 fn parse_tree_line(line: &str) -> Option<(String, String)> {
     let mut words = line.split_whitespace();
     let (name, version) = (words.next()?, words.next()?);

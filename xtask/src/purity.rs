@@ -27,7 +27,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("jiff::Zoned::now", "reads a clock; take the time"),
 ];
 
-/// Plain data inside a forbidden module: addresses do no I/O.
+/// Plain data types that are allowed despite being in a forbidden module: addresses do no I/O.
 const ALLOWED_TYPES: &[&str] = &[
     "std::net::IpAddr",
     "std::net::Ipv4Addr",
@@ -46,12 +46,12 @@ struct Exception {
 }
 
 const EXCEPTIONS: &[Exception] = &[
-    // Hostile nesting must end in an error, not in a stack overflow: the evaluator runs on one thread with a stack of known size and waits
-    // for it. Nothing else about it is concurrent.
+    // Deeply nested input must produce an error and not a stack overflow, so the evaluator runs on a thread with a known stack size while
+    // the caller waits. Nothing else about it is concurrent.
     Exception { package: "floe-nixlang", file: "src/evaluation.rs", path: "std::thread" },
 ];
 
-/// All forbidden uses in the sources of a pure crate, given as (path inside the crate, text).
+/// Reports every forbidden path used in a pure crate. `sources` holds each file's path relative to the crate, and its text.
 pub(crate) fn check(package: &Package, sources: &[(PathBuf, String)]) -> Vec<String> {
     let mut violations = Vec::new();
     let mut scans = Vec::new();

@@ -1,8 +1,8 @@
 //! Decides from the output of `cargo test --no-fail-fast` which failed tests are retried in isolation.
 //!
-//! Tests with real clocks, processes and networks race with other load on the machine. One that fails in the full run and passes alone is
-//! flaky: a bug in the test or in floe that must be fixed, but no reason to reject the change that hit it. Deterministic tests have no such
-//! excuse, and many failures at once point to another cause; see docs/decisions/0033-flaky-tests.md.
+//! Tests with real clocks, processes and networks race with other load on the machine. A test that fails in the full run and passes alone
+//! is flaky: a bug in the test or in floe that must be fixed, but no reason to reject the change that hit it. Deterministic tests are never
+//! retried, and neither are many simultaneous failures, which point to another cause; see docs/decisions/0033-flaky-tests.md.
 
 use std::collections::BTreeSet;
 

@@ -108,7 +108,7 @@ impl Walker {
         tokens.len()
     }
 
-    /// Reads the tree after `use`, with the segments before it in `prefix`.
+    /// Records the imports of a `use` tree. `prefix` holds the path segments that precede `tree`.
     fn read_use(&mut self, tree: &[TokenTree], prefix: &mut Vec<String>) {
         let depth = prefix.len();
         let mut last_line = 0;
@@ -160,7 +160,7 @@ impl Walker {
     }
 }
 
-/// Reads `a::b::c` from `start`; generic arguments end it. Returns the position after it.
+/// Reads a path such as `a::b::c` at `start`, stopping at generic arguments. Returns the position after the path, and the path.
 fn read_path(tokens: &[TokenTree], start: usize) -> (usize, PathUse) {
     let mut path_use = PathUse { path: Vec::new(), line: 0 };
     let mut at = start;

@@ -1,7 +1,7 @@
 //! Extracts the serialized shape of stored types from source text: one line for each field or variant.
 //!
-//! It reads tokens, so it also sees private types and those declared in `wire!` and `string_enum!`. A type name is looked up in its own
-//! file, then in its crate, then in the crates given to it. The bodies of manual `Serialize` implementations are not seen.
+//! It works on tokens, so it also sees private types and those declared in `wire!` and `string_enum!`. A type name is looked up in the file
+//! that uses it, then in that file's crate, then in the crates that the caller lists. Manual `Serialize` implementations are not analyzed.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 /// A struct, enum or type alias.
 #[derive(Debug)]
 struct Definition {
-    /// Relative to `crates/`.
+    /// The source file's path, relative to `crates/`.
     file: String,
     name: String,
     is_serialized: bool,
@@ -60,7 +60,8 @@ impl Types {
         }
     }
 
-    /// The members of all types reachable from `roots`. A root is `crate::Type`, or a file, which stands for all its serialized types.
+    /// The members (fields and variants) of all types reachable from `roots`. A root is `crate::Type`, or a file, which stands for all its
+    /// serialized types. `crates` lists the other crates in which type names are looked up.
     pub(crate) fn reachable(&self, roots: &[&str], crates: &[&str]) -> Result<BTreeSet<String>> {
         let mut pending = Vec::new();
         for root in roots {
@@ -114,7 +115,7 @@ fn payload_identifiers(body: &[TokenTree]) -> BTreeSet<String> {
     body.iter().flat_map(group_tokens).flat_map(|token| identifiers(&group_tokens(&token))).collect()
 }
 
-/// One line for each field or variant, and for each field of a struct variant.
+/// Splits a struct or enum body into one line for each field or variant, and for each field of a struct variant.
 fn split_members(body: Vec<TokenTree>) -> Vec<String> {
     let mut depth = 0;
     let members = body.split(|token| {
@@ -128,7 +129,7 @@ fn split_members(body: Vec<TokenTree>) -> Vec<String> {
     members.filter(|member| !member.is_empty()).flat_map(lines).collect()
 }
 
-/// The tokens without visibility, module paths, or attributes that do not affect serialization.
+/// Renders tokens as text, omitting visibility, module paths, and attributes that do not affect serialization.
 fn render(mut tokens: &[TokenTree]) -> String {
     let (mut text, mut attributes) = (String::new(), String::new());
     loop {

@@ -12,7 +12,7 @@ use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilde
 use hyper_util::{client::legacy, rt::TokioExecutor};
 use std::{fmt, sync::Arc};
 
-/// Makes requests, through the environment's proxy if there is one, and follows no redirect. Clones share their connections.
+/// An HTTP client that uses the proxy set in the environment, if any, and does not follow redirects. Clones share the connection pool.
 #[derive(Clone)]
 pub struct Client(Arc<Shared>);
 
@@ -46,7 +46,7 @@ impl Client {
 
     /// Sends one request.
     pub fn request(&self, mut request: Request<Full<Bytes>>) -> legacy::ResponseFuture {
-        // For HTTPS the credentials go in the CONNECT request; in this one they would reach the target.
+        // Add proxy credentials only for plain HTTP. For HTTPS they go in the CONNECT request; here they would leak to the target.
         if !is_https(request.uri())
             && let Ok(Some(proxy)) = self.0.proxies.select(request.uri())
             && let Some(credentials) = proxy.basic_auth()

@@ -1,4 +1,4 @@
-//! Opens the connection that a request, or its TLS session, runs over: direct, or through a proxy.
+//! Opens the underlying connection for a request, either directly or through a proxy.
 
 use crate::proxy::{Proxies, is_https, port};
 use hyper::{
@@ -66,7 +66,7 @@ async fn connect_via_proxy(tcp: HttpConnector, proxy: &Intercept, target: Uri) -
         return Ok(Stream { socket: Socket::Http(socks.oneshot(target).await?), is_forwarded: false });
     }
     let socket = if is_https(&address) {
-        // The target's CA file and client certificate are not for the proxy.
+        // Verify the proxy against the system trust store: the configured CA file and client certificate apply only to the target.
         let tls = tokio::task::spawn_blocking(|| crate::client_config(None)).await??;
         HttpsConnector::from((tcp, tls)).call(address.clone()).await?
     } else {

@@ -1,4 +1,4 @@
-//! The names on both sides of a TLS connection: the client certificate, and the server name to verify.
+//! Per-service TLS options: the client certificate to present, and the server name to verify.
 
 use crate::secret_file::{self, Readers};
 use rustls::{
@@ -9,7 +9,7 @@ use rustls::{
 };
 use std::{path::PathBuf, sync::Arc};
 
-/// Largest private key file. It may hold the certificate chain too.
+/// Maximum size of a private key file, which may also contain the certificate chain.
 const MAX_KEY_BYTES: usize = 256 << 10;
 
 /// Optional TLS settings for one service.
@@ -20,10 +20,11 @@ pub struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Validates the configuration keys `cert_file`, `key_file` and `tls_server_name` of the service at `address`. Empty means unset. Reads no file.
+    /// Validates the options `cert_file`, `key_file` and `tls_server_name` of the service at `address`, without reading any file. An empty
+    /// string means unset.
     ///
     /// # Errors
-    /// A message that names the key.
+    /// A message that names the invalid option.
     pub fn new(address: &str, [cert_file, key_file, server_name]: [&str; 3]) -> Result<Self, String> {
         let identity = match (cert_file, key_file) {
             ("", "") => None,
@@ -65,7 +66,8 @@ impl Identity {
 
 impl ResolvesClientCert for Identity {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        // Halfway through a renewal the files do not match. The server then rejects this handshake, and the caller retries.
+        // Present no certificate if loading fails, as when the two files do not match during a renewal. The server then rejects this
+        // handshake, and the caller retries.
         self.load().ok().map(Arc::new)
     }
 

@@ -72,10 +72,10 @@ pub fn client(settings: Settings<'_>) -> Result<Client, TrustError> {
     Client::new(settings, &TlsOptions::default())
 }
 
-/// As [`client`], trusting only the CAs in this PEM text. Empty text selects those of `settings`.
+/// Like [`client`], but trusts only the CAs in `pem`. If `pem` is empty, uses the CAs from `settings`.
 ///
 /// # Errors
-/// When the text has no usable certificate.
+/// If `pem` contains no usable certificate.
 pub fn client_with_ca_pem(pem: &str, settings: Settings<'_>) -> Result<Client, TrustError> {
     if pem.is_empty() {
         return client(settings);

@@ -11,15 +11,15 @@ use std::{io, sync::Arc};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-/// Makes the TLS connections of one check.
+/// The TLS connector of one health check.
 #[derive(Clone)]
 pub struct ProbeTls(TlsConnector);
 
 impl ProbeTls {
-    /// Offers `protocol` by ALPN. Unless `skip_verify` is set, it reads the system's CAs, which blocks.
+    /// Creates a connector that offers `protocol` through ALPN. Unless `skip_verify` is set, this blocks to read the system trust store.
     ///
     /// # Errors
-    /// When the system has no CAs.
+    /// If the system trust store contains no CAs.
     pub fn new(protocol: &str, skip_verify: bool) -> Result<Self, TrustError> {
         let mut tls = if skip_verify {
             let verifier = Arc::new(AnyCertificate(crate::provider().signature_verification_algorithms));
@@ -32,17 +32,18 @@ impl ProbeTls {
         Ok(Self(Arc::new(tls).into()))
     }
 
-    /// Performs the handshake with the server of this name or address.
+    /// Performs the TLS handshake on `stream`. `name` is the server's DNS name or IP address.
     ///
     /// # Errors
-    /// When the name is invalid, or the handshake fails.
+    /// If the name is invalid, or the handshake fails.
     pub async fn connect(&self, name: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(name.to_owned()).map_err(|_| io::Error::other(format!("{name:?} is not a TLS server name")))?;
         self.0.connect(name, stream).await
     }
 }
 
-/// Does not check the handshake's signature either. That proves nothing when any key is accepted, and would refuse old or unusual keys.
+/// Accepts any server certificate. Also skips the handshake signature check, which proves nothing when any key is accepted and would reject
+/// old or unusual keys.
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
 

@@ -6,7 +6,7 @@ use crate::is_loopback;
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
-/// The proxy variables of an environment.
+/// Proxy settings read from environment variables.
 #[derive(Clone)]
 pub struct Proxies {
     http: String,
@@ -22,7 +22,8 @@ impl Proxies {
         Self { http: either("HTTP_PROXY"), https: either("HTTPS_PROXY"), bypass: either("NO_PROXY") }
     }
 
-    /// The variables for a child process. git reads `http_proxy` only in lower case, and does not exempt loopback by itself.
+    /// The proxy variables to set for a child process. They are in lower case and exempt loopback, because git reads only the lower-case
+    /// `http_proxy` and has no loopback exemption of its own.
     pub fn child_environment(self) -> impl Iterator<Item = (String, String)> {
         let bypass = if self.bypass == "*" { self.bypass } else { format!("localhost,127.0.0.1,127.0.0.0/8,::1,{}", self.bypass) };
         let variables = [("http_proxy", self.http), ("https_proxy", self.https), ("no_proxy", bypass)];
@@ -40,7 +41,8 @@ impl Proxies {
         proxy.map(Some).ok_or_else(|| format!("{variable} is not a proxy URL: use http://, https:// or socks5://[USER:PASSWORD@]HOST:PORT"))
     }
 
-    /// hyper-util matches domains and networks. Ports, `*.domain` and `*` for IP addresses are added here.
+    /// Whether `target` is loopback or matches `NO_PROXY`. hyper-util matches domains and networks; this adds support for ports,
+    /// `*.domain`, and `*` matching IP addresses.
     fn bypasses(&self, target: &Uri) -> bool {
         let port = format!(":{}", port(target));
         let entries = self.bypass.split(',').map(str::trim).map(|entry| {

@@ -98,7 +98,7 @@ pub fn read(path: &Path, readers: Readers, max_bytes: usize) -> Result<Zeroizing
     Ok(bytes)
 }
 
-/// Skips the byte order mark that some editors put before UTF-8 text. Binary content, such as a raw key, is returned whole.
+/// Strips the byte order mark that some editors put before UTF-8 text. Binary content, such as a raw key, is returned unchanged.
 pub fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(b"\xef\xbb\xbf").filter(|rest| std::str::from_utf8(rest).is_ok()).unwrap_or(bytes)
 }

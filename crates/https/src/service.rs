@@ -117,7 +117,7 @@ impl Service {
         self.send(self.token().map_err(CallError::Token)?, method, path, body).await
     }
 
-    /// Makes one call with this token instead of the file's; with an empty one, none is sent.
+    /// Makes one call with `token` instead of the token file's. If `token` is empty, no token is sent.
     ///
     /// # Errors
     /// As [`Service::call`].
@@ -184,7 +184,7 @@ impl Service {
                 return Err(CallError::TooLarge(max));
             }
             if body.len() + chunk.len() > body.capacity() {
-                // A Vec that grows by itself frees its old buffer without zeroing it.
+                // Grow the buffer manually, because `Vec` would free its old buffer without zeroing it.
                 let mut larger = Zeroizing::new(Vec::with_capacity(2 * (body.len() + chunk.len())));
                 larger.extend_from_slice(&body);
                 body = larger;

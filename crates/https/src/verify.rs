@@ -12,7 +12,8 @@ use rustls::{
 };
 use std::sync::Arc;
 
-/// Standard verification, except that a listed certificate needs no issuer. Its name and validity period still count.
+/// Standard verification, except that a server certificate listed in the CA file needs no trusted issuer. Its name and validity period are
+/// still checked.
 #[derive(Debug)]
 pub(crate) struct CaFileVerifier {
     standard: Arc<WebPkiServerVerifier>,
@@ -33,7 +34,8 @@ impl CaFileVerifier {
     }
 }
 
-/// webpki reports these only after it has checked the validity period. rustls has no variant for the second.
+/// Whether the error concerns only the issuer chain. webpki reports these errors only after checking the validity period. rustls has no
+/// variant for `CaUsedAsEndEntity`, so it is matched by its debug text.
 fn is_chain_error(error: &CertificateError) -> bool {
     match error {
         CertificateError::UnknownIssuer => true,

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// Prefix of the KEK IDs of age recipients.
 pub(crate) const ID_PREFIX: &str = "age:";
-/// Maximum number of recipients per block, and of identities per file.
+/// Maximum number of recipients per `keyring` configuration block, and of identities per file.
 pub(crate) const MAX_KEYS: usize = 16;
 /// Maximum size of an identity file.
 const MAX_FILE_BYTES: usize = 64 << 10;
@@ -49,7 +49,7 @@ impl AgeKek {
         !self.identities.is_empty()
     }
 
-    /// Whether this block is responsible for the KEK ID `kek`, even if it cannot unwrap the key.
+    /// Whether this KEK is responsible for the KEK ID `kek`, even if it cannot unwrap the key.
     pub(crate) fn handles(&self, kek: &str) -> bool {
         let Some(recipient) = kek.strip_prefix(ID_PREFIX) else { return false };
         self.has_identities() || self.recipients.iter().any(|r| r.to_string() == recipient)

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 pub(crate) const KEY_BYTES: usize = 32;
 /// Size of the random salt that makes each message key unique.
 pub(crate) const SALT_BYTES: usize = 32;
-/// Size of the authentication tag, by which a ciphertext exceeds its plaintext.
+/// Size of the authentication tag. A ciphertext is this much longer than its plaintext.
 pub(crate) const TAG_BYTES: usize = 16;
 
 /// Each key encrypts one message, so the nonce can be fixed.

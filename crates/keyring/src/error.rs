@@ -41,7 +41,7 @@ pub enum KekError {
         /// What is wrong, and how to fix it.
         reason: String,
     },
-    /// Two blocks configure the same key.
+    /// Two `keyring` configuration blocks specify the same key.
     #[error("{label}: the same key-encryption key as {other}: leave one of them out")]
     Duplicate {
         /// The later block.

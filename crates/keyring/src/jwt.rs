@@ -1,4 +1,4 @@
-//! Compact JWS with ES256, the only algorithm that is signed or accepted.
+//! Signs and verifies workload identity JWTs: compact JWS with ES256, the only supported algorithm.
 
 use crate::{KeyId, RootKey};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
@@ -34,7 +34,7 @@ impl RootKey {
     /// Generates a key pair, and encrypts its private key with this root key.
     ///
     /// # Errors
-    /// When the kernel gives no random numbers.
+    /// If the kernel's random number generator fails.
     pub fn generate_signing_key(&self) -> Result<SigningKey, SignError> {
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new()).map_err(|e| self.error(e))?;
         let public = self.key_pair(pkcs8.as_ref())?.public_key().as_ref().to_vec();
@@ -63,13 +63,13 @@ impl RootKey {
     }
 }
 
-/// The key that a token claims to be signed with.
+/// Returns the key ID from the token's header, without verifying the signature.
 pub fn key_id(token: &str) -> Option<KeyId> {
     let header: Header = serde_json::from_slice(&BASE64.decode(token.split('.').next()?).ok()?).ok()?;
     (header.alg == ALGORITHM).then_some(header.kid)
 }
 
-/// The payload, if `key` signed the token.
+/// Verifies that `key` signed the token, and returns the payload.
 pub fn verify(token: &str, key: &SigningKey) -> Option<Vec<u8>> {
     let (signed, signature) = token.rsplit_once('.')?;
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &key.public).verify(signed.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;

@@ -54,7 +54,7 @@ impl Keks {
         Ok(Self { keks })
     }
 
-    /// Generates a single in-memory key, for a cluster that ends with its process.
+    /// Generates a single in-memory key, for a cluster whose state does not outlive the process.
     ///
     /// # Errors
     /// If the kernel's random number generator fails.
@@ -212,7 +212,7 @@ fn credential_path(name: &str, directory: Option<&Path>) -> Result<std::path::Pa
     if path.exists() { Ok(path) } else { Err(format!("the agent's unit has no such credential: write into it, under [Service], {unit}")) }
 }
 
-/// Says what to configure for a wrapped copy that none of this agent's key-encryption keys handles.
+/// Returns a configuration hint for a wrapped copy that none of this agent's key-encryption keys handles.
 fn missing_kek_hint(kek: &str) -> String {
     let kind = kek.split_once(':').map(|(kind, _)| format!("{kind}:"));
     match kind.as_deref() {

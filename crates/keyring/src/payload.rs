@@ -20,7 +20,7 @@ pub(crate) enum PayloadError {
     WrongKey,
 }
 
-/// Encodes the payload of `key`. Returns `None` if its ID is not a canonical UUID, which never holds for generated keys.
+/// Encodes the payload of `key`. Returns `None` if its ID is not a canonical UUID, which never happens for generated keys.
 pub(crate) fn encode(key: &RootKey) -> Option<Zeroizing<Vec<u8>>> {
     let mut payload = Zeroizing::new(Vec::with_capacity(PAYLOAD_BYTES));
     payload.extend_from_slice(&MAGIC);

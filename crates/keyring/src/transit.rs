@@ -50,7 +50,7 @@ struct Encrypted {
     ciphertext: String,
 }
 
-/// Borrows from the response buffer, which is zeroed on drop. Base64 needs no JSON escapes, so nothing is copied.
+/// The decrypt response. Borrows from the response buffer, which is zeroed on drop. Base64 needs no JSON escapes, so nothing is copied.
 #[derive(Deserialize)]
 struct Decrypted<'a> {
     #[serde(borrow)]

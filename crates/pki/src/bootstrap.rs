@@ -102,7 +102,7 @@ impl BootstrapSecret {
         decrypt(request, self.key(&request.salt, &[REQUEST_DOMAIN, request.from.bytes()]))
     }
 
-    /// Encrypts the response of `from` to `request`.
+    /// Encrypts the response to `request`. `from` is the responder.
     pub fn encrypt_response(&self, from: AgentId, request: &Envelope, response: &[u8]) -> Envelope {
         self.encrypt(from, response, |salt| self.key(salt, &response_context(&from, request)))
     }

@@ -157,7 +157,7 @@ impl Credentials {
         self.0.clock_lag.current(self.0.clock.now())
     }
 
-    /// As [`clock_lag`](Self::lag), but at most once a minute, for logging a warning.
+    /// Like [`clock_lag`](Self::clock_lag), but returns a value at most once a minute, for logging a warning.
     pub fn clock_lag_to_log(&self) -> Option<ClockLag> {
         self.0.clock_lag.take_for_log(self.0.clock.now())
     }
@@ -173,7 +173,8 @@ impl Shared {
         let trust = &self.current().trust;
         let verified = trust.verify(chain, now);
         if let Err(PeerError::NotYetValid { name, not_before, now }) = &verified {
-            // Anyone can forge a certificate that starts tomorrow. Only one that will verify then is evidence about clocks.
+            // Record clock lag only if the chain verifies at its start time, because anyone can forge a certificate that starts in the
+            // future.
             if trust.verify(chain, *not_before).is_ok() {
                 self.clock_lag.record(ClockLag { name: name.clone(), not_before: *not_before, now: *now });
             }

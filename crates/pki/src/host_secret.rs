@@ -1,9 +1,9 @@
-//! Host secrets: what lets a declared host join a cluster without a join token.
+//! Host secrets, which let a host declared in the cluster configuration join without a join token.
 //!
-//! A host secret is a random serial number and a key that is derived from the bootstrap secret, that number, and the host's name and role. Servers
-//! derive the key again, so they store nothing per host, and a host learns nothing about the bootstrap secret or about other hosts.
+//! A host secret consists of a random serial number and a key derived from the bootstrap secret, that number, and the host's name and role.
+//! Servers derive the key again, so they store nothing per host, and a host learns nothing about the bootstrap secret or about other hosts.
 //!
-//! Text: `floe-host-1-` and the base64url of the serial number, the key and a checksum.
+//! Text form: `floe-host-1-` followed by the serial number, the key and a checksum in base64url.
 
 use crate::{BootstrapSecret, Fingerprint, JoinToken, Role, random};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -19,13 +19,13 @@ const CHECKSUM_DOMAIN: &[u8] = b"floe host secret checksum 1\0";
 /// Distinguishes the secrets that were issued for one host. It is not secret.
 pub type Serial = [u8; 32];
 
-/// Why a text is not a host secret. No variant repeats the text.
+/// A host secret parse error. No message quotes the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostSecretError {
-    /// It has another prefix.
+    /// The prefix is wrong.
     #[error("this is not a host secret: one starts with {PREFIX}; create it with floe cluster secrets")]
     NotASecret,
-    /// It is truncated or altered.
+    /// The text is truncated or altered.
     #[error("this host secret was copied incorrectly: copy it again in full")]
     Damaged,
 }
@@ -43,19 +43,19 @@ impl HostSecret {
         Self::derive(cluster, name, role, *random::bytes())
     }
 
-    /// The secret that was issued for this host under `serial`.
+    /// Derives the host's secret for the serial number `serial`.
     pub fn derive(cluster: &BootstrapSecret, name: &str, role: Role, serial: Serial) -> Self {
         let mut key = Zeroizing::new([0; 32]);
         cluster.derive(&serial, &[KEY_DOMAIN, role.to_string().as_bytes(), b"\0", name.as_bytes()], key.as_mut_slice());
         Self { serial, key: BootstrapSecret::from_bytes(key) }
     }
 
-    /// Whether servers with this bootstrap secret accept it for this host.
+    /// Whether servers with the bootstrap secret `cluster` accept this secret for the given host name and role.
     pub fn is_for(&self, cluster: &BootstrapSecret, name: &str, role: Role) -> bool {
         *self == Self::derive(cluster, name, role, self.serial)
     }
 
-    /// Its serial number.
+    /// The serial number.
     pub fn serial(&self) -> Serial {
         self.serial
     }
@@ -65,14 +65,15 @@ impl HostSecret {
         &self.key
     }
 
-    /// The join token that this secret is exchanged for. Its hash does not depend on the CA, so a used secret stays used after a CA rotation.
+    /// The join token that this secret is exchanged for. The token's hash does not depend on the CA, so a CA rotation does not make a used
+    /// secret valid again.
     pub fn join_token(&self, ca: Fingerprint) -> JoinToken {
         let mut secret = Zeroizing::new([0; crate::token::SECRET_BYTES]);
         self.key.derive(&self.serial, &[TOKEN_DOMAIN], secret.as_mut_slice());
         JoinToken::from_parts(ca, &secret)
     }
 
-    /// The text of the secret's file, zeroed when dropped.
+    /// The secret's text form, as stored in its file. Zeroed on drop.
     pub fn text(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new([self.serial.as_slice(), self.key.bytes().as_slice(), &[0; 4]].concat());
         if let Some((payload, sum)) = bytes.split_last_chunk_mut() {

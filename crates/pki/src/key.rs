@@ -117,7 +117,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The ID for a seed of 32 sevens, computed with OpenSSL: `openssl pkey -pubout -outform DER`, SHA-256, 16 bytes, version 8, variant.
+    /// The expected ID for a seed of 32 bytes with the value 7. Computed independently: the first 16 bytes of the SHA-256 of the output of
+    /// `openssl pkey -pubout -outform DER`, with the UUID version 8 and variant bits set.
     const GOLDEN: &str = "324be2de-a8bc-8446-9b02-33e51fa48902";
 
     #[test]

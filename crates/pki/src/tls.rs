@@ -83,7 +83,7 @@ impl TimeProvider for Clock {
     }
 }
 
-/// Converts the time that rustls passes to a verifier, in whole seconds.
+/// Converts the time that rustls passes to a verifier into a timestamp with one-second precision.
 pub(crate) fn timestamp(at: UnixTime) -> Timestamp {
     Timestamp(Nanos::from_secs(i64::try_from(at.as_secs()).unwrap_or(i64::MAX)).0)
 }

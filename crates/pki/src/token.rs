@@ -51,7 +51,7 @@ pub struct JoinToken {
     secret: [u8; SECRET_BYTES],
 }
 
-/// What servers store of a join token: the domain-separated SHA-256 of its secret. It cannot be used to join.
+/// The stored form of a join token: the domain-separated SHA-256 of its secret. It cannot be used to join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TokenHash(pub [u8; 32]);
 

@@ -1,4 +1,4 @@
-//! Certificate validity periods and renewal times. Pure.
+//! Certificate validity periods and renewal times.
 
 use floe_model::{Nanos, Timestamp};
 

@@ -1,4 +1,5 @@
-//! Checks the certificates that ingress serves, so that one bad certificate cannot make the proxy reject its whole configuration.
+//! Validates the certificates that the ingress proxy serves, so that one bad certificate cannot make the proxy reject its whole
+//! configuration.
 
 use crate::{Validity, certificate::validity, tls};
 use rustls::{
@@ -7,10 +8,10 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-/// The validity of a PEM certificate chain for `host`.
+/// Checks a PEM certificate chain and its private key for `host`, and returns the leaf certificate's validity period.
 ///
 /// # Errors
-/// When the chain or the key cannot be read, they do not match, or the certificate is for other names.
+/// If the chain or the key cannot be parsed, they do not match, or the certificate does not cover `host`.
 pub fn inspect(host: &str, chain: &str, key: &str) -> Result<Validity, String> {
     let chain: Vec<_> =
         CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().map_err(|_| "the certificate is not PEM")?;
@@ -18,7 +19,7 @@ pub fn inspect(host: &str, chain: &str, key: &str) -> Result<Validity, String> {
     let first = chain.first().ok_or("the certificate is not PEM")?.clone();
     let (_, parsed) = x509_parser::parse_x509_certificate(&first).map_err(|_| "the certificate is not X.509")?;
     CertifiedKey::from_der(chain, key, &tls::provider()).map_err(|error| format!("the key does not fit the certificate: {error}"))?;
-    // Only a wildcard covers a label that no host name can have.
+    // For a wildcard host, replace `*` with a label that no real host name can have, so that only a wildcard certificate matches.
     let name = ServerName::try_from(host.replace('*', "_any")).map_err(|error| error.to_string())?;
     let covers = ParsedCertificate::try_from(&first).and_then(|certificate| rustls::client::verify_server_name(&certificate, &name));
     covers.map_err(|_| "the certificate is for other names")?;

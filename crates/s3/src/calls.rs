@@ -13,7 +13,8 @@ use std::time::{Duration, SystemTime};
 
 /// Maximum delay between attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// Clock skew above which an error blames the clock. Stores reject more than 15 minutes.
+/// Clock skew, in seconds, above which an error message points at the local clock. Stores reject requests with more than 15 minutes of
+/// skew.
 const SKEW_HINT_SECONDS: i64 = 300;
 /// Maximum number of characters quoted from a store's error message.
 const MAX_MESSAGE_CHARS: usize = 300;
@@ -53,7 +54,7 @@ impl Store {
         }
         let request = call.request(&self.config, &self.credentials, SystemTime::now())?;
         let response = self.transport.send(request, self.config.tuning.timeout_for(call.body.len())).await?;
-        // A store may send a success status before it knows the outcome, and then report an error in the body.
+        // Check the body too: a store may send a success status before it knows the outcome, and then report an error in the body.
         match response.status {
             200..=299 if xml::error(&response.body).is_none() => Ok(response),
             _ => Err(self.rejection(&response)),

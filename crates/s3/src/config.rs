@@ -20,7 +20,7 @@ pub struct Config {
     pub ca_cert: Option<PathBuf>,
     /// The credential files.
     pub credentials: CredentialFiles,
-    /// The file with the key that the store encrypts objects with (SSE-C).
+    /// The file with the customer-provided key for server-side encryption (SSE-C).
     pub sse_customer_key_file: Option<PathBuf>,
     /// Timeouts, retries and sizes.
     pub tuning: Tuning,
@@ -37,7 +37,7 @@ pub struct Tuning {
     pub max_attempts: u32,
     /// Delay before the first retry. It doubles with each retry, up to ten seconds.
     pub backoff: Duration,
-    /// Timeout per attempt, not counting the allowance for the request body.
+    /// Timeout per attempt, excluding the extra time allowed for sending the request body.
     pub timeout: Duration,
     /// Number of keys requested per list page.
     pub page_size: u16,

@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 const KEY_BYTES: usize = 32;
 const MAX_FILE_BYTES: usize = 1024;
 
-/// An AES-256 key in the form that requests carry. Never printed.
+/// An AES-256 key, encoded for the SSE-C request headers. Never printed.
 pub(crate) struct CustomerKey {
     pub(crate) base64: Zeroizing<String>,
     md5: String,
@@ -44,7 +44,7 @@ impl fmt::Debug for CustomerKey {
     }
 }
 
-/// An MD5 digest as S3 headers carry it.
+/// The base64-encoded MD5 digest of `bytes`, as used in S3 headers.
 pub(crate) fn md5_base64(bytes: &[u8]) -> String {
     BASE64.encode(Md5::digest(bytes))
 }

@@ -34,7 +34,7 @@ pub struct Store {
 /// An entry of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Its key, without the prefix of [`Config::key_prefix`].
+    /// The object key, without [`Config::key_prefix`].
     pub name: String,
     /// Its size in bytes.
     pub bytes: u64,
@@ -126,7 +126,7 @@ impl Store {
         match result {
             Ok(()) => self.verify(&key, bytes.len(), &digest).await,
             Err(error) => {
-                // A failed request may still have taken effect, and no partial object may remain.
+                // Remove any partial object, because a failed request may still have taken effect.
                 let _ = self.remove_if_partial(name).await;
                 Err(error)
             }
@@ -162,7 +162,7 @@ impl Store {
             Ok(head) if head.is_complete() => Ok(false),
             Ok(_) => self.remove(name).await.map(|()| true),
             Err(error) if error.is_not_found() => Ok(true),
-            // Written with another SSE-C key, or without one. It cannot be inspected, so it stays.
+            // Keep an object that was written with another SSE-C key, or without one, because it cannot be inspected.
             Err(S3Error::Call { reason: Reason::Rejected { status: 400, .. }, .. }) => Ok(false),
             Err(S3Error::Call { reason: Reason::Rejected { status: 403, .. }, .. }) if self.customer_key.is_some() => Ok(false),
             Err(error) => Err(error),

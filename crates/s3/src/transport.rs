@@ -32,7 +32,7 @@ impl Response {
 }
 
 impl Transport {
-    /// Trusts the certificates in a file, or those of the system.
+    /// Creates a transport that trusts the CAs in `ca_cert`, or the system trust store if it is `None`.
     pub(crate) fn open(ca_cert: Option<&Path>) -> Result<Self, S3Error> {
         Ok(Self(floe_https::client(Settings { ca_cert, connect_timeout: CONNECT_TIMEOUT, keep_alive: true })?))
     }

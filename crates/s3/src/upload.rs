@@ -88,7 +88,8 @@ impl Store {
         if !found.is_empty() {
             return Ok(found);
         }
-        // MinIO treats the prefix as a whole key, but lists everything without one. A policy that is limited to the prefix may deny that.
+        // Retry without the prefix, because MinIO treats the prefix as a whole key. Ignore errors: an access policy limited to the prefix
+        // may deny this request.
         let all = self.list_uploads("").await.unwrap_or_default();
         Ok(all.into_iter().filter(|upload| upload.name.starts_with(prefix)).collect())
     }

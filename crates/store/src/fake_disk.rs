@@ -21,17 +21,17 @@ pub enum Fault {
     None,
     /// Power is lost: this operation and all later ones fail.
     PowerCut {
-        /// The operation.
+        /// Index of the first operation that fails.
         at: u64,
     },
     /// From this operation on, writes fail because the disk is full. Syncs still succeed.
     Full {
-        /// The operation.
+        /// Index of the operation at which the disk becomes full.
         at: u64,
     },
     /// The first sync from this operation on fails. Later syncs report success, but do not cover the writes of the failed one.
     SyncFails {
-        /// The operation.
+        /// Index of the first operation that can fail.
         at: u64,
     },
 }
@@ -52,7 +52,7 @@ impl SeededRng {
         let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
     }
-    /// A number below `limit` (zero when that is zero).
+    /// A number below `limit`, or zero if `limit` is zero.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.next_u64().checked_rem(limit).unwrap_or(0)
     }

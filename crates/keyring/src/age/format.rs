@@ -16,7 +16,7 @@ const MAC: &str = "---";
 const X25519_INFO: &[u8] = b"age-encryption.org/v1/X25519";
 const FILE_KEY_BYTES: usize = 16;
 const PAYLOAD_NONCE_BYTES: usize = 16;
-/// Nonce of a sole chunk: an 11-byte counter of zero, followed by the last-chunk flag.
+/// Nonce for a single-chunk payload: an 11-byte counter of zero, followed by the last-chunk flag.
 const SINGLE_CHUNK_NONCE: [u8; aead::NONCE_LEN] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 /// Maximum plaintext size, far below the 64 KiB chunk size.
 const MAX_PLAINTEXT_BYTES: usize = 4096;

@@ -55,7 +55,7 @@ fn inactive(config: KekConfig) -> KekConfig {
     KekConfig { active: false, ..config }
 }
 
-/// The error message from loading one invalid block.
+/// The error message from loading one invalid key configuration.
 fn load_error(config: KekConfig) -> String {
     Keks::load(vec![config], None).unwrap_err().to_string()
 }

@@ -228,7 +228,7 @@ async fn unwrap_falls_back_when_vault_is_unavailable() {
     fixture.vault.script(vec![http_error(503, "Vault is sealed"); 3]);
     let error = keks.unwrap(key.id(), &wraps[..1]).await.unwrap_err();
     assert!(error.is_transient(), "{error}");
-    // Every active key must succeed: a partially wrapped root key could be lost with a single KEK.
+    // Wrapping fails unless every active key succeeds: otherwise losing a single KEK could lose the root key.
     fixture.vault.script(vec![http_error(503, "Vault is sealed"); 3]);
     assert!(keks.wrap(&key).await.is_err());
     let passive = Keks::load(vec![inactive(config(&fixture.transit)), file_config(&kek)], None).unwrap();

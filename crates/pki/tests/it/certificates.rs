@@ -146,7 +146,7 @@ fn corrupted_request_is_rejected_or_unchanged() {
     for (at, bit) in (0..der.len()).flat_map(|at| (0..8).map(move |bit| (at, 1 << bit))) {
         let mut damaged = der.clone();
         *damaged.get_mut(at).unwrap() ^= bit;
-        // The unsigned DER framing has more than one accepted encoding.
+        // The outer DER framing is not signed and has several accepted encodings, so a flipped bit may still yield the same request.
         assert!(Request::verify(&damaged).map_or(true, |parsed| parsed == original), "byte {at}, bit {bit:#x}");
     }
     for end in 0..der.len() {

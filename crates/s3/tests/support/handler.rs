@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// A parsed request.
 pub struct S3Request<'a> {
-    /// list, put, head, delete, begin, part, complete, abort, uploads; `unknown` for the rest.
+    /// The operation name: list, put, head, delete, begin, part, complete, abort or uploads. Any other request is `unknown`.
     pub operation: &'static str,
     key: String,
     query: BTreeMap<String, String>,
@@ -40,7 +40,7 @@ fn operation(parts: &Parts, key: Option<&str>, query: &BTreeMap<String, String>)
     match (&parts.method, key.is_some(), is_object) {
         (&Method::GET, true, false) if has("uploads") => "uploads",
         (&Method::GET, true, false) if query.get("list-type").is_some_and(|t| t == "2") => "list",
-        // Like a bucket with Object Lock.
+        // Reject uploads without a checksum header, as a bucket with Object Lock does.
         (&Method::PUT, ..) if !parts.headers.contains_key("content-md5") => "unknown",
         (&Method::PUT, _, true) if has("partNumber") && has("uploadId") => "part",
         (&Method::PUT, _, true) if query.is_empty() => "put",

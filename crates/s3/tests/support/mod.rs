@@ -94,12 +94,12 @@ pub struct Fake {
 }
 
 impl Fake {
-    /// Without TLS, on loopback.
+    /// Starts a plain HTTP store on loopback.
     pub fn start() -> Fake {
         Self::run(IpAddr::from([127, 0, 0, 1]), None)
     }
 
-    /// With TLS, using a certificate signed by [`CA_CERT`].
+    /// Starts an HTTPS store on `ip`, with a certificate signed by [`CA_CERT`].
     pub fn start_tls(ip: IpAddr) -> Fake {
         let chain = CertificateDer::pem_slice_iter(CERTIFICATE.as_bytes()).map(Result::unwrap).collect();
         let key = PrivateKeyDer::from_pem_slice(PRIVATE_KEY.as_bytes()).unwrap();

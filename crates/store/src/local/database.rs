@@ -1,4 +1,4 @@
-//! Tables of serde values in one redb file. A row's key is a pair; every row carries a checksum.
+//! Tables of serde values in one redb file. A row's key is a pair of strings, and every row carries a checksum.
 
 use super::LocalError;
 use crate::{PAGE_CACHE_BYTES, data_dir::sync_directory, frame, panics::catch_silently};
@@ -233,7 +233,8 @@ impl Rows {
 
 fn builder() -> Builder {
     let mut builder = Builder::new();
-    // Record checksums identify a corrupt record, but only redb's page checksums detect a missing record or table.
+    // Enable redb's integrity check: record checksums identify a corrupt record, but only redb's page checksums detect a missing record or
+    // table.
     builder.set_cache_size(PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
     builder
 }

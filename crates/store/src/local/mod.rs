@@ -27,7 +27,7 @@ const VOLUMES: &str = "volumes";
 const METADATA: &str = "metadata";
 /// All tables. [`Transaction::remove_allocation`] removes rows from the per-allocation ones.
 const TABLES: [&str; 8] = [IDENTITY, ALLOCATIONS, TASK_HANDLES, NETWORKS, STATUSES, RENDERED, VOLUMES, METADATA];
-/// Tables that a database from an older build lacks.
+/// Tables that may be missing from a database written by an older build.
 const ADDED_TABLES: [&str; 3] = [RENDERED, VOLUMES, METADATA];
 
 /// The node's identity. The secret is never printed.
@@ -74,7 +74,7 @@ impl LocalState {
         self.store.path()
     }
 
-    /// Opens the database on any disk, such as [`crate::twin::Disk`].
+    /// Opens the database on any storage backend, such as [`crate::fake_disk::Disk`].
     ///
     /// # Errors
     /// As [`LocalState::open`].

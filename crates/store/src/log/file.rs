@@ -45,7 +45,7 @@ pub(crate) enum Write {
     },
     /// Removes the entries up to and including this one.
     Purge(Position),
-    /// A commit that changes nothing.
+    /// Changes nothing, but forces a commit so that both of redb's commit slots include all earlier writes.
     Settle,
 }
 
@@ -238,7 +238,8 @@ impl LogFile {
 
 fn builder() -> Builder {
     let mut builder = Builder::new();
-    // Record checksums identify a corrupt record, but only redb's page checksums detect a missing record or table.
+    // Enable redb's integrity check: record checksums identify a corrupt record, but only redb's page checksums detect a missing record or
+    // table.
     builder.set_cache_size(PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
     builder
 }

@@ -44,7 +44,7 @@ pub const QUEUE_BYTES: usize = 64 << 20;
 
 /// The file name in the server directory.
 const FILE: &str = "raft.redb";
-/// Maximum attempts for a read that races with a truncation or purge. Each truncation takes a leader change.
+/// Maximum attempts for a read that races with a truncation or purge. Retries are rare, because each truncation requires a leader change.
 const READ_RETRIES: u32 = 8;
 
 /// A handle to the open log. Clones share it; after the last one is dropped, the writer thread finishes the queued writes and exits.
@@ -76,7 +76,7 @@ pub struct ClusterSwitch {
 /// Counters since the log was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStats {
-    /// Number of transactions, each with one fdatasync. Includes those that settle the log.
+    /// Number of transactions, each with one fdatasync. Includes the no-op commits that the writer makes when the log goes idle.
     pub commits: u64,
     /// Entries written.
     pub entries: u64,
@@ -93,7 +93,7 @@ struct Shared {
     /// The file, for reads. `None` once closed.
     file: Mutex<Option<Arc<LogFile>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
-    /// Whether both of the commits that redb retains include every acknowledged write.
+    /// Whether both of redb's commit slots (its last two commits) include every acknowledged write.
     is_settled: AtomicBool,
     commits: AtomicU64,
     entries: AtomicU64,
@@ -110,7 +110,7 @@ impl LogStore {
         Self::start(LogFile::open(&path)?, path, TAIL_BYTES)
     }
 
-    /// Opens the log on any disk, such as [`crate::twin::Disk`], with at most `tail_bytes` of durable entries in memory.
+    /// Opens the log on any storage backend, such as [`crate::fake_disk::Disk`], with at most `tail_bytes` of durable entries in memory.
     ///
     /// # Errors
     /// As [`LogStore::open`].
@@ -327,8 +327,8 @@ impl LogStore {
         self.shared.failure.get().cloned()
     }
 
-    /// Whether corruption of any acknowledged write would be detected at the next start. This holds for all but the last batch, and for
-    /// that one too once the log has been idle for [`SETTLE_DELAY`].
+    /// Whether both of redb's commit slots (its last two commits) include every acknowledged write, so that corruption of any such write
+    /// would be detected at the next start. The latest batch is in only one slot until the log has been idle for [`SETTLE_DELAY`].
     pub fn is_settled(&self) -> bool {
         self.shared.is_settled.load(Ordering::Relaxed)
     }
@@ -388,8 +388,8 @@ impl LogStore {
         Ok(())
     }
 
-    /// Keys are unique and ordered, so a matching count means that no entry is missing. Only a log that was never purged may start later
-    /// than requested, because it never held the earlier entries.
+    /// Checks that no entry in `range` is missing from `records`. Keys are unique and ordered, so comparing the count is enough. Only a log
+    /// that was never purged may start later than requested, because it never held the earlier entries.
     fn check_complete(&self, range: &Range<u64>, records: &[LogRecord]) -> Result<(), LogError> {
         let first = records.first().map_or(range.end, LogRecord::index);
         let is_valid_start = first == range.start || self.bounds().purged.is_none();

@@ -36,7 +36,7 @@ pub struct LogRecord {
 const HEADER_BYTES: usize = frame::HEADER_BYTES + 8;
 
 impl LogRecord {
-    /// Its index.
+    /// The entry's index.
     pub fn index(&self) -> u64 {
         self.position.index
     }
@@ -44,7 +44,7 @@ impl LogRecord {
     pub(crate) fn bytes(&self) -> usize {
         HEADER_BYTES + self.payload.len()
     }
-    /// Writes checksum, term and payload; `into` has [`LogRecord::bytes`] bytes.
+    /// Writes the checksum, term and payload to `out`, which must be [`LogRecord::bytes`] bytes long.
     pub(crate) fn write(&self, out: &mut [u8]) {
         let term = self.position.term.to_be_bytes();
         let sum = frame::checksum(&self.position.index.to_be_bytes(), &[&term, &self.payload]);

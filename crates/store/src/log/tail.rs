@@ -1,4 +1,4 @@
-//! The in-memory part of the log: its bounds, the vote, and the newest entries. Pure.
+//! The in-memory part of the log: its bounds, the vote, and the newest entries. Does no I/O.
 
 use super::{LogRecord, Position, file::LogMeta};
 use std::{collections::VecDeque, ops::Range};
@@ -29,7 +29,7 @@ impl Tail {
         Self { meta, records: VecDeque::new(), bytes: 0, limit_bytes, durable, truncations: 0, committed_unsaved: false }
     }
 
-    /// The next index. `None` means any, because the log is empty and was never purged.
+    /// The index that the next entry must have. `None` means that any index is allowed, because the log is empty and was never purged.
     pub(crate) fn next_index(&self) -> Option<u64> {
         self.meta.last.map(|p| p.index.saturating_add(1))
     }

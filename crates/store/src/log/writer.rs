@@ -1,9 +1,9 @@
 //! The log writer: drains the queue into one transaction, syncs once, then runs the callbacks.
 //!
-//! redb retains the last two commits, and falls back to the older one if the newer fails verification, because a power loss may have torn
-//! it. Later bit rot in the newer commit looks the same, and would silently lose acknowledged writes. So when the log is briefly idle, the
-//! writer *settles* it with one extra commit. Both commits then include every acknowledged write, and corruption of such a write is
-//! detected because neither verifies.
+//! redb keeps its last two commits in two commit slots, and falls back to the older one if the newer fails verification, because a power
+//! loss may have torn it. Later bit rot in the newer commit looks the same, and would silently lose acknowledged writes. So when the log is
+//! briefly idle, the writer makes one extra no-op commit, the *idle commit*. Both slots then include every acknowledged write, and
+//! corruption of such a write is detected because neither verifies.
 
 use super::{
     Position, Shared,
@@ -27,7 +27,7 @@ pub const MAX_BATCH_WRITES: usize = 1024;
 /// A batch accepts no more writes once it reaches this size.
 pub const MAX_BATCH_BYTES: usize = 8 << 20;
 
-/// Idle time after which the log is settled.
+/// Idle time after which the writer makes a no-op commit, so that both of redb's commit slots include every write.
 pub const SETTLE_DELAY: Duration = Duration::from_millis(200);
 
 /// Called once, when a write is durable or has failed. Runs on the writer's thread, so it must be short and must not block.
@@ -48,7 +48,7 @@ pub(crate) struct Job {
 /// caller runs it step by step, and may stop between any two steps to simulate a crash.
 pub struct LogWriter {
     file: Arc<LogFile>,
-    /// The readers' state. It is dropped with the last handle; queued writes are still completed.
+    /// The state shared with the log handles. It is dropped with the last handle; queued writes are still completed.
     shared: Weak<Shared>,
     queue: mpsc::Receiver<Job>,
     failure: Option<LogError>,
@@ -60,7 +60,7 @@ pub struct PendingBatch(Next);
 enum Next {
     /// The first write of a batch.
     Write(Job),
-    /// The log has been idle.
+    /// The log has been idle, so the idle commit is due.
     Settle,
 }
 
@@ -128,7 +128,7 @@ impl LogWriter {
         self.failure.is_some() || self.shared.upgrade().is_none_or(|shared| shared.is_settled.load(Ordering::Relaxed))
     }
 
-    /// Commits once more, as the module documentation explains. A failure surfaces at the next write.
+    /// Makes the no-op commit that brings both of redb's commit slots up to date. A failure surfaces at the next write.
     fn settle(&mut self) {
         let Some(shared) = self.shared.upgrade() else { return };
         if self.transact(std::iter::once(&Write::Settle), shared.take_committed()).is_ok() {

@@ -1,10 +1,11 @@
-//! The snapshot file format: a header with a checksum over everything, the caller's metadata, and the body. Pure.
+//! The snapshot file format: a header with a checksum over everything, the caller's metadata, and the body. Does no I/O.
 //!
 //! ```text
 //! magic 8 | format 4 | term 8 | index 8 | length of meta 8 | length of body 8 | SHA-256 of all the rest 32 | meta | body
 //! ```
 //!
-//! It uses SHA-256 rather than a short checksum, because snapshots travel between servers and through backups, and operators compare them.
+//! The numbers are field sizes in bytes. The format uses SHA-256 rather than a short checksum, because snapshots travel between servers and
+//! through backups, and operators compare them.
 
 use super::SnapshotId;
 use sha2::{Digest, Sha256};

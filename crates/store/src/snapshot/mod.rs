@@ -47,7 +47,7 @@ impl SnapshotId {
     fn from_file_name(name: &str) -> Option<Self> {
         let (index, term) = name.strip_suffix(EXTENSION)?.split_once('-')?;
         let id = Self { index: index.parse().ok()?, term: term.parse().ok()? };
-        // "+1-01.snap" parses too, but its ID would map to a different file name.
+        // Reject non-canonical names: "+1-01.snap" parses too, but its ID would map to a different file name.
         (id.file_name() == name).then_some(id)
     }
 }
@@ -177,7 +177,7 @@ impl SnapshotStore {
         Self::open_in(Arc::new(FsDirectory::new(&path)))
     }
 
-    /// Opens the snapshots in any directory, such as [`crate::twin::DataDir`].
+    /// Opens the snapshots in any directory, such as [`crate::fake_disk::Dir`].
     ///
     /// # Errors
     /// As [`SnapshotStore::open`].
@@ -195,7 +195,7 @@ impl SnapshotStore {
     /// Saves a snapshot durably, and removes all but the newest [`RETAINED_SNAPSHOTS`].
     ///
     /// # Errors
-    /// If a disk operation fails. A failed write leaves the existing snapshots intact, and nothing of this one.
+    /// If a disk operation fails. A failed write leaves the existing snapshots intact, and no partial file.
     pub fn save(&self, id: SnapshotId, meta: &[u8], body: &[u8]) -> Result<SnapshotFile, SnapshotError> {
         let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let name = id.file_name();
@@ -204,8 +204,8 @@ impl SnapshotStore {
         self.publish(&temporary, id)
     }
 
-    /// Durably stages another server's snapshot ([`SnapshotFile::bytes`]). It becomes one of this server's only through
-    /// [`SnapshotStore::adopt`]; until then, a restart removes it.
+    /// Durably stages another server's snapshot ([`SnapshotFile::bytes`]). The store does not use it until [`SnapshotStore::adopt`] is
+    /// called; until then, a restart removes it.
     ///
     /// # Errors
     /// If the bytes are not a valid snapshot, or a disk operation fails. Nothing is left behind.
@@ -217,8 +217,8 @@ impl SnapshotStore {
         Ok(staged)
     }
 
-    /// Makes a staged snapshot one of this server's, and removes all but the newest [`RETAINED_SNAPSHOTS`]. A snapshot that is not staged
-    /// is returned unchanged.
+    /// Renames a staged snapshot to its final name, and removes all but the newest [`RETAINED_SNAPSHOTS`]. A snapshot that is not staged is
+    /// returned unchanged.
     ///
     /// # Errors
     /// If a disk operation fails.
@@ -306,7 +306,7 @@ impl SnapshotStore {
         SnapshotFile { directory: Arc::clone(&self.directory), id, is_staged: false }
     }
 
-    /// Whether the file is one of this store's.
+    /// Whether the file belongs to this store.
     pub fn owns(&self, file: &SnapshotFile) -> bool {
         Arc::ptr_eq(&self.directory, &file.directory)
     }

@@ -197,7 +197,7 @@ fn acknowledged_writes_survive_any_subset_of_unsynced_changes() {
         cuts += 1;
         images += choices.len();
         for survives in choices {
-            // The writer may still be doing its last write, so there may be more changes than choices.
+            // The writer may still be doing its last write, so there may be more unsynced changes than `survives` has entries.
             let content = disk.after_crash_with(|n| survives.get(n) == Some(&true));
             recovers_to_one_of(&states[acknowledged..], content)
                 .unwrap_or_else(|reason| panic!("power cut at {at}, surviving unsynced changes {survives:?}: {reason}"));
@@ -208,7 +208,7 @@ fn acknowledged_writes_survive_any_subset_of_unsynced_changes() {
     assert!(cuts > 25 && images > 300, "too few cases for a meaningful test");
 }
 
-/// Shows that the property above can fail: a disk that loses synced writes is detected.
+/// Checks that a log whose first sync failed does not recover the expected entries after a crash.
 #[test]
 fn a_disk_that_lies_about_syncs_is_caught() {
     let lost = (0..50_u64).filter(|seed| {
@@ -216,7 +216,7 @@ fn a_disk_that_lies_about_syncs_is_caught() {
         let log = open(&disk, 0);
         append(&log, records(1, 0..=20)).unwrap();
         drop(log);
-        // As if no sync had succeeded since the disk was new: every write is uncertain.
+        // Use a new disk whose first sync fails, so that the writes before it may or may not survive the crash.
         let writes = Disk::new(Fault::SyncFails { at: 0 });
         let _ = LogStore::open_on(writes.clone(), 0);
         let content = writes.after_crash(&mut SeededRng::new(*seed));

@@ -207,7 +207,7 @@ fn acknowledged_transactions_survive_any_power_cut() {
     }
 }
 
-/// Returns how many transactions were acknowledged before the first failure. All later ones must fail too.
+/// Runs eight transactions, and returns how many were acknowledged before the first failure. Asserts that all later ones fail too.
 fn fill(disk: &Disk) -> usize {
     let Ok(local) = LocalState::open_on(disk.clone()) else { return 0 };
     let results: Vec<bool> = (0..8).map(|n| put(&local, &format!("a{n}"), n).is_ok()).collect();
