@@ -11,7 +11,7 @@ pub struct AddressRange {
 }
 
 impl AddressRange {
-    /// A subnet, without its first and last address.
+    /// Creates a range from a subnet, excluding the network and broadcast addresses.
     pub fn new(network: Ipv4Addr, prefix_len: u8) -> Self {
         Self { first: network.to_bits().saturating_add(1), count: u32::MAX.checked_shr(prefix_len.into()).unwrap_or(0).saturating_sub(1) }
     }

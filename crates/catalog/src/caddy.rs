@@ -22,9 +22,9 @@ pub const ADMIN_SOCKET: &str = "admin.sock";
 pub const ADMIN_HOST: &str = "floe";
 /// The oldest supported Caddy. Earlier ones do not retry a request with a body after a failed connection.
 pub const OLDEST_SUPPORTED: &str = "2.11.2";
-/// A Caddyfile that only [`OLDEST_SUPPORTED`] and later can convert. The admin API does not report the version.
+/// A Caddyfile that only [`OLDEST_SUPPORTED`] and later can convert. Used to detect the version, which the admin API does not report.
 pub const VERSION_PROBE: &str = "{\n\ttls_resolvers 127.0.0.1\n}\n";
-/// Marks a forwarded challenge, so that two nodes that disagree about the issuer do not loop.
+/// Header that marks a forwarded ACME challenge, so that two nodes that disagree about the issuer do not forward it in a loop.
 const FORWARDED: &str = "X-Floe-Challenge";
 
 /// Operator-supplied ingress settings.
@@ -103,13 +103,13 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     set(&mut https, "tls_connection_policies", json!([{}]));
     if inputs.trusts_proxies() {
         set(&mut https, "trusted_proxies", json!({ "source": "static", "ranges": trusted_proxies }));
-        // Otherwise Caddy takes the first address in `X-Forwarded-For`, which the client chooses.
+        // Use strict mode. Otherwise Caddy takes the first address in `X-Forwarded-For`, which the client controls.
         set(&mut https, "trusted_proxies_strict", json!(1));
     }
     let http = server(http_port, plain.chain([not_found]).collect());
     json!({
         "admin": { "listen": format!("unix/{ADMIN_SOCKET}"), "origins": [ADMIN_HOST] },
-        // The agent polls the admin socket.
+        // Exclude admin API requests from the log, because the agent polls the admin socket.
         "logging": { "logs": { "default": { "exclude": ["admin.api"] } } },
         "storage": { "module": "file_system", "root": inputs.storage },
         "apps": {

@@ -32,7 +32,7 @@ pub const MAX_INSTANCES: usize = 256;
 pub const MAX_QUERY_BYTES: usize = 1_024;
 /// Maximum UDP response size, chosen to avoid fragmentation on common paths.
 const MAX_UDP_BYTES: u16 = 1_232;
-/// Records are not to be cached: an instance may be withdrawn at any moment.
+/// Zero disables caching, because an instance may be deregistered at any moment.
 const TTL: u32 = 0;
 /// Consul's default datacenter name. Unrelated to node datacenters.
 const CONSUL_DATACENTER: &str = "dc1";
@@ -229,13 +229,14 @@ fn resolve_reverse(
     Ok(ResponseCode::NoError)
 }
 
-/// Jobs written for Consul name its default datacenter, whatever their nodes' datacenters are called.
+/// Whether `datacenter` is Consul's default name and should match every instance. Jobs written for Consul use that name, whatever their
+/// nodes' datacenters are called.
 fn means_whole_cluster(catalog: &Catalog, request: Request<'_>, datacenter: &str) -> bool {
     let is_real = catalog.has_datacenter(datacenter) || request.node.datacenter.eq_ignore_ascii_case(datacenter);
     datacenter == CONSUL_DATACENTER && !is_real && !request.has_consul
 }
 
-/// Whether a name that selects no instance is a suffix of one that might: as a namespace, or as the end of a dotted tag.
+/// Whether a name that selects no instance has subdomains that might, because it is a namespace or the suffix of a dotted tag.
 fn has_subdomains(catalog: &Catalog, zone: Zone, service: &ServiceName<'_>, all: &[&Instance]) -> bool {
     match service.tag.as_ref().map(|tag| format!(".{tag}")) {
         Some(end) => all.iter().flat_map(|instance| &instance.tags).any(|tag| tag.to_ascii_lowercase().ends_with(&end)),
@@ -279,7 +280,8 @@ fn service_address(catalog: &Catalog, usable: &[&Instance]) -> Option<IpAddr> {
     catalog.address_of(routed).map(IpAddr::V4)
 }
 
-/// A CNAME record cannot coexist with any other record, so instances with IP addresses take precedence.
+/// Adds SRV or address records for the instances, or a CNAME record if none has an IP address. A CNAME record cannot coexist with any other
+/// record, so instances with IP addresses take precedence.
 fn add_instances(response: &mut Message, question: &Query, zone: Zone, usable: &[&Instance]) {
     if question.query_type == RecordType::SRV || usable.iter().any(|instance| instance.address.parse::<IpAddr>().is_ok()) {
         add_records(response, question, zone, usable.iter().map(|instance| (instance.address.as_str(), instance.port, instance.weight)));
@@ -289,7 +291,7 @@ fn add_instances(response: &mut Message, question: &Query, zone: Zone, usable: &
     }
 }
 
-/// Each target is a host, a port and a weight.
+/// Adds an SRV or address record for each target, given as a host, a port and a weight.
 fn add_records<'a>(response: &mut Message, question: &Query, zone: Zone, targets: impl Iterator<Item = (&'a str, u16, u16)>) {
     let mut seen = BTreeSet::new();
     for (host, port, weight) in targets {

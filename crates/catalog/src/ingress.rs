@@ -72,7 +72,8 @@ fn prefixes(instance: &Instance) -> impl Iterator<Item = &str> {
     instance.exposure.iter().flat_map(|exposure| exposure.settings.prefixes()).chain(instance.exposure.is_none().then_some(ROOT))
 }
 
-/// FNV-1a. It only needs to distinguish the paths of one host name, which all belong to one namespace.
+/// Hashes the namespace and path with FNV-1a. The ID only needs to distinguish the paths of one host name, which all belong to one
+/// namespace.
 fn route_id(namespace: &Namespace, path: &str) -> String {
     let bytes = namespace.as_str().bytes().chain(path.bytes());
     format!("{:016x}", bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)))
@@ -91,7 +92,8 @@ impl Catalog {
         };
         let (mut best, mut owners) = (BTreeMap::<(&str, &str), &Instance>::new(), BTreeMap::new());
         for instance in self.hosts.by_service.keys().flat_map(|(name, namespace)| self.instances(name, namespace)) {
-            // Before cluster version 14, a second namespace could claim a host name that was still being served.
+            // Give each host name to the first namespace that declares it. Before cluster version 14, a second namespace could claim a host
+            // name that was still being served.
             for host in
                 hostnames(instance).iter().filter(|host| *owners.entry(*host).or_insert(&instance.key.namespace) == &instance.key.namespace)
             {
@@ -108,7 +110,7 @@ impl Catalog {
             service: instance.key.name.clone(),
             settings: instance.exposure.as_ref().map(|exposure| exposure.settings.clone()).unwrap_or_default(),
         };
-        // The proxy expands placeholders in host names.
+        // Drop invalid host names, which Caddy could expand as placeholders.
         let valid = best.into_iter().filter(|((host, _), _)| is_hostname(host));
         valid.map(|((host, path), instance)| ((host.to_owned(), path.to_owned()), route(instance))).collect()
     }
@@ -117,7 +119,7 @@ impl Catalog {
     pub(crate) fn route_instances(&self, labels: &[&str]) -> Vec<&Instance> {
         match labels {
             [] => Vec::new(),
-            // Until an upgraded agent replaces it, the proxy's configuration names service addresses.
+            // Legacy form: a service address in hex. The proxy uses it until the upgraded agent replaces the proxy's configuration.
             [hex] => {
                 let address = u32::from_str_radix(hex, 16).ok().map(Ipv4Addr::from_bits);
                 address

@@ -62,7 +62,8 @@ pub(crate) fn parse<'a>(labels: &[&'a str]) -> Option<(Zone, Lookup<'a>)> {
     Some((zone, parent(zone, labels).or(lookup).unwrap_or(Lookup::Unknown)))
 }
 
-/// Recognizes the empty non-terminals between a zone and its services. A caching resolver applies NXDOMAIN to the whole subtree (RFC 8020).
+/// Recognizes the empty non-terminals between a zone and its services. These must not return NXDOMAIN, which a caching resolver applies to
+/// the whole subtree (RFC 8020).
 fn parent<'a>(zone: Zone, labels: &[&'a str]) -> Option<Lookup<'a>> {
     let scope = match labels {
         [protocol, "service", scope @ ..] if protocol.starts_with('_') => scope,

@@ -1,14 +1,14 @@
 //! Failure detector for the hosts that run service instances, based on this node's own probes.
 //!
-//! Each host is pinged. When replies stop, a TCP connection to one of its instances decides. The kernel responds to both, so a busy host
-//! passes. Time is counted in rounds actually run, so a busy observer causes no false positives either.
+//! Each host is pinged. When replies stop, a TCP connection attempt to one of its instances decides whether the host is down. The kernel
+//! responds to both, so a busy host passes. Time is counted in rounds actually run, so a busy local node causes no false positives either.
 //!
 //! | state | next | when |
 //! |---|---|---|
-//! | `Unproven` | `Responding` | A ping is answered. Until then silence proves nothing: a firewall may drop pings. |
+//! | `Unconfirmed` | `Responding` | A ping is answered. Until then missing replies prove nothing: a firewall may drop pings. |
 //! | `Responding` | `Suspect` | [`MISSED_PINGS`] in a row are not answered. |
-//! | `Suspect` | `Responding`, `Unproven`, `Unreachable` | A ping is answered; only TCP responds; nothing does. |
-//! | `Unreachable` | `Unproven` | An instance accepts a connection, or the host responds at all while the catalog is current. |
+//! | `Suspect` | `Responding`, `Unconfirmed`, `Unreachable` | Respectively: a ping is answered; only TCP responds; neither responds. |
+//! | `Unreachable` | `Unconfirmed` | An instance accepts a connection, or the host responds at all while the catalog is current. |
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -102,7 +102,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Applies the evidence and returns this round's probes. Peers that are not in `hosts` are dropped.
+    /// Applies the probe results and returns this round's probes. Peers that are not in `hosts` are dropped.
     pub fn round(&mut self, hosts: impl IntoIterator<Item = IpAddr>, evidence: &Evidence) -> Vec<Probe> {
         self.round += 1;
         self.peers = hosts.into_iter().map(|host| (host, self.peers.get(&host).copied().unwrap_or_default())).collect();

@@ -49,7 +49,7 @@ pub struct Catalog {
     pub(crate) hosts: crate::ingress::HostIndex,
     for_consul: Arc<BTreeMap<String, ServiceRegistration>>,
     by_peer: OrdMap<IpAddr, imbl::OrdSet<ServiceKey>>,
-    /// Determined locally, so not part of a snapshot.
+    /// Hosts that this node cannot reach. Determined locally, so not part of a snapshot.
     unreachable: Arc<BTreeSet<IpAddr>>,
     datacenters: Counts,
     namespaces: Counts,

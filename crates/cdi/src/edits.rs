@@ -98,7 +98,7 @@ impl Edits {
             nodes: device_nodes.iter().map(node).collect::<Result<_, _>>()?,
             mounts: mounts.iter().map(mount).collect::<Result<_, _>>()?,
             hooks: hooks.iter().map(hook).collect::<Result<_, _>>()?,
-            // GID 0 is never needed: the container's root does not own any device.
+            // Skip GID 0, which is never needed: the container's root does not own any device.
             groups: additional_gids.iter().copied().filter(|g| *g != 0).collect(),
         })
     }
@@ -139,7 +139,7 @@ fn node(raw: &RawNode) -> Result<DeviceNode, String> {
     let number = |n: i64| u32::try_from(n).map_err(|_| context("its numbers must not be negative"));
     let numbers = match (major, minor) {
         (None, None) => None,
-        // Go's encoders omit zero values.
+        // Treat a missing number as 0, because Go's encoders omit zero values.
         (major, minor) => Some((number(major.unwrap_or(0))?, number(minor.unwrap_or(0))?)),
     };
     Ok(DeviceNode {

@@ -54,7 +54,7 @@ pub struct Device {
     file: (usize, usize),
     /// The device's edits, excluding those shared by all devices of the file.
     own_edits: Edits,
-    /// The host paths of the device's own nodes.
+    /// The host paths of this device's own device nodes.
     node_paths: BTreeSet<String>,
 }
 
@@ -106,7 +106,7 @@ impl Registry {
         Ok(combined)
     }
 
-    /// The host paths of the device's nodes, including the shared ones.
+    /// The host paths of this device's device nodes, including the shared ones.
     pub fn host_paths<'a>(&'a self, device: &'a Device) -> impl Iterator<Item = &'a str> {
         let shared = self.shared.get(&device.file).into_iter().flat_map(|edits| &edits.nodes);
         device.own_edits.nodes.iter().chain(shared).map(|n| n.host_path.as_str())
@@ -135,13 +135,14 @@ impl Registry {
             self.shared.insert((dir, index), shared.unwrap_or_default());
         }
         defined.retain(|key, _| !conflicts.contains(key));
-        // A device that two files in this directory define is ambiguous, even if an earlier directory also defines it.
+        // Drop a device that two files in this directory define, even if an earlier directory also defines it, because it is ambiguous.
         self.devices.retain(|key, _| !conflicts.contains(key));
         self.devices.extend(defined);
     }
 
-    /// Vendors list a device under several names: by index, by ID and as part of `all`. If one device's nodes include another's, only the
-    /// smaller is kept (the first, on a tie). Otherwise two containers could be assigned the same hardware.
+    /// Removes duplicate entries for the same hardware, which two containers could otherwise both be assigned. Vendors list a device under
+    /// several names: by index, by ID and as part of `all`. If one entry's device nodes include another's, only the smaller entry is kept
+    /// (the first, on a tie).
     fn remove_aliases(&mut self) {
         let mut order: Vec<_> = self.devices.iter().filter(|(_, d)| !d.node_paths.is_empty()).map(|(key, d)| (d, key)).collect();
         order.sort_by_key(|(d, (_, name))| (d.node_paths.len(), name == "all", d.file, name.clone()));

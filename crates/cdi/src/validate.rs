@@ -36,8 +36,8 @@ pub(crate) fn devices(devices: &[RawDevice]) -> Result<(), String> {
     Ok(())
 }
 
-/// Validates a vendor, class or device name: the first character satisfies `edge`, the last is alphanumeric, and the others are
-/// alphanumeric or in `inner`.
+/// Validates a vendor, class or device name: the first character satisfies `is_valid_first`, the last is alphanumeric, and the others are
+/// alphanumeric or in `punctuation`.
 pub(crate) fn is_name(text: &str, inner: &str, edge: fn(char) -> bool) -> bool {
     let ascii = text.is_ascii() && !text.is_empty() && text.len() <= 253;
     let end = text.chars().next_back().is_some_and(char::is_alphanumeric);

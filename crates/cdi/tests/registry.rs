@@ -121,7 +121,7 @@ fn invalid_file_is_reported_and_others_are_used() {
 
 #[test]
 fn yaml_and_json_parse_identically() {
-    // As nvidia-ctk writes it.
+    // In the format that nvidia-ctk writes.
     let yaml = r#"---
 cdiVersion: 0.5.0
 containerEdits:
@@ -157,7 +157,7 @@ kind: nvidia.com/gpu
         let error = parse_error(text);
         assert!(error.starts_with("is not a CDI specification: ") && !error.contains('\n'), "{error}");
     }
-    // YAML aliases could expand exponentially ("billion laughs").
+    // Aliases that would expand exponentially ("billion laughs") must be rejected.
     let lists =
         (1..30).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}, *a{0}]\n", n - 1)).collect::<String>();
     parse_error(&format!("a0: &a0 [x]\n{lists}"));

@@ -1,11 +1,11 @@
 //! The data that a node's templates and `secret` blocks read: variables and services from the servers, Vault and Consul.
 //!
-//! | task | in | out |
+//! | background task | input | output |
 //! |---|---|---|
-//! | server query ([`values`]) | the dependencies of all templates | one blocking query; its results |
+//! | server query ([`values`]) | the dependencies of all templates | the results of one blocking query |
 //! | store poller ([`values::stores`]), one per configured store | the dependencies on that store, time | values from Vault or Consul |
 //!
-//! It renders nothing and knows no task's files.
+//! This crate does not render templates or access task files.
 #![forbid(unsafe_code)]
 
 pub mod settings;

@@ -31,8 +31,8 @@ pub const NAMESPACE_PLACEHOLDER: &str = "{{namespace}}";
 pub const JOB_PLACEHOLDER: &str = "{{job}}";
 
 impl StoreSettings {
-    /// The prefixes of `store` that a job may read. With `secret/{{job}}`, a job named `data` would get a whole KV v2 mount, so in Vault
-    /// a placeholder never supplies the endpoint.
+    /// The prefixes of `store` that a job may read. For Vault, drops a prefix whose placeholder would expand to a KV v2 API endpoint: with
+    /// `secret/{{job}}`, a job named `data` would otherwise get the whole mount.
     pub fn readable_prefixes(&self, store: Store, namespace: &Namespace, job: &JobId) -> Vec<String> {
         let is_endpoint = |name: &str| floe_template::is_kv2_api_path(&format!("{name}/"));
         let supplies_endpoint = |path: &str| {
@@ -55,7 +55,8 @@ impl StoreSettings {
             other => Some(other.to_owned()),
         };
         let expand = |path: &String| path.split('/').map(part).collect::<Option<Vec<_>>>().map(|parts| parts.join("/"));
-        // Without the namespace, a per-job path would be open to every job of that name.
+        // Outside the default namespace, drop per-job paths that lack the namespace placeholder. They would be open to every job of that
+        // name.
         let is_allowed = |path: &&String| {
             *namespace == floe_model::ids::DEFAULT_NAMESPACE || path.contains(NAMESPACE_PLACEHOLDER) || !path.contains(JOB_PLACEHOLDER)
         };

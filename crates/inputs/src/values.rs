@@ -44,7 +44,7 @@ pub struct Reader {
     pub alloc: AllocId,
     /// The identity that access is checked for.
     pub workload: Arc<Workload>,
-    /// A server that has not reached this index does not know the allocation yet.
+    /// The allocation's modify index. A server that has not reached it may not know the allocation yet.
     pub index: u64,
 }
 
@@ -103,12 +103,12 @@ impl Values {
         }
     }
 
-    /// The requests to make with a task's Vault token, each with whether it has a response.
+    /// The requests to make with a task's Vault token, each with a flag that is true if it already has a response.
     pub fn vault_requests(&self, reader: &Reader) -> BTreeMap<VaultRequest, bool> {
         self.lock().vault_requests(reader)
     }
 
-    /// Changes whenever any task adds a new dependency.
+    /// A receiver that is notified whenever any task adds a new dependency.
     pub fn demand(&self) -> watch::Receiver<u64> {
         self.demand.subscribe()
     }

@@ -1,6 +1,6 @@
 //! A task's session with Vault: its token, and the responses to its templates' requests with their leases.
 //!
-//! A failure changes nothing here: the token and the last responses stay, and the caller tries again.
+//! A failed call leaves the token and the cached responses unchanged, and the caller retries.
 
 mod api;
 pub mod lease;
@@ -128,7 +128,7 @@ impl Session {
         match self.api.write(&token.secret, "auth/token/renew-self", &json!({})).await {
             Ok(response) => token.lease = token.lease.renewed(now, lease::seconds(&response, "/auth/lease_duration"), jitter()),
             Err(outage @ Failure::Unavailable(_)) => return Err(outage),
-            // It was revoked, or expired during an outage.
+            // The token was revoked, or expired during an outage.
             Err(_) => return Ok(false),
         }
         Ok(true)
@@ -146,7 +146,7 @@ impl Session {
         // As in Nomad, a token that cannot be renewed is not replaced either.
         let is_renewed = !self.may_expire && response.pointer("/auth/renewable") == Some(&Value::Bool(true));
         saved.token = Some(Token { secret, lease: if is_renewed { lease } else { lease.left_to_expire() } });
-        // Vault revokes leases and child tokens together with the token that created them.
+        // Drop cached responses with a lease or a child token: Vault revokes those together with the previous token, which created them.
         saved.responses.retain(|_, cached| lease_id(&cached.response).is_none() && cached.response.pointer("/auth/client_token").is_none());
         Ok(())
     }
@@ -173,7 +173,7 @@ impl Session {
         let is_static = request.operation == VaultOperation::List || (is_kv && request.operation == VaultOperation::Read);
         let lease = if is_static { Lease::polled(now, self.poll_interval) } else { Lease::of_response(request, &response, now, jitter()) };
         if let Some(id) = response.get_mut("request_id").filter(|_| is_static) {
-            // It differs at each poll, and would look like a change.
+            // Clear the request ID, which differs at each poll and would look like a change.
             *id = "".into();
         }
         saved.responses.insert(key, Cached { response: response.clone(), lease, is_static });

@@ -130,7 +130,7 @@ pub fn read_beneath(base: &Path, relative: &str, max_bytes: usize) -> Result<Opt
     let components = components(relative).ok_or_else(|| ReadError::PathEscape(path()))?;
     let normalized: std::path::PathBuf = components.into_iter().collect();
     let root = nix::fcntl::open(base, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty()).map_err(syscall_error)?;
-    // A blocking open of a FIFO would wait for a writer.
+    // Open without blocking, or a FIFO would make the call wait for a writer.
     let file = match open_beneath(&root, normalized.as_os_str(), OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()) {
         Ok(fd) => File::from(fd),
         Err(Errno::ENOENT) => return Ok(None),
@@ -181,7 +181,7 @@ pub fn replace(dir: &OwnedFd, name: &OsStr, content: &[u8], attributes: Attribut
             fchown(&file, attributes.uid.map(Uid::from_raw), attributes.gid.map(Gid::from_raw)).map_err(syscall_error)?;
         }
         fchmod(&file, Mode::from_bits_truncate(attributes.mode & 0o7777)).map_err(syscall_error)?;
-        // The write is recorded as done and is not repeated after a power failure, so it must be durable.
+        // Sync the file and its directory: the write is recorded as done and is not repeated after a power failure.
         fsync(&file).map_err(syscall_error)?;
         renameat(dir.as_fd(), temporary.as_os_str(), dir.as_fd(), name).and_then(|()| fsync(dir)).map_err(syscall_error)
     };

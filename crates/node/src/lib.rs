@@ -1,6 +1,6 @@
-//! What every part of a client builds on: its directories, its clock, subprocesses, and the RPC connection to the servers.
+//! Building blocks for every part of a client: its directories, its clock, subprocesses, and the RPC connection to the servers.
 //!
-//! Nothing here knows about allocation runners.
+//! This crate is independent of allocation runners.
 #![forbid(unsafe_code)]
 
 pub mod clock;

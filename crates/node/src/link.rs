@@ -56,7 +56,7 @@ impl Link {
         Link { servers, node_id }
     }
 
-    /// The ID of the node that this link speaks for.
+    /// The ID of the node that makes the calls.
     pub fn node_id(&self) -> &NodeId {
         &self.node_id
     }
@@ -94,8 +94,8 @@ impl Link {
             let message = read_body(response.into_body(), MAX_MESSAGE_BYTES, RESPONSE_TIMEOUT).await.unwrap_or_default();
             return Err(LinkError::NotReady { operation, server, message: String::from_utf8_lossy(&message).into_owned() });
         }
-        // The server is reachable but cannot serve the request: for example it knows no leader, or it was removed and the leader rejects
-        // what it forwards. Another server may succeed. A refusal caused by this node will be repeated by the next server.
+        // Move on to the next server. This one is reachable but cannot serve the request: for example it knows no leader, or it was removed
+        // and the leader rejects what it forwards. If this node caused the refusal, the next server will refuse too.
         self.servers.mark_failed(&server);
         if response.status() == StatusCode::NOT_FOUND && [rpc::VALUES, rpc::TURN, rpc::CATALOG].contains(&path) {
             return Err(LinkError::NotSupportedYet { operation, server });
@@ -130,7 +130,8 @@ impl Link {
         floe_model::msgpack::from_slice(&bytes.map_err(|e| invalid(floe_errors::chain(&e)))?).map_err(|e| invalid(e.to_string()))
     }
 
-    /// Requests or keeps the allocation's slot for applying a change that affects its whole group; see [`rpc::AskTurn`].
+    /// Requests or renews the allocation's slot in a rolling change, which limits how many allocations of a group apply a change at once;
+    /// see [`rpc::AskTurn`].
     pub async fn rolling_slot(&self, alloc: &AllocId, is_healthy: Option<bool>) -> Result<rpc::Turn, LinkError> {
         let request = rpc::AskTurn { node_id: self.node_id.clone(), alloc: alloc.clone(), is_well: is_healthy };
         self.call("request a rolling change slot", rpc::TURN, &request, RESPONSE_TIMEOUT).await
@@ -247,7 +248,8 @@ mod tests {
         assert_eq!(servers.first(), Some(newer));
     }
 
-    /// A server that was removed from the cluster still forwards calls, and the leader rejects them because of the forwarder.
+    /// A server that was removed from the cluster still forwards calls, and the leader rejects them because that server is no longer a
+    /// member.
     #[tokio::test]
     async fn any_refusal_rotates_to_the_next_server() {
         for status in [StatusCode::FORBIDDEN, StatusCode::GONE, StatusCode::SERVICE_UNAVAILABLE] {

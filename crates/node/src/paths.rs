@@ -44,12 +44,12 @@ pub struct NodePaths {
 }
 
 impl NodePaths {
-    /// The records of CNI attachments.
+    /// The directory of CNI attachment records.
     pub fn cni(&self) -> PathBuf {
         self.shims.with_file_name("cni")
     }
 
-    /// The catalog's journal, and the files of the DNS standby.
+    /// The directory of the service catalog's journal and the standby DNS process's files.
     pub fn catalog(&self) -> PathBuf {
         self.shims.with_file_name("catalog")
     }
@@ -103,7 +103,7 @@ impl NodePaths {
     pub fn alloc(&self, id: &AllocId) -> AllocPaths {
         AllocPaths { root: self.allocs.join(id.as_str()) }
     }
-    /// The records of a task's shim.
+    /// The record directory of a task's shim.
     pub fn shim(&self, id: &AllocId, task: &str) -> PathBuf {
         self.shims.join(shim_id(id, task))
     }

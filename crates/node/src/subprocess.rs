@@ -63,7 +63,7 @@ pub async fn run_with_input(
     let stdin = child.0.stdin.take().zip(input);
     let feed = async move {
         if let Some((mut stdin, input)) = stdin {
-            // The command may exit without reading its input.
+            // Ignore write errors: the command may exit without reading its input.
             drop(tokio::io::AsyncWriteExt::write_all(&mut stdin, input).await);
         }
     };

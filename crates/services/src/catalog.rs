@@ -97,7 +97,7 @@ impl Follower {
     async fn run(mut self, mut registered: watch::Receiver<bool>) {
         while registered.wait_for(|is_registered| *is_registered).await.is_ok() {
             if let Err(error) = self.follow().await {
-                // The registrar already warns about unreachable servers.
+                // Log at debug level: the heartbeat loop already warns about unreachable servers.
                 tracing::debug!(%error, "the service catalog stream broke");
                 if matches!(error, LinkError::NotSupportedYet { .. }) {
                     self.retry = UPGRADE_RETRY;

@@ -30,9 +30,10 @@ use tokio_util::io::ReaderStream;
 
 /// Read buffer size.
 const CHUNK_BYTES: usize = 16 << 10;
-/// A loopback connection waits only while the listener's queue is full.
+/// Timeout for a loopback connection, which waits only while the listener's backlog is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Creating a socket in a namespace briefly occupies two threads. A burst of connections must not exhaust the blocking pool.
+/// Limits concurrent socket creation, so that a burst of connections cannot exhaust the blocking pool. Creating a socket in a namespace
+/// briefly occupies two threads.
 static SOCKET_THREADS: Semaphore = Semaphore::const_new(8);
 
 /// The node's proxy for `connect` services.

@@ -50,14 +50,14 @@ struct Context {
     ingress: Option<PathBuf>,
     /// The subnet from which service addresses are allocated.
     service_subnet: Option<Subnet>,
-    /// The namespaces of the allocations on the bridge, and of the resolver addresses.
+    /// Maps a query's source address to its namespace. Covers allocations on the bridge and the per-namespace loopback resolver addresses.
     namespaces: BTreeMap<IpAddr, Namespace>,
     /// The number of local allocations in each namespace.
     #[serde(skip)]
     allocations: BTreeMap<Namespace, usize>,
 }
 
-/// A request to move off port 53, as the channel for the reply.
+/// A request to move off port 53. It consists only of the reply channel.
 type MoveRequest = oneshot::Sender<Result<(), String>>;
 
 /// The allocation runners' handle to the DNS server.
@@ -157,7 +157,7 @@ pub async fn prepare(
         tokio::task::spawn_blocking(move || (standby::Predecessor::connect(&dir), standby::saved_context(&dir).unwrap_or_default()));
     let (inherited, Context { mut namespaces, .. }) = inherit.await.unwrap_or_default();
     let (predecessor, mut sockets) = inherited.map_or((None, Sockets::default()), |(old, sockets)| (Some(old), sockets));
-    // Running tasks keep the resolver address that an earlier agent gave them.
+    // Keep the resolver addresses that an earlier agent gave to tasks that are still running.
     namespaces.retain(|address, namespace| address.is_loopback() && live.iter().any(|alloc| alloc.namespace == *namespace));
     let settings = config.dns.clone().unwrap_or_default();
     let subnet = (network.is_some() && config.dns.is_some()).then_some(config.network.subnet);
@@ -201,7 +201,7 @@ impl Prepared {
             let Some(reply) = supervisor.run(self.context.clone(), self.predecessor.take(), &mut self.moves, &stop).await else { break };
             let moved = if has_moved { Ok(()) } else { self.move_to_fallback_port(&mut server, &catalog).await };
             has_moved = moved.is_ok();
-            // The allocation may have been stopped.
+            // Ignore a closed channel: the requesting allocation may have been stopped.
             drop(reply.send(moved));
         }
         server.stop().await;
@@ -211,7 +211,7 @@ impl Prepared {
     async fn move_to_fallback_port(&mut self, server: &mut Arc<Server>, catalog: &watch::Receiver<Catalog>) -> Result<(), String> {
         let sockets = self.sockets.on_port(FALLBACK_PORT).map_err(|error| format!("listen on port {FALLBACK_PORT}: {error}"))?;
         if let Err(reason) = set_rules(self.network.as_ref(), &sockets, FALLBACK_PORT).await {
-            // Otherwise the network would retry the new rules.
+            // Restore the old rules, or the network layer would keep retrying the new ones.
             return set_rules(self.network.as_ref(), &self.sockets, PORT).await.and(Err(reason));
         }
         std::mem::replace(server, Server::start(&sockets, catalog.clone(), self.context.clone())).stop().await;

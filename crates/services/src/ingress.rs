@@ -39,7 +39,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a starting agent may wait for a server before it reports a problem, which makes another node the issuer.
 const START_GRACE: Duration = Duration::from_secs(10);
-/// How many host names a node attribute lists.
+/// Maximum number of host names listed in a node attribute.
 const MAX_NAMED_HOSTS: usize = 5;
 
 struct Ingress {
@@ -113,7 +113,7 @@ impl Ingress {
         if let Err(error) = &synced {
             tracing::debug!(error, "failed to fetch ingress certificates");
         }
-        // An agent that has not reached a server lacks certificates, and must not replace the configuration that Caddy has.
+        // Leave Caddy's configuration alone until all certificates have arrived, which requires a reachable server.
         if !self.has_certificates || synced == Ok(true) {
             if let Some(error) = synced.as_ref().err().filter(|_| self.started.elapsed() > START_GRACE) {
                 self.report(INGRESS_PROBLEM, Some(format!("Caddy keeps its last configuration: {error}")));
@@ -128,7 +128,7 @@ impl Ingress {
         is_settled
     }
 
-    /// Returns whether no certificate is missing or about to expire.
+    /// Reports missing and expiring certificates in the node's attributes. Returns true if none is missing or about to expire.
     fn report_certificates(&self, hosts: &[String], features: Option<Features>) -> bool {
         let now = clock::now();
         let describe = |host: &String| {

@@ -1,4 +1,4 @@
-//! Starts the parts of service networking in order, and holds what allocations use of them.
+//! Starts the parts of service networking in order, and holds the handles that allocations use.
 
 use crate::{
     catalog::{self, consul::Registrar, routes},
@@ -28,7 +28,7 @@ pub struct Services {
 
 /// The background tasks of [`Services`], before they are started.
 pub struct Background {
-    /// Why service addresses do not work, if they should.
+    /// The error, if service addresses are enabled but could not be set up.
     pub problem: Option<String>,
     settings: Settings,
     link: Link,

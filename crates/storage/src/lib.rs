@@ -1,12 +1,12 @@
 //! A node's storage: host volumes, CSI volumes and ephemeral disks.
 //!
-//! | task | in | out |
+//! | background task | input | output |
 //! |---|---|---|
-//! | volume monitor ([`volumes`]) | the volumes' directories, every ten seconds | the node, when they change |
-//! | CSI releaser ([`csi`]) | finished allocations, the servers' claims | unmounts and releases |
-//! | CSI prober ([`csi`]), one per plugin task | the plugin's socket | the node, when the plugin's health changes |
+//! | volume monitor ([`volumes`]) | the volumes' directories, every ten seconds | a node update, when they change |
+//! | CSI releaser ([`csi`]) | finished allocations, the servers' claims | unmounts and claim releases |
+//! | CSI prober ([`csi`]), one per plugin task | the plugin's socket | a node update, when the plugin's health changes |
 //!
-//! It stops no allocation: its caller decides what to do about usage.
+//! This crate never stops an allocation: the caller decides what to do about disk usage.
 #![forbid(unsafe_code)]
 
 pub mod csi;

@@ -191,7 +191,7 @@ pub async fn monitor(
     }
 }
 
-/// Returns `None` if the scan itself failed, which says nothing about the volumes.
+/// Fingerprints the volumes on a blocking thread. Returns `None` if the scan itself failed, in which case their state is unknown.
 async fn scan(volume_set: &VolumeSet, dirs: &VolumeDirs) -> Option<Fingerprint> {
     let (volume_set, dirs) = (volume_set.clone(), dirs.clone());
     let result = tokio::task::spawn_blocking(move || Fingerprint::read(&volume_set, &dirs)).await;

@@ -1,4 +1,4 @@
-//! The allocation state machine.
+//! The allocation state machine. A task's "gate" is the set of conditions that must hold before it may start.
 //!
 //! | phase | on | goes to | actions |
 //! |---|---|---|---|
@@ -15,13 +15,13 @@
 //! |---|---|---|---|
 //! | prestart | prepared | must succeed, or the group fails | 2 |
 //! | prestart, sidecar | prepared | leads to a restart | 3 |
-//! | none (main) | prestart tasks have succeeded, prestart sidecars run | success (batch): done; else restart | 2, the leader 1 |
+//! | none (main) | prestart tasks have succeeded, prestart sidecars run | success (batch): done; else restart | 2 (1 for the leader task) |
 //! | poststart | each main task runs or has succeeded | must succeed, or the group fails | 2 |
 //! | poststart, sidecar | as above | leads to a restart | 3 |
 //! | poststop | all others are dead, and one of them ran | must succeed, or the group fails | never signalled |
 //!
-//! `after` adds conditions on other tasks. `started`: it runs or has succeeded. `healthy`: it has been running with passing checks for the
-//! update's `min_healthy_time` without interruption, or has succeeded. `exited`: it has succeeded.
+//! A task's `after` blocks add conditions on other tasks. `started`: the other task runs or has succeeded. `healthy`: it has been running
+//! with passing checks for the update's `min_healthy_time` without interruption, or has succeeded. `exited`: it has succeeded.
 //!
 //! The group's shutdown starts once, with the first of these causes. Its tasks then stop in stages, each after the previous one has
 //! finished:
@@ -29,7 +29,7 @@
 //! | cause | event for the other tasks | allocation status |
 //! |---|---|---|
 //! | the servers stop it, or the agent shuts down | the reason | complete, unless a task had failed |
-//! | its leader exited | Leader Task Dead | complete, or failed if the leader failed |
+//! | its leader task exited | Leader Task Dead | complete, or failed if the leader failed |
 //! | a task failed permanently | Sibling Task Failed | failed |
 //! | it ran for `max_run_duration` | Not Restarting | complete |
 //! | it exceeds its `ephemeral_disk` | Disk Resources Exceeded | failed |
@@ -133,8 +133,8 @@ pub enum Input {
         /// The reason, for the task's events.
         reason: String,
     },
-    /// As [`Input::Restart`], without early deregistration or shutdown delay. It is for a task whose templates read services: tasks that list
-    /// each other would otherwise restart each other without end.
+    /// Like [`Input::Restart`], without early deregistration or shutdown delay. Used for a task whose templates read services: tasks whose
+    /// templates list each other's services would otherwise restart each other forever.
     RestartImmediately {
         /// The task.
         task: String,
@@ -219,7 +219,7 @@ pub enum Input {
     DiskPressure {
         /// Its usage in mebibytes; `None` when it cannot be measured.
         used_mb: Option<u64>,
-        /// Its reservation.
+        /// Its reservation in MiB.
         size_mb: u64,
     },
     /// An in-place update of the allocation.
@@ -316,7 +316,7 @@ impl AllocMachine {
         self.tasks.iter().filter(|(_, task)| task.is_backing_off()).map(|(name, _)| name.as_str())
     }
     /// Whether [`Input::RestartAll`] is accepted: not during shutdown, nor while a task is starting or stopping, which would break the
-    /// order.
+    /// lifecycle order.
     pub fn can_restart_all(&self) -> bool {
         self.shutdown.is_none() && self.tasks.values().all(|task| task.is_running() || !task.may_have_process())
     }
@@ -341,7 +341,7 @@ impl AllocMachine {
     pub fn set_checks(&mut self, group: &floe_model::TaskGroup) {
         self.checks = self.checks.updated(group);
     }
-    /// Continues from the check statuses that an earlier agent reported.
+    /// Restores the check statuses that the agent reported before it restarted.
     pub fn restore_checks(&mut self, saved: &CheckStates) {
         self.checks.restore(saved);
     }
@@ -367,7 +367,7 @@ impl AllocMachine {
             if any(|t| t.state().state == TaskPhase::Running) {
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| "Tasks are running".to_owned()));
             }
-            // The allocation counts as running while a task awaits its restart, and between two of its tasks.
+            // The allocation counts as running while a task awaits its restart, and between one task's exit and the next one's start.
             if any(|t| t.state().restarts > 0 || t.has_run()) {
                 let waiting = if any(|t| t.state().restarts > 0) { "Tasks are restarting" } else { "Tasks are starting" };
                 return (AllocClientStatus::Running, stopping.unwrap_or_else(|| waiting.to_owned()));

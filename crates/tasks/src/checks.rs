@@ -5,9 +5,9 @@
 //! | of a task service, or of a group service that names a task | that task runs | that task, and the allocation |
 //! | of any other group service | every main task runs | all main tasks, and the allocation |
 //!
-//! An inactive check has no result, because its last one was about a process that is gone. Its status is critical.
+//! An inactive check has no result, because its last result was for a process that no longer exists. Its status is critical.
 //!
-//! Results change the status only once a threshold is reached. Deployments, `check_restart` and the service catalog all go by the status.
+//! Results change the status only once a threshold is reached. Deployments, `check_restart` and the service catalog all use the status.
 
 use floe_model::{
     Nanos, TaskGroup, Timestamp,
@@ -50,11 +50,11 @@ struct TrackedCheck {
     last: Option<CheckResult>,
     /// `None` for a check that was added to a running task, until it has enough results.
     status: Option<CheckStatus>,
-    /// The start of the result that led to the status.
+    /// A truncated summary of the result that led to the status.
     reason: String,
     /// Whether the check is inactive.
     is_idle: bool,
-    /// How many results in a row were critical, or were not, like the last one.
+    /// The length of the current streak of critical results, or of non-critical ones.
     streak: i64,
     /// The start of the current run of passing results.
     passing_since: Option<Timestamp>,
@@ -89,7 +89,7 @@ impl TrackedCheck {
     }
 }
 
-/// One short line, which is never empty.
+/// Summarizes a result in one short line, which is never empty.
 fn summary(result: &CheckResult) -> String {
     let code = (result.status_code > 0).then(|| format!("HTTP {}", result.status_code));
     let line = code.as_deref().into_iter().chain(result.output.split_whitespace()).collect::<Vec<_>>().join(" ");
@@ -109,7 +109,7 @@ impl Checks {
             for (n, check) in service.checks.iter().enumerate() {
                 let id = service.check_id(owner, n);
                 let named = [&check.task_name, &service.task_name].into_iter().find(|t| !t.is_empty()).map(String::as_str);
-                // Validation requires a name where the group has several tasks.
+                // A script check without a task name runs in the first task. Validation requires a name if the group has several tasks.
                 let only = group.tasks.first().filter(|_| check.check_type == "script").map(|task| task.name.as_str());
                 let task = task.or(named).or(only).map(str::to_owned);
                 let check = Arc::new(Check { id, task, service: Service { checks: vec![], ..service.clone() }, check: check.clone() });
@@ -135,7 +135,7 @@ impl Checks {
         new
     }
 
-    /// Continues from the statuses that an earlier agent reported.
+    /// Restores the statuses that the agent reported before it restarted.
     pub(crate) fn restore(&mut self, saved: &CheckStates) {
         for tracked in self.0.iter_mut().filter(|w| w.status.is_none()) {
             if let Some(state) = saved.get(&tracked.check.id) {

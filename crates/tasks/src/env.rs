@@ -51,7 +51,7 @@ pub struct TaskEnv {
     secrets: StringMap,
 }
 
-/// What the client obtained for a task before its start. It has no `Debug`, so that it cannot be logged.
+/// Tokens and secrets that the client obtained for a task before its start. It does not implement `Debug`, so that it cannot be logged.
 #[derive(Clone, Default)]
 pub struct Injected {
     /// Variables with tokens. The task's `env` may use and override them.
@@ -65,7 +65,7 @@ fn sanitize(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' }).collect()
 }
 
-/// The name under which Nomad exports a variable: it cleans only those with these prefixes, and keeps their dots.
+/// The name under which Nomad exports a variable. Nomad sanitizes only names with these prefixes, and keeps their dots.
 fn nomad_name(name: &str) -> String {
     const CLEANED: [&str; 5] = ["NOMAD_ADDR_", "NOMAD_IP_", "NOMAD_PORT_", "NOMAD_HOST_PORT_", "NOMAD_META_"];
     if !CLEANED.iter().any(|prefix| name.starts_with(prefix)) {
@@ -110,7 +110,7 @@ impl TaskEnv {
         self.node.clone().into_iter().chain(self.vars.clone()).collect()
     }
 
-    /// An empty value sets nothing: a group's environment has no task name and no directories.
+    /// Sets a variable unless its value is empty, as the task name and directories are in a group's environment.
     fn set(&mut self, key: &str, value: impl Into<String>) {
         self.vars.extend(Some(value.into()).filter(|value| !value.is_empty()).map(|value| (key.to_owned(), value)));
     }
@@ -165,7 +165,7 @@ impl TaskEnv {
         }
     }
 
-    /// `IP` and `ADDR` are the node's side of a port in every network mode; `PORT` is what the task binds.
+    /// Sets the port variables. `IP` and `ADDR` are the host side of a port in every network mode; `PORT` is the port that the task binds.
     fn set_ports(&mut self, s: Source<'_>) {
         let own_network = s.alloc.network_status.as_ref().filter(|network| !network.address.is_empty() && is_isolated(s.group, s.task));
         for port in &s.alloc.allocated_resources.shared.ports {
@@ -202,7 +202,8 @@ impl TaskEnv {
         &self.vars
     }
 
-    /// The port at which traffic for this label arrives in the task's network. Nothing is mapped in the node's network, whatever `to` is.
+    /// The port at which traffic for this label arrives in the task's network. In host network mode this is the host port, because `to`
+    /// maps nothing there.
     pub fn port(&self, label: &str) -> Option<&str> {
         let get = |kind: &str| self.vars.get(&sanitize(&format!("NOMAD_{kind}_{label}"))).map(String::as_str);
         get("HOST_PORT").filter(|_| get("ALLOC_IP").is_none()).or_else(|| get("PORT"))

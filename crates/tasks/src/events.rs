@@ -105,7 +105,7 @@ pub fn counted(mut event: TaskEvent) -> TaskEvent {
     event
 }
 
-/// See [`counted`].
+/// Whether the event counts against the restart policy; see [`counted`].
 pub fn is_counted(event: &TaskEvent) -> bool {
     event.details.contains_key(COUNTED)
 }
@@ -178,7 +178,7 @@ pub fn skipping_shutdown_delay(now: Timestamp) -> TaskEvent {
     base(event::SKIPPING_SHUTDOWN_DELAY, now, "Skipping shutdown_delay as requested".to_owned())
 }
 
-/// Marks the event of [`timed_out`].
+/// The detail key that identifies a [`timed_out`] event.
 pub(crate) const TIMEOUT_DETAIL: &str = "max_run_duration";
 
 /// The allocation reached its `max_run_duration`. The task does not fail, because the work would then be rescheduled.

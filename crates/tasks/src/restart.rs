@@ -9,7 +9,7 @@ use floe_model::{
     group::{RestartMode, RestartPolicy},
 };
 
-/// The reason that clients match for a restart within the policy.
+/// The reason for a restart within the policy. API clients match on this text.
 pub const WITHIN_POLICY: &str = "Restart within policy";
 
 /// The policy's decision about an exit.

@@ -7,7 +7,7 @@
 //! | starting | start failed | backoff or dead (restart policy) | wake |
 //! | running | exited | backoff or dead (restart policy) | wake |
 //! | backoff | timer | starting | start |
-//! | backoff or restarting, during a group restart | what would otherwise start it | waiting | |
+//! | backoff or restarting, during a group restart | any event that would otherwise start it | waiting | |
 //! | waiting, backoff | `stop` | dead | |
 //! | running | `stop`, with a shutdown delay | delaying | wake at the delay's end |
 //! | starting, running; delaying once the delay has elapsed or is skipped | `stop` | stopping | signal, wake at the kill timeout |
@@ -21,7 +21,8 @@
 //! | dead | `restart_in_order` | waiting | |
 //! | dead | anything else | dead | |
 //!
-//! [`crate::alloc`] decides when a task starts and stops, from the states of all tasks in the group.
+//! [`crate::alloc`] decides when a task starts and stops, from the states of all tasks in the group. A waiting task starts when its "gate"
+//! opens: when its lifecycle hook and `after` conditions are met.
 
 mod recover;
 
@@ -86,7 +87,7 @@ enum Phase {
         kill_at: Timestamp,
         forced: bool,
     },
-    /// With `is_counted`, the restart policy decides what follows the exit.
+    /// Stopping in order to start again. With `is_counted`, the restart policy decides what follows the exit.
     Restarting {
         /// The end of the shutdown delay, while that is in progress.
         signal_at: Option<Timestamp>,
@@ -116,7 +117,7 @@ pub struct TaskMachine {
     tracker: Tracker,
     kill_timeout: Nanos,
     shutdown_delay: Nanos,
-    /// The next start waits for its gate like the first, because the other tasks may have exited too.
+    /// Whether the next start waits for the task's gate, as the first one did, because the other tasks may have exited too.
     waits_for_gate: bool,
 }
 
@@ -339,7 +340,7 @@ impl TaskMachine {
                 self.phase = Phase::Restarting { signal_at: Some(signal_at), kill_at, forced: false, is_counted: false };
                 self.tick(now)
             }
-            // The restart was already counted and reported at the exit.
+            // Start at once. The restart was already counted and reported at the exit.
             Phase::Backoff { .. } => {
                 self.state.push_event(events::restart_signaled(now, reason));
                 self.start_again()
@@ -400,7 +401,7 @@ impl TaskMachine {
                 self.phase = Phase::Delaying { until, reason: reason.to_owned() };
                 self.tick(now)
             }
-            // It was signalled already.
+            // The task was already signalled, so keep its kill deadline.
             Phase::Restarting { kill_at, forced, .. } => {
                 self.state.push_event(events::killing(now, self.kill_timeout, reason));
                 self.phase = Phase::Stopping { kill_at, forced };

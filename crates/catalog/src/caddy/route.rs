@@ -1,6 +1,7 @@
 //! Translates a job's route into Caddy handlers: allow-list, response headers, redirects, authentication and proxy, in that order.
 //!
-//! Caddy expands `{...}` in most strings, and has placeholders for files and the environment. Text from jobs goes through [`literal`].
+//! Caddy expands `{...}` in most strings, and has placeholders for files and the environment. Text from jobs is escaped with
+//! [`escape_braces`].
 
 use super::{Inputs, set};
 use crate::ingress::{Route, RouteKey, srv_name};
@@ -34,7 +35,8 @@ fn strip(prefix: &str) -> Value {
 pub(super) fn build(key: &RouteKey, route: &Route, inputs: &Inputs<'_>) -> Value {
     let ((host, path), settings) = (key, &route.settings);
     let mut steps = Vec::new();
-    // Caddy matches the cleaned path but forwards the raw one, in which a service could see the prefix of another route.
+    // Reject dot segments if the host has path routes. Caddy matches the cleaned path but forwards the raw one, in which a service could
+    // see the prefix of another route.
     if inputs.routes.range((host.clone(), String::new())..).take_while(|((other, _), _)| other == host).any(|((_, path), _)| path != ROOT) {
         let dots = json!({ "vars_regexp": { "{http.request.uri.path}": { "pattern": DOT_SEGMENT } } });
         steps.push(json!({ "match": [dots], "handle": [respond(400, "the path has a . or .. segment\n")] }));

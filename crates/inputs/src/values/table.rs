@@ -18,13 +18,13 @@ use tokio::time::Instant;
 const WAIT: Duration = Duration::from_secs(10);
 const SHORT_WAIT: Duration = Duration::from_secs(2);
 
-/// The readers that share a value. A value is shared only where all of them have the same permissions.
+/// The set of readers that share a cached value. A value is shared only among readers with the same permissions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scope {
     Namespace(Namespace),
     /// Variables, which ACL policies grant by job, group and task.
     Workload(Arc<Workload>),
-    /// What a task reads with its own Vault token.
+    /// Values that a task reads with its own Vault token.
     Task(AllocId, String),
 }
 
@@ -129,7 +129,8 @@ impl Table {
     pub(super) fn query(&self) -> Option<Query> {
         let mut query = Query { wants: Vec::new(), keys: Vec::new(), index: self.index, wait: WAIT };
         for (key, entry) in &self.entries {
-            // Every subscriber is allowed to read the value. The newest is the most likely to stay around.
+            // Query on behalf of the newest subscriber, which is the most likely to keep running. Every subscriber is allowed to read the
+            // value.
             let Some(reader) = entry.readers.values().next_back() else { continue };
             let (kind, name) = match &key.1 {
                 Dependency::Variable(path) => (rpc::VARIABLE, path.as_str()),
@@ -162,7 +163,7 @@ impl Table {
             let key = usize::try_from(value.want).ok().and_then(|position| query.keys.get(position));
             let Some((key, entry)) = key.and_then(|key| Some((key, self.entries.get_mut(key)?))) else { continue };
             if value.denied {
-                // Rendered files stay, but no task that starts later gets the value.
+                // Drop the cached value, so that no task that starts later gets it. Files that are already rendered stay.
                 (entry.found, entry.error, entry.version) = (None, Some(MissingReason::Refused(value.trouble)), value.version);
                 entry.changes += 1;
                 outcome.has_changed = true;
@@ -250,7 +251,7 @@ impl Table {
     }
 
     pub(super) fn missing_reason(&self, reader: &Reader, dependency: &Dependency) -> Option<MissingReason> {
-        // Whether servers can be asked says nothing about stores.
+        // Report a failed server query only for values that come from the servers, not from Vault or Consul.
         let failed =
             || self.last_failure.as_ref().filter(|_| dependency.store().is_none()).map(|(reason, _)| MissingReason::Failed(reason.clone()));
         self.stale_reason(reader, dependency, true).or_else(failed)
@@ -274,7 +275,7 @@ fn own_paths(key: &Key) -> Option<Found> {
     Some(Found::VariablePaths(workload.own_variables().into_iter().filter(|path| path.starts_with(prefix)).collect()))
 }
 
-/// The store that the node reads this from, with its own token.
+/// The store from which the node reads this key with the node's token, if any.
 fn node_store((scope, dependency): &Key) -> Option<Store> {
     dependency.store().filter(|_| matches!(scope, Scope::Namespace(_)))
 }

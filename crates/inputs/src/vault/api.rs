@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 pub(super) struct Api {
     settings: StoreSettings,
-    /// Dropped after an outage, because the CA file may have changed.
+    /// The HTTP client. Dropped after an outage, because the CA file may have changed.
     service: Option<Service>,
 }
 
@@ -43,7 +43,7 @@ impl Api {
         let result =
             classify(service.call_with_token(token, method, &target, body.into()).await, Response::errors, &format!("access to {path}"));
         self.service = (!matches!(result, Err(Failure::Unavailable(_)))).then_some(service);
-        // The parser's message may quote the response.
+        // Omit the parser's message, which may quote the response.
         let not_json = |_| Failure::Unavailable("not a Vault response: check the address".to_owned());
         let parse = |response: Response| {
             if response.body.is_empty() { Ok(json!({})) } else { serde_json::from_slice(&response.body).map_err(not_json) }
@@ -60,7 +60,7 @@ impl Api {
     async fn mount(&mut self, token: &str, path: &str) -> Result<Mount, Failure> {
         let response = match self.call(token, &format!("sys/internal/ui/mounts/{path}"), "", None).await {
             Err(outage @ Failure::Unavailable(_)) => return Err(outage),
-            // If the token may not use the path, the request itself reports that.
+            // Ignore other errors. If the token may not use the path, the actual request reports that.
             other => other.ok().flatten().unwrap_or_default(),
         };
         let text = |pointer: &str| response.pointer(pointer).and_then(Value::as_str);
@@ -82,7 +82,7 @@ impl Api {
                 let query = if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) };
                 self.call(token, &path, &query, None).await?
             }
-            // Vault responds to an empty list with 404.
+            // Treat 404 as an empty list, which is how Vault reports one.
             VaultOperation::List => Some(self.call(token, &path, "?list=true", None).await?.unwrap_or_else(|| json!({}))),
             VaultOperation::Write if mount.kv2_prefix.is_some() => {
                 Some(self.write(token, &path, &json!({ "data": request.parameters })).await?)

@@ -45,9 +45,10 @@ impl Lease {
         Lease { seconds, renewable, due: Some(after(now, seconds, share)), expires: Some(after(now, seconds, 1_000)) }
     }
 
-    /// After a renewal that granted `seconds`. A shorter duration means that the maximum TTL is near, so the next step is a replacement.
+    /// The lease after a renewal that granted `seconds`. A duration shorter than the original means that the maximum TTL is near, so the
+    /// lease is replaced when it is next due.
     pub(super) fn renewed(self, now: Timestamp, seconds: i64, jitter: u16) -> Lease {
-        // Vault rounds to seconds.
+        // Allow one second of slack, because Vault rounds to seconds.
         Lease { seconds: self.seconds, ..Lease::granted(now, seconds.max(1), seconds + 1 >= self.seconds && seconds > 0, jitter) }
     }
 
@@ -122,7 +123,7 @@ mod tests {
 
     const START: Timestamp = Timestamp(0);
 
-    /// Whether it is renewed, when it is due, and when it expires.
+    /// Whether the lease is renewable, when it is due, and when it expires.
     fn plan(lease: Lease) -> (bool, Option<i64>, Option<i64>) {
         let seconds = |time: Option<Timestamp>| time.map(|time| time.0 / 1_000_000_000);
         (lease.renewable, seconds(lease.due), seconds(lease.expires))

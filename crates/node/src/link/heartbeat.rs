@@ -8,11 +8,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The heartbeat timeout, after which the next server is tried. Two stalled servers fit into a lease and its grace period.
+/// The heartbeat timeout, after which the next server is tried. Short enough that timing out on two servers still fits within the lease and
+/// its grace period.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum backoff after a failed heartbeat. A new leader waits only seconds for each node.
 const MAX_LEASE_RETRY: Duration = Duration::from_secs(1);
-/// One in this many consecutive failed heartbeats is logged, after one for each server.
+/// After the first failure with each server, only one in this many consecutive failed heartbeats is logged.
 const LOG_EVERY_NTH: usize = 15;
 /// How long a stopping agent tries to announce its restart.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +37,7 @@ impl Link {
             let is_registered = *registered.borrow() && last_registered.as_ref() == Some(&current);
             let started = clock::now();
             let servers = self.servers.all().len();
-            // When every server has failed once, the network or the leader's disk may just be slow.
+            // Use a longer timeout once every server has failed: the network or the leader's disk may just be slow.
             let timeout = match servers {
                 0 | 1 => RESPONSE_TIMEOUT,
                 _ if failures < servers => LEASE_TIMEOUT,
@@ -66,7 +67,7 @@ impl Link {
                     registered.send_replace(true);
                     last_registered = Some(current);
                     retry = FIRST_RETRY;
-                    // Leaves two attempts before the lease expires.
+                    // Renew at half the TTL, which leaves two attempts before the lease expires.
                     Duration::from_millis(lease.ttl_ms / 2)
                 }
                 Err(error) => {
@@ -90,7 +91,8 @@ impl Link {
         }
     }
 
-    /// Asks for the restart grace, trying each server once.
+    /// Tells the servers that the agent is restarting, so that they grant a grace period before replacing its allocations. Tries each
+    /// server once.
     pub async fn announce_restart(&self) {
         let body = Heartbeat { node_id: self.node_id.clone() };
         let deadline = tokio::time::Instant::now() + ANNOUNCE_TIMEOUT;

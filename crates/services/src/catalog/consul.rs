@@ -46,7 +46,8 @@ impl Registrar {
         Self { settings, node, failures, registered: Instances::new(), reported: BTreeMap::new() }
     }
 
-    /// Starts with the first update from a server: the journal may list instances that have ended since.
+    /// Keeps Consul in sync with the catalog. Waits for the first update from a server, because the journal may list instances that have
+    /// since stopped.
     pub(crate) async fn run(mut self, mut catalog: watch::Receiver<Catalog>) {
         let (mut desired, mut due, mut retry) = (None, None, FIRST_RETRY);
         loop {
@@ -135,7 +136,7 @@ impl Registrar {
             });
             call(consul, Method::PUT, "/v1/agent/service/register", definition).await?;
         }
-        // Registering again keeps the check's old status.
+        // Always update the check, because re-registering a service keeps the check's old status.
         call(consul, Method::PUT, &format!("/v1/agent/check/update/{}", escape(&check.check_id)), json!({ "Status": check.status }))
             .await?;
         self.registered.insert(instance.id.clone(), instance.clone());

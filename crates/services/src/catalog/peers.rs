@@ -24,9 +24,9 @@ use tokio::sync::watch;
 
 /// Retry delay after failing to open the probe sockets.
 const OPEN_RETRY: Duration = Duration::from_secs(60);
-/// How many rounds after a host becomes unreachable the proxy's connections to it are reset. Otherwise a request on a pooled connection
-/// would hang for many minutes. The first reset waits for the proxy's next DNS lookup; the second lets WebSockets and slow requests outlast
-/// a short outage.
+/// When to reset the proxy's connections to an unreachable host, in rounds since it became unreachable. Without a reset, a request on a
+/// pooled connection would hang for many minutes. The first delay allows for the proxy's next DNS lookup; the second lets WebSockets and
+/// slow requests survive a short outage.
 const RESETS: [(u64, Reset); 2] = [(1, Reset::Stalled), (20, Reset::All)];
 
 /// Runs until dropped. Idle while no service spans two hosts.
@@ -115,9 +115,9 @@ async fn reset(ports: BTreeSet<SocketAddr>, scope: Reset) {
 
 fn outcome(dial: Option<Dial>) -> DialOutcome {
     match dial.map(Dial::finish) {
-        // An instance may close a connection on which nothing is sent.
+        // A reset counts as accepted: an instance may close a connection on which nothing is sent.
         Some(Ok(()) | Err(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)) => DialOutcome::Accepted,
-        // Running out of local sockets or ports says nothing about the peer.
+        // Do not treat running out of local sockets or ports as a dead peer.
         None | Some(Err(ErrorKind::ConnectionRefused | ErrorKind::AddrNotAvailable)) => DialOutcome::Refused,
         Some(Err(_)) => DialOutcome::NoResponse,
     }

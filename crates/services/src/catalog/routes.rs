@@ -45,7 +45,8 @@ pub(super) fn backends_by_address(catalog: &Catalog, addresses: impl IntoIterato
 
 fn backend(instance: &Instance) -> Option<Backend> {
     let routing = instance.routing.as_deref().filter(|_| instance.status == CheckStatus::Passing)?;
-    // A packet is translated only once, so it cannot go through this node's own port maps.
+    // Route to a local instance by its allocation address. A packet is translated only once, so it cannot also go through this node's port
+    // mappings.
     let is_local = routing.alloc_port != 0;
     let (address, port) = if is_local { (&routing.alloc_address, routing.alloc_port) } else { (&routing.address, routing.port) };
     Some(Backend {

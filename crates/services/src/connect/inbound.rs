@@ -15,7 +15,7 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// Maximum number of connections from other nodes. The rest of the RPC port's 4,096 stay free for Raft and heartbeats.
+/// Maximum number of connections from other nodes. The rest of the RPC port's 4,096 connections stay free for Raft and heartbeats.
 const MAX_CONNECTIONS: usize = 3_072;
 /// Connections reserved for allocations with fewer than [`FEW_CONNECTIONS`], so that a hung service cannot starve the others.
 const RESERVED_CONNECTIONS: usize = 512;

@@ -75,7 +75,7 @@ impl Upstream {
             let upstream = self.clone();
             tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
                 match upstream.open().await {
-                    // Either end may break the connection.
+                    // Ignore relay errors: either end may break the connection.
                     Ok(peer) => drop((relay(caller, peer).await, slot)),
                     Err(why) => tracing::warn!(service = upstream.name, namespace = %upstream.namespace, why, "cannot reach an upstream"),
                 }
@@ -99,7 +99,7 @@ impl Upstream {
         Err(last_error)
     }
 
-    /// As in Consul, a warning does not exclude an instance.
+    /// The usable instances, starting from a random one. As in Consul, a warning status does not exclude an instance.
     fn instances(&self, catalog: &Catalog) -> Vec<Instance> {
         let usable = catalog
             .instances(&self.name, &self.namespace)
@@ -125,7 +125,7 @@ impl Upstream {
 
     async fn tunnel(&self, node: &ConnectNode, instance: &Instance) -> Result<Peer, String> {
         let channels = match &self.connect.security {
-            // Agents without TLS listen only on loopback.
+            // Connect in plaintext. Agents without TLS listen only on loopback.
             Security::Plain => Channels::new(Security::Plain),
             Security::Tls(credentials) => {
                 let id = node.id.as_str().parse().map_err(|_| "its node has no certificate")?;
@@ -151,7 +151,7 @@ async fn relay(mut caller: TcpStream, peer: Peer) -> io::Result<()> {
         Peer::Local(mut service) => tokio::io::copy_bidirectional(&mut caller, &mut service).await.map(drop),
         Peer::Remote(mut sender, received) => {
             let (from_caller, to_caller) = caller.into_split();
-            // The response must still be delivered when the service has stopped reading.
+            // Ignore upload errors, so that the response is still delivered when the service has stopped reading.
             let upload = async move {
                 drop(sender.send_all(&mut read_all(from_caller).map(Ok)).await);
                 Ok(())

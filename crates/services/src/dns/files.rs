@@ -12,18 +12,19 @@ const LOOPBACK: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loo
 /// The network namespace that a task is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Network {
-    /// The node's own.
+    /// The host's network namespace.
     Host,
-    /// The task cannot reach the node's loopback.
+    /// A separate namespace, from which the task cannot reach the node's loopback.
     Isolated,
 }
 
-/// The job's DNS settings, with the node's as defaults.
+/// Generates `resolv.conf` from the job's DNS settings, with the node's as defaults.
 pub fn resolv_conf(wanted: &DnsConfig, network: Network) -> String {
     merge(wanted, network, &RESOLV_CONFS.map(|path| fs::read_to_string(path).unwrap_or_default()))
 }
 
-/// Without a search list, resolvers search the domain of the host name. A generated one, `ALLOCATION.TASK`, would make that the task's name.
+/// Adds `search .` if there is no search list. Otherwise resolvers search the domain of the host name, which for a generated host name
+/// (`ALLOCATION.TASK`) would be the task's name.
 pub fn prevent_implied_search(resolv_conf: &mut String) {
     if values(resolv_conf, "search").is_empty() {
         resolv_conf.push_str("search .\n");
@@ -48,7 +49,7 @@ pub fn hosts(network: Network, (address, name): (&str, &str), extra: &str) -> Op
         Some(_) if extra.is_empty() => return None,
         _ => LOOPBACK,
     };
-    // The first line with a name wins.
+    // Put the extra lines first, because the first line with a name wins.
     Some(format!("{extra}{}\n{address} {name}\n", base.trim_end()))
 }
 
@@ -66,7 +67,7 @@ fn merge(wanted: &DnsConfig, network: Network, files: &[String]) -> String {
         if key == "search" && found.is_empty() {
             found = files.first().map(|file| values(file, "domain")).unwrap_or_default();
         }
-        // `trust-ad` was meant for a resolver on the same machine.
+        // Drop `trust-ad`, which was meant for a resolver on the same machine.
         found.retain(|value| value != "trust-ad");
         let entries = or_default(configured, found);
         if !entries.is_empty() {

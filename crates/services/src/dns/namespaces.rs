@@ -11,7 +11,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-/// The node's DNS server, as one task reaches it.
+/// The addresses at which one task reaches the node's DNS server.
 #[derive(Clone, Copy, Debug)]
 pub struct Resolver {
     pub(super) gateway: Ipv4Addr,

@@ -75,7 +75,7 @@ impl Server {
     pub(super) async fn stop(&self) {
         self.stop.cancel();
         self.tasks.close();
-        // A client retries a lost query.
+        // Bound the wait: a client retries a query that is dropped.
         let _ = timeout(DRAIN_TIMEOUT, self.tasks.wait()).await;
         self.abort.cancel();
         self.tasks.wait().await;
@@ -160,7 +160,7 @@ impl Server {
                 },
             };
             if let Some(response) = response {
-                // The client may be gone.
+                // Ignore send errors: the client may be gone.
                 drop(socket.send_to(&response, source).await);
             }
         }

@@ -1,4 +1,5 @@
-//! The listening sockets. They pass between agents and standbys without ever being closed, so queries wait instead of being refused.
+//! The DNS server's listening sockets. Agents and standby processes pass them to each other without ever closing them, so queries wait
+//! instead of being refused.
 
 use floe_runtime::{receive_descriptor, send_descriptor};
 use std::{
@@ -48,7 +49,7 @@ impl Sockets {
         Ok(moved)
     }
 
-    /// Sends one byte with each descriptor, then one without.
+    /// Passes the sockets to another process. Each descriptor is sent with one byte, and a final byte without a descriptor ends the list.
     pub(super) fn send(&self, mut to: &UnixStream) -> io::Result<()> {
         self.0.iter().flat_map(|(udp, tcp)| [udp.as_fd(), tcp.as_fd()]).try_for_each(|fd| send_descriptor(to, b"s", fd))?;
         to.write_all(b".")

@@ -77,8 +77,8 @@ impl<'a> Supervisor<'a> {
         Self { sockets, dir, exe, standby: None, saved: Vec::new() }
     }
 
-    /// Returns `None` after `stop`: the control socket closes and the standby takes over. Returns a request to move the sockets
-    /// once no standby holds them any more.
+    /// Supervises the standby. Returns `None` after `stop`, at which point the control socket closes and the standby takes over. If a
+    /// request to move the sockets arrives, kills the standby so that it no longer holds them, and returns the request.
     pub(super) async fn run(
         mut self,
         mut context: watch::Receiver<Context>,
@@ -92,7 +92,7 @@ impl<'a> Supervisor<'a> {
                 tracing::warn!(%error, "failed to start the DNS standby; lookups may fail during an agent restart");
             }
             if let Some(Predecessor(mut stream)) = predecessor.take() {
-                // The standby may already have exited.
+                // Ignore write errors: the previous standby may already have exited.
                 drop(stream.write_all(QUIT));
             }
             if is_last {
@@ -179,7 +179,7 @@ async fn until_replaced(listener: &tokio::net::UnixListener, sockets: &Sockets) 
         sockets.send(&stream)?;
         tokio::net::UnixStream::from_std(stream)?.read_u8().await
     };
-    // An agent that fails to start closes the connection without sending anything.
+    // Keep serving after a failed transfer: an agent that fails to start closes the connection without sending anything.
     while transfer().await.is_err() {
         tokio::time::sleep(POLL_INTERVAL / 10).await;
     }

@@ -47,7 +47,8 @@ impl Upstreams {
             match exchange(*server, query, is_tcp, if untried == 0 { LAST_TIMEOUT } else { TIMEOUT }).await {
                 Ok(response) if is_failure(&response) => failure = Some(response),
                 Ok(response) => {
-                    // Only an unreachable server changes the order: one failed name says little about a server.
+                    // Prefer this server only if the earlier ones were unreachable. An error response for one name says little about a
+                    // server.
                     if failure.is_none() {
                         self.preferred.store(position, Ordering::Relaxed);
                     }
@@ -77,7 +78,7 @@ async fn exchange(server: SocketAddr, query: &[u8], is_tcp: bool, timeout: Durat
     tokio::time::timeout(timeout, async { if is_tcp { over_tcp(server, query).await } else { over_udp(server, query).await } }).await?
 }
 
-/// Each query has its own socket, and so a random source port.
+/// Sends a query from a new socket, so that each query has a random source port.
 async fn over_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;

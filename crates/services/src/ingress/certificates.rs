@@ -1,4 +1,5 @@
-//! Compares the cluster's certificates with those in Caddy's own storage, to decide what to load, order and upload. Does no I/O.
+//! Compares the cluster's ("shared") certificates with those in this node's Caddy storage ("local"), to decide what to load, order and
+//! upload. Does no I/O.
 
 use floe_api::rpc::IngressCertificate;
 use floe_catalog::caddy;
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of certificates uploaded per call.
 const MAX_UPLOADS: usize = 20;
 
-/// A renewal is overdue when this fraction of the lifetime is left. It is due at a third.
+/// A renewal is overdue when 1/N of the lifetime is left. It is due when a third is left.
 const OVERDUE_FRACTION: i64 = 6;
 /// A certificate that expires this soon is checked often.
 const URGENT_WINDOW: Nanos = Nanos::from_mins(5);
@@ -20,7 +21,7 @@ pub(super) struct Plan {
     pub(super) lists: caddy::Certificates,
     /// The chains and keys that Caddy serves from its own storage.
     pub(super) own: Vec<(String, String)>,
-    /// The managed host names for which it has yet to obtain a certificate.
+    /// The managed host names for which Caddy has yet to obtain a certificate.
     pub(super) ordered: BTreeSet<String>,
 }
 
@@ -77,7 +78,7 @@ impl Certificates {
             let pem = IngressCertificate { directory: self.directory.clone(), ..pem };
             let known = before.remove_entry(&pem.host);
             let new = known.as_ref().is_none_or(|(_, known)| known.pem != pem).then(|| Inspected::new(pem));
-            // Caddy may be between writing the key and the certificate.
+            // Keep the previous pair if the new one is invalid: Caddy may be between writing the key and the certificate.
             self.own.extend(new.filter(|(_, new)| new.validity.is_ok()).or(known));
         }
     }
@@ -88,8 +89,9 @@ impl Certificates {
         known.validity.clone().ok()
     }
 
-    /// Caddy's certificates that are better than the cluster's. Only the issuer replaces one from another ACME directory; otherwise two
-    /// nodes with different configurations would keep overwriting each other's.
+    /// The local certificates that expire later than the cluster's, or that the cluster lacks. Only the issuer (the node that orders
+    /// certificates) replaces one from another ACME directory; otherwise two nodes with different configurations would keep overwriting
+    /// each other's.
     pub(super) fn to_upload(&self, is_issuer: bool) -> Vec<IngressCertificate> {
         let is_better = |own: &&Inspected| match self.current(&own.pem.host) {
             Some(shared) => own.validity.as_ref().is_ok_and(|own| own.not_after > shared.not_after),
@@ -99,7 +101,7 @@ impl Certificates {
         better.map(|own| IngressCertificate { version: self.version(&own.pem.host), ..own.pem.clone() }).collect()
     }
 
-    /// Caddy's own certificate, unless the cluster has a different one that lasts at least as long.
+    /// The local certificate, unless the cluster has a different one that lasts at least as long.
     fn best_own(&self, host: &str) -> Option<&Inspected> {
         let is_shared = |own: &Inspected| self.shared.get(host).is_some_and(|shared| shared.is_same_chain(own));
         let is_better = |own: &Validity| self.current(host).is_none_or(|shared| own.not_after > shared.not_after);
@@ -110,9 +112,9 @@ impl Certificates {
         self.shared.get(host).filter(|shared| shared.validity.is_ok())
     }
 
-    /// Caddy keeps managing a certificate that it obtained until another replaces it, even on a node that is no longer the issuer, so no
-    /// chain is in both lists or moves between them. Among the other host names, Caddy orders those that are due and that `may_order`
-    /// accepts.
+    /// Decides which certificates Caddy manages and which it only loads. Caddy keeps managing a certificate that it obtained until another
+    /// replaces it, even on a node that is no longer the issuer, so no chain is in both lists or moves between them. For the other host
+    /// names, Caddy orders the certificates that are due, if `may_order` allows it.
     pub(super) fn plan(&self, hosts: &[String], may_order: impl Fn(&str) -> bool, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         for host in hosts {

@@ -8,7 +8,8 @@ use floe_catalog::{
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
-/// How long new host names and certificates wait for orders in progress. A reload cancels those, and the CA counts each new attempt.
+/// How long a reload for new host names or certificates waits for ACME orders in progress. A reload cancels those orders, and the CA counts
+/// each new attempt.
 const ORDER_WAIT: Duration = Duration::from_secs(20);
 /// How long Caddy gets to read its own certificates, which it does in the background.
 const READ_WAIT: Duration = Duration::from_secs(3);
@@ -41,7 +42,7 @@ impl Loader {
         }
         let mut has_dns_provider = false;
         if let Some(name) = settings.dns_provider.get("name") {
-            // A provider that exists complains about its missing settings instead.
+            // Detect the module by the error text: a provider that exists fails with an error about its missing settings instead.
             if proxy.convert(&format!("{{\n\tacme_dns {name}\n}}\n")).await?.is_err_and(|reason| reason.contains("module not registered")) {
                 warnings.push(format!("Caddy lacks the DNS provider {name:?}; run a build with the module dns.providers.{name}"));
             } else if self.is_provider_refused {
@@ -54,7 +55,8 @@ impl Loader {
         Ok((Features { is_supported, has_dns_provider }, warnings))
     }
 
-    /// Brings Caddy up to date, unless that can wait for orders in progress.
+    /// Brings Caddy's configuration up to date. Changes that only add host names or certificates are deferred while ACME orders are in
+    /// progress.
     pub(super) async fn load(&mut self, proxy: &Proxy, mut inputs: Inputs<'_>, plan: Plan) -> Result<(), String> {
         self.in_progress.take_if(|(hosts, since)| hosts.is_disjoint(&plan.ordered) || since.elapsed() > ORDER_WAIT);
         if self.in_progress.is_some() && only_adds_hosts(&self.routes, inputs.routes) {
@@ -65,7 +67,7 @@ impl Loader {
         }
         let mut outcome = proxy.load(caddy::config(&inputs, &plan.lists)).await?;
         if let Some(reason) = outcome.as_ref().err().filter(|reason| inputs.features.has_dns_provider && reason.contains("DNS provider")) {
-            // The reason may quote a token, so it does not become a node attribute.
+            // Only log the reason. It may quote a token, so it must not become a node attribute.
             tracing::warn!("Caddy refused client.ingress.dns_provider: {reason}");
             (self.is_provider_refused, inputs.features.has_dns_provider) = (true, false);
             outcome = proxy.reload(caddy::config(&inputs, &plan.lists)).await?;
@@ -85,7 +87,8 @@ fn refused(reason: String) -> String {
     format!("Caddy refused its configuration: {reason}")
 }
 
-/// A change to a host name that is being served, such as a new password, does not wait.
+/// Whether `new` differs from `old` only by added host names. Such a reload can wait, unlike a change to a host name that is being served,
+/// such as a new password.
 fn only_adds_hosts(old: &Routes, new: &Routes) -> bool {
     let hosts: BTreeSet<_> = old.keys().map(|(host, _)| host).collect();
     new.iter().filter(|((host, _), _)| hosts.contains(host)).eq(old)

@@ -62,7 +62,7 @@ pub(crate) async fn is_running(directory: &Path) -> bool {
 
 impl Proxy {
     pub(super) fn new(settings: &IngressSettings) -> Self {
-        // Certificates of a staging directory must not count for the real one.
+        // Use separate storage for each ACME directory, so that staging certificates are not mistaken for production ones.
         Self { directory: settings.directory.clone(), storage: format!("storage/{}", digest(&settings.proxy.acme_directory)) }
     }
 
@@ -93,7 +93,7 @@ impl Proxy {
         self.call(Request::post("/adapt").header(header::CONTENT_TYPE, "text/caddyfile"), caddyfile.to_owned()).await
     }
 
-    /// Marks a configuration that uses this storage, and has no certificate in both of Caddy's lists.
+    /// The `@id` that marks a configuration which uses this storage and has no certificate that is both managed and loaded.
     fn lists_id(&self) -> String {
         format!("floe-lists-{}", digest(&self.storage))
     }

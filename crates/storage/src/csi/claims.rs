@@ -46,7 +46,7 @@ impl Csi {
         files.filter_map(|file| serde_json::from_slice(&fs::read(file.path()).ok()?).ok()).collect()
     }
 
-    /// The caller holds the volume's lock.
+    /// Writes a claim record atomically. The caller must hold the volume's lock.
     pub(super) fn save(&self, record: &Record) -> Result<(), CsiError> {
         let (path, temp_path) = (self.record_path(&record.claim), self.root.join(staging_name(&record.claim.key)));
         let write = || {
@@ -72,7 +72,8 @@ impl Csi {
         for (method, name) in steps {
             let request = proto::NodeUnmount { volume_id: claim.external_id.clone(), path: plugin.path(&name) };
             ignore_not_found(call(&plugin.socket, method, &request, CALL_TIMEOUT).await)?;
-            // Never recursive. It fails on a mount point, so a plugin's false success does not release the volume.
+            // Remove the path, never recursively. This fails on a mount point, so the volume is not released if the plugin wrongly reported
+            // success.
             let path = self.mounts_dir(&claim.plugin_id).join(name);
             let removed = fs::remove_dir(&path)
                 .or_else(|error| if error.kind() == ErrorKind::NotADirectory { fs::remove_file(&path) } else { Err(error) });

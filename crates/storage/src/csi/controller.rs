@@ -34,7 +34,7 @@ impl Csi {
         if let Some(what) = missing {
             return Err(CsiError::refused(format!("plugin {:?} cannot {what}", volume.plugin_id)));
         }
-        // A former leader's call may still be running.
+        // Take the volume's lock, because a call from a former leader may still be running.
         let _guard = self.lock("controller", &volume.key()).await;
         let (volume_id, secrets) = (volume.external_id.clone(), volume.secrets.clone());
         let mut reply = CsiReply::default();

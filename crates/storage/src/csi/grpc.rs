@@ -38,8 +38,9 @@ impl From<Status> for CsiError {
     }
 }
 
-/// Hetzner's driver reports its API's refusals as `Internal`, in the form `failed to create volume: TEXT (CODE)` or `(CODE, REQUEST_ID)`.
-/// A rate limit does not count: it can also hit while the driver waits for a volume that exists.
+/// Whether the message is a definite rejection from Hetzner's driver, which reports its API's refusals as `Internal`, in the form `failed
+/// to create volume: TEXT (CODE)` or `(CODE, REQUEST_ID)`. A rate limit does not count: it can also occur while the driver waits for a
+/// volume that already exists.
 fn is_hetzner_rejection(message: &str) -> bool {
     let codes = ["unauthorized", "forbidden", "token_readonly", "invalid_input", "resource_limit_exceeded", "no_space_left_in_location"];
     let details = message.strip_prefix("failed to create volume: ").and_then(|rest| rest.strip_suffix(')')?.rsplit_once(" ("));

@@ -46,7 +46,7 @@ pub struct Csi {
     node: watch::Sender<Arc<Node>>,
     paths: NodePaths,
     root: PathBuf,
-    /// Keyed by allocation and task.
+    /// The running plugins, keyed by allocation and task.
     plugins: Mutex<BTreeMap<(AllocId, String), Plugin>>,
     locks: Mutex<Locks>,
     /// Wakes [`Csi::release_ended`].
@@ -64,7 +64,7 @@ struct Plugin {
 }
 
 impl Csi {
-    /// Keeps its mounts and records next to `netns_dir`, and advertises plugins in `node`.
+    /// Creates the CSI state. Mounts and records are kept next to `netns_dir`, and plugins are advertised in `node`.
     pub fn new(netns_dir: &Path, link: Link, node: watch::Sender<Arc<Node>>, paths: NodePaths) -> Self {
         Self {
             root: netns_dir.with_file_name("csi").join(link.node_id().as_str()),
@@ -91,7 +91,7 @@ impl Csi {
         found.ok_or_else(|| CsiError::refused(format!("plugin {id:?} is not running or not healthy on this node")))
     }
 
-    /// The specification allows one call at a time per volume and service.
+    /// Locks a volume for one CSI service. The specification allows one call at a time per volume and service.
     async fn lock(&self, service: &'static str, volume: &CsiKey) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);

@@ -90,7 +90,7 @@ impl MountRequest<'_> {
         let (csi, key) = (self.csi, &self.usage.key);
         let path = |claim: &CsiClaim| csi.mounts_dir(&claim.plugin_id).join(target_name(key, self.alloc));
         let mounted = || csi.records().into_iter().find(|r| r.is_mounted && r.claim.key == *key && r.claim.alloc == *self.alloc);
-        // A restart needs neither a server nor the plugin.
+        // Reuse an existing mount, so that a task restart needs neither a server nor the plugin.
         if let Some(record) = mounted() {
             return Ok(path(&record.claim));
         }
@@ -101,7 +101,7 @@ impl MountRequest<'_> {
         };
         let claim = CsiClaim::of(&volume, &attachment, self.alloc);
         let _guard = csi.lock("node", key).await;
-        // A stale mount from before the node was fenced: its device is gone.
+        // Wait until a stale mount from before the node was fenced (forcibly detached) is removed. Its device is gone.
         if csi
             .records()
             .iter()

@@ -38,7 +38,7 @@ impl Csi {
             created.map_err(|error| format!("csi_plugin: create {}: {error}", path.display()))
         };
         let source = directory(self.paths.alloc(alloc).task(&task.name).join(SOCKET_DIR), 0o777)?;
-        // Not every plugin removes the socket of its previous run.
+        // Remove a socket left by the previous run, which not every plugin does itself.
         drop(fs::remove_file(source.join(SOCKET)));
         let destination = mount_path(&config.mount_dir)?;
         spec.env.entry("CSI_ENDPOINT".to_owned()).or_insert_with(|| format!("unix://{}", destination.join(SOCKET).display()));
@@ -107,7 +107,7 @@ impl Registration<'_> {
             Some(plugin) => plugins.insert(self.key.clone(), plugin),
             None => plugins.remove(&self.key),
         };
-        // During an update a node may run a plugin twice; a healthy one comes last, and so wins.
+        // Sort healthy plugins last, so that they win in the maps: during an update a node may run a plugin twice.
         let mut sorted: Vec<&Plugin> = plugins.values().collect();
         sorted.sort_by_key(|plugin| plugin.info.healthy);
         let all_but = |excluded: &str| -> BTreeMap<String, CsiInfo> {
@@ -158,7 +158,7 @@ async fn query<R: prost::Message + Default>(socket: &Path, method: &'static str)
     Ok(call(socket, method, &proto::Empty {}, PROBE_TIMEOUT).await?)
 }
 
-/// The numbers of a service's RPC capabilities.
+/// A CSI service's RPC capabilities, as the specification's enum values.
 async fn capabilities(socket: &Path, method: &'static str) -> Result<Vec<i32>, CsiError> {
     let response: proto::Capabilities = query(socket, method).await?;
     Ok(response.capabilities.into_iter().filter_map(|capability| Some(capability.rpc?.value)).collect())

@@ -33,7 +33,7 @@ pub fn data_source(paths: &NodePaths, alloc: &Allocation, ancestors: &[AllocId])
 /// Whether the allocation directory holds data for a successor to inherit.
 pub fn has_data(paths: &AllocPaths) -> bool {
     let data = paths.shared().join("data");
-    // The agent may have crashed between moving the data and removing the marker.
+    // Non-empty data counts despite the pending marker: the agent may have crashed between moving the data and removing the marker.
     paths.shared().exists() && (!paths.root.join(PENDING_MARKER).exists() || data.exists() && !is_empty(&data))
 }
 
@@ -88,7 +88,8 @@ pub fn inherit_data(from: &AllocPaths, to: &AllocPaths, alloc: &Allocation) -> I
 
 /// Returns whether the directory was moved.
 fn move_dir(from: &Path, to: &Path) -> Result<bool, String> {
-    // A task may have replaced the directory with anything, and a symlink would redirect later writes.
+    // Check that the source is still a real directory. A task may have replaced it with anything, and a symlink would redirect later
+    // writes.
     match open(from, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty()) {
         Ok(_) => {}
         Err(Errno::ENOENT) => return Ok(false),

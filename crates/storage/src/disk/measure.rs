@@ -115,7 +115,7 @@ mod tests {
         }
     }
 
-    /// Allows for the space that the directories themselves take.
+    /// Asserts a size, with a tolerance for the space that the directories themselves take.
     fn assert_about(actual: u64, expected: u64) {
         assert!((expected..expected + MIB / 2).contains(&actual), "{actual} {expected}");
     }

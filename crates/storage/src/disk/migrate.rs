@@ -31,7 +31,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval while the previous allocation is still running.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long connection failures are retried. Long enough for agents to restart, as they all do during a cluster switch.
+/// How long connection failures are retried. Long enough for agents to restart, as they all do during a cluster-wide NixOS switch.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// How many times an interrupted transfer is restarted.
 const MAX_RESTARTS: u32 = 5;
@@ -54,7 +54,7 @@ pub fn send(alloc: Arc<Allocation>, has_ended: bool, paths: &NodePaths) -> Resul
         let mut sink = ChannelWriter { sender: sender.clone(), chunk: Vec::with_capacity(CHUNK_BYTES) };
         if let Err(error) = pack_dirs(&root, &sticky_dirs(&alloc), &mut sink) {
             tracing::warn!(alloc = %alloc.id, %error, "failed to send the allocation's ephemeral disk");
-            // The receiver must not mistake a partial archive for a complete one.
+            // Send the error, so that the receiver does not mistake a partial archive for a complete one.
             let _ = sender.blocking_send(Err(error));
         }
     });

@@ -39,7 +39,7 @@ pub struct Excess {
     pub size_mb: u64,
 }
 
-/// An allocation's usage beside its disk size, in MiB.
+/// Pairs an allocation's usage with its disk size, both in MiB.
 pub fn excess(alloc: &Allocation, usage: Usage) -> Excess {
     let used_mb = match usage {
         Usage::Bytes(bytes) => Some(bytes.div_ceil(MIB)),
@@ -86,7 +86,7 @@ pub fn size_bytes(alloc: &Allocation) -> u64 {
     u64::try_from(alloc.allocated_resources.shared.disk_mb).unwrap_or(0).saturating_mul(MIB)
 }
 
-/// The space that the tasks' log settings allow, for stdout and stderr each.
+/// The total log space in bytes that the tasks' log settings allow, counting both stdout and stderr.
 fn log_allowance(alloc: &Allocation) -> u64 {
     let group = alloc.job.as_deref().and_then(|j| j.group(&alloc.task_group));
     let task_allowance = |t: &floe_model::Task| {

@@ -1,5 +1,5 @@
-//! Project quotas, where the file system supports them. They fail a write immediately at the usage at which the next measurement would stop
-//! the allocation.
+//! File system project quotas, where supported. A quota fails writes as soon as usage reaches the level at which the next measurement would
+//! stop the allocation.
 //!
 //! Each allocation directory has its own project. Directories cannot be moved between projects, so an allocation that inherits a sticky
 //! disk also inherits its project. A failure here never prevents an allocation from running: without a quota it is still measured like all
@@ -37,7 +37,7 @@ pub fn assign_project(paths: &NodePaths, alloc: &Allocation, source: Option<&All
 }
 
 /// Sets the allocation's limit, or removes it if the job sets no size. Call this only after the data is inherited: until then, removing the
-/// predecessor would [`clear_limit`].
+/// predecessor would call [`clear_limit`] on the project that both share.
 pub fn set_limit(root: &Path, alloc: &Allocation) {
     set(root, has_limit(alloc).then(|| watch::hard_limit(size_bytes(alloc)).saturating_add(log_allowance(alloc))));
 }
@@ -47,11 +47,13 @@ pub fn clear_limit(root: &Path) {
     set(root, None);
 }
 
-/// Leaves the project to the allocation that inherited the data, so that the files left behind no longer count against it.
+/// Takes a replaced allocation's remaining files out of its quota project, so that they do not count against the successor that inherited
+/// the project.
 pub fn release_project(root: &Path) {
     let Some((_, dir)) = project_of(root) else { return };
     let walked = measure::walk(root, |entry| {
-        // Other file types are negligible in size or unsafe to open, and a file with several links may have one in the moved data.
+        // Reassign only directories and files with one link. Other file types are negligible in size or unsafe to open, and a file with
+        // several links may have one in the moved data.
         if (entry.metadata.is_dir() || entry.metadata.is_file() && entry.metadata.nlink() == 1)
             && let Ok(file) = open_beneath(entry.dir_fd, entry.name, OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty())
         {

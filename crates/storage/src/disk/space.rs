@@ -3,11 +3,11 @@
 use super::MIB;
 use std::path::Path;
 
-/// Free space is low below this percentage of the disk, or below this many bytes if that is less.
+/// The low-space threshold as (percent of the disk, bytes). The smaller of the two applies.
 const LOW_BYTES: (u64, u64) = (5, 2048 * MIB);
-/// The same for a disk that counts as full.
+/// The threshold below which the disk counts as full, in the same form.
 const FULL_BYTES: (u64, u64) = (1, 64 * MIB);
-/// The same for its inodes.
+/// The threshold for free inodes below which the disk counts as full, as (percent, count).
 const FULL_INODES: (u64, u64) = (1, 1000);
 
 /// Capacity in bytes or inodes. All fields are zero if the file system does not count them.
@@ -44,7 +44,7 @@ pub struct Space {
 }
 
 impl Space {
-    /// Reads the file system of `path`. One that cannot be read is never low or full.
+    /// Reads the usage of the file system that holds `path`. An unreadable file system is never low or full.
     pub fn of(path: &Path) -> Self {
         nix::sys::statvfs::statvfs(path).map_or_else(
             |_| Self::default(),

@@ -29,8 +29,8 @@ impl VolumeDirs {
         Self { volumes: or_default(volumes, "host_volumes"), plugins: or_default(plugins, "host_volume_plugins"), data }
     }
 
-    /// Creates the volumes directory if it is inside the data directory. One elsewhere either exists or is on a disk that is not mounted
-    /// yet.
+    /// Creates the volumes directory if it is inside the data directory. A directory elsewhere is not created: if it is missing, its disk
+    /// may not be mounted yet.
     pub fn create_volumes_dir(&self) -> std::io::Result<()> {
         if !self.volumes.starts_with(&self.data) {
             return Ok(());

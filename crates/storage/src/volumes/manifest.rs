@@ -1,5 +1,5 @@
-//! A second copy of the node's ID and dynamic host volumes, outside the client database, so that the volumes are found again when the database
-//! is lost. The database is authoritative: the copy is read only into an empty one.
+//! A second copy of the node's ID and dynamic host volumes, outside the client database, so that the volumes are found again when the
+//! database is lost. The database is authoritative: the copy is read only when the database is empty.
 
 use super::DynamicVolume;
 use floe_model::NodeId;

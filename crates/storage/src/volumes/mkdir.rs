@@ -44,7 +44,7 @@ pub(super) fn create(volumes: &Path, id: &str, parameters: &StringMap) -> Result
     let owner = Ownership::parse(parameters)?;
     let path = volume_path(volumes, id)?;
     let fail = |what: &str, error: std::io::Error| format!("{what} {}: {error}", path.display());
-    // A disk that is not mounted yet must not be mistaken for an empty one.
+    // Require the volumes directory to exist, so that a disk that is not mounted yet is not mistaken for an empty one.
     floe_runtime::open_volume(volumes).map_err(|error| floe_errors::chain(&error))?;
     match DirBuilder::new().mode(DEFAULT_MODE).create(&path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(fail("make", error)),

@@ -41,7 +41,7 @@ impl Drop for VolumeLock<'_> {
 }
 
 impl Provisioner {
-    /// It publishes each change in `volume_set` after `store` has persisted it.
+    /// Creates a provisioner, which publishes each change in `volume_set` after `store` has persisted it.
     pub fn new(dirs: VolumeDirs, node_id: NodeId, volume_set: watch::Sender<Arc<super::VolumeSet>>, store: Box<dyn VolumeStore>) -> Self {
         Self { dirs, node_id, volume_set, store, busy: Mutex::default() }
     }
@@ -122,8 +122,8 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
     tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string()).flatten().map_err(NodeError::Failed)
 }
 
-/// API users can register a directory and mount it into a task, so only directories that the operator put in the volumes directory are
-/// allowed.
+/// Allows registering only a directory that the operator put in the volumes directory. Otherwise an API user could register any host
+/// directory and mount it into a task.
 fn check_registrable(dirs: &VolumeDirs, path: &Path) -> Result<PathBuf, NodeError> {
     if dirs.is_in_volumes_dir(path) {
         return Ok(path.to_owned());
@@ -141,7 +141,7 @@ async fn publish(provisioner: &Provisioner, volume: DynamicVolume) -> Result<(),
     let (dirs, path) = (provisioner.dirs.clone(), volume.path.clone());
     let stored = dirs.to_stored(&volume);
     blocking(move || dirs.check(&path)).await?;
-    // Another volume with the same name must be one that the servers have deleted, because they keep names unique.
+    // Drop any other volume with the same name. The servers keep names unique, so they must have deleted it.
     let known = provisioner.volume_set.borrow().dynamic.clone();
     let stale: Vec<VolumeId> = known.into_values().filter(|v| v.name == volume.name && v.id != volume.id).map(|v| v.id).collect();
     persist(provisioner, stale.clone(), Some(stored)).await?;
@@ -158,7 +158,7 @@ async fn persist(provisioner: &Provisioner, removed: Vec<VolumeId>, added: Optio
     provisioner.store.write(removed, added).await.map_err(|e| NodeError::Failed(format!("persist the volume: {e}")))
 }
 
-/// Saves the volumes that the node offers now.
+/// Writes the node's current dynamic volumes to the manifest.
 async fn update_manifest(provisioner: &Arc<Provisioner>) {
     /// Keeps an older list from overwriting a newer one.
     static WRITER: Mutex<()> = Mutex::new(());

@@ -1,10 +1,10 @@
-//! Tasks that mount NFS, FUSE or another file system without ID-mapped mounts.
+//! User ID selection for tasks that mount NFS, FUSE or another file system without ID-mapped mounts.
 
 use floe_runtime::{TaskSpec, unmapped_paths};
 
 /// Runs the task with the node's user IDs if its mounts need that and the node permits it. Returns the message of a task event.
 ///
-/// Without the permission, the shim refuses a writable directory that it cannot map.
+/// If the node does not permit it, the shim refuses a writable directory that it cannot ID-map.
 pub fn choose_user_ids(spec: &mut TaskSpec, allows_host_users: bool) -> Result<Option<String>, String> {
     let found = unmapped_paths(spec).map_err(|error| floe_errors::chain(&error))?;
     let Some(first) = found.first() else { return Ok(None) };

@@ -24,7 +24,7 @@ pub(super) enum HealthState {
     Pending,
     /// It failed, or is shutting down by itself.
     Failed,
-    /// The servers are stopping it, which says nothing about its health.
+    /// The servers are stopping it, which does not count as healthy or unhealthy.
     Stopped,
 }
 
@@ -43,7 +43,7 @@ impl HealthTracker {
             let update = group.update.clone().unwrap_or_default();
             (update.health_check, update.min_healthy_time, update.healthy_deadline)
         };
-        // `migrate` allows equal times, which would leave the tasks no time to start.
+        // Double a deadline that equals `min_healthy_time`. `migrate` allows that, but it would leave the tasks no time to start.
         let deadline = deadline.map(|limit| if min_healthy == Some(limit) { limit.saturating_add(limit) } else { limit });
         Some(HealthTracker {
             deployment: alloc.deployment_id.clone(),

@@ -86,7 +86,7 @@ impl Order {
         let tasks = group.into_iter().flat_map(|g| &g.tasks);
         let task_rules = |t: &Task| Rules { role: Role::of(t), leader: t.leader, after: t.after.clone() };
         let update = group.and_then(|g| g.update.as_ref()).and_then(|u| u.min_healthy_time);
-        // A job without rollouts (batch) has no `min_healthy_time`.
+        // Fall back to the default for a job without an `update` block, such as a batch job.
         let min_healthy = update.or(floe_model::canonical::default_update().min_healthy_time).unwrap_or_default();
         Order { rules: tasks.map(|t| (t.name.clone(), task_rules(t))).collect(), min_healthy }
     }
@@ -122,7 +122,7 @@ impl Order {
         match after.state {
             AfterState::Started => Gate::when(task.is_running() || task.has_succeeded()),
             AfterState::Exited => Gate::when(task.has_succeeded()),
-            // A task that succeeded before `min_healthy_time` elapsed had nothing more to do.
+            // A task that succeeded counts as healthy, even if it exited before `min_healthy_time` elapsed.
             AfterState::Healthy if task.has_succeeded() => Gate::Open,
             AfterState::Healthy if !task.is_running() => Gate::Closed,
             AfterState::Healthy => {

@@ -79,7 +79,7 @@ impl AllocMachine {
     pub(super) fn start_shutdown(&mut self, cause: Cause, now: Timestamp) {
         if self.shutdown.is_none() {
             if let Cause::TimedOut(max) = cause {
-                // Recorded before any shutdown delay, so that the outcome survives a restart of the agent.
+                // Record the timeout before any shutdown delay, so that the outcome survives an agent restart.
                 let unfinished = self.tasks.iter_mut().filter(|(name, task)| !task.is_dead() && !self.order.is_poststop(name));
                 unfinished.for_each(|(_, task)| task.add_event(events::timed_out(now, max)));
             }

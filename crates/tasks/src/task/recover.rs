@@ -40,7 +40,7 @@ impl TaskMachine {
         if self.is_dead() {
             return Vec::new();
         }
-        // A task that ran has a shim record. If that is gone, its exit status is unknown.
+        // Treat a task that ran but has no shim record as lost, because its exit status is unknown.
         let found = match found {
             Recovered::NotStarted if self.has_run() => Recovered::Lost("its records are missing".to_owned()),
             found => found,
@@ -59,7 +59,7 @@ impl TaskMachine {
             Recovered::Running => {
                 self.record_start(now);
                 match self.phase {
-                    // The signal may not have been sent.
+                    // Signal again, because the previous agent may have crashed before sending the signal.
                     Phase::Restarting { kill_at, .. } => vec![TaskAction::Signal, TaskAction::WakeAt(kill_at)],
                     _ => Vec::new(),
                 }
@@ -80,7 +80,7 @@ impl TaskMachine {
         }
     }
 
-    /// Makes a pending restart wait for the task's gate.
+    /// Makes a pending restart wait for the task's gate (its lifecycle and `after` conditions).
     pub fn wait_for_gate(&mut self) {
         self.waits_for_gate = matches!(self.phase, Phase::Backoff { .. });
     }
@@ -121,7 +121,7 @@ impl TaskMachine {
         const DECISIVE: [&str; 3] = [event::STARTED, event::RESTARTING, event::RESTART_SIGNALED];
         let mut decisive = self.state.events.iter().rev().filter(|e| DECISIVE.contains(&e.event_type.as_str()));
         let last = decisive.next().filter(|e| e.event_type == event::RESTART_SIGNALED)?;
-        // A task in backoff restarted at once.
+        // A request during backoff restarted the task at once, so no restart is pending.
         let waited = decisive.next().is_some_and(|e| e.event_type == event::RESTARTING);
         (!waited).then(|| events::is_counted(last))
     }

@@ -1,4 +1,4 @@
-//! Service checks: when they are active, how they affect health and `after` gates, and what their failures trigger.
+//! Service checks: when they are active, how they affect health and `after` conditions, and what their failures trigger.
 
 use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, Task, TaskGroup, Timestamp,

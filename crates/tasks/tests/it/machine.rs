@@ -94,7 +94,7 @@ fn a_service_starts_runs_and_is_stopped_in_order() {
     assert!(m.is_finished());
 }
 
-/// Two running main tasks with a shutdown delay of 8 s, in a group with one of 2 s.
+/// Two running main tasks with a shutdown delay of 8 s, in a group with a shutdown delay of 2 s.
 fn machine_with_delays() -> AllocMachine {
     let mut alloc = alloc(&["a", "b"], JobType::Service, 0);
     let group = &mut Arc::make_mut(alloc.job.as_mut().unwrap()).task_groups[0];

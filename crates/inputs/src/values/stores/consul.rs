@@ -61,7 +61,7 @@ pub(super) async fn names(service: &Service) -> Result<Found, Failure> {
 
 async fn json<T: serde::de::DeserializeOwned>(service: &Service, path: &str) -> Result<T, Failure> {
     let response = get(service, path, error_text, "\"read\" on services and nodes").await?;
-    // Consul writes null for empty lists and maps.
+    // Use the lenient decoder, because Consul writes null for empty lists and maps.
     let parsed = response.and_then(|response| floe_model::wire::from_slice(&response.body).ok());
     parsed.map(|decoded| decoded.value).ok_or_else(|| Failure::Transient("not a Consul response: check the address".to_owned()))
 }
@@ -70,7 +70,7 @@ fn permission(path: &str) -> String {
     format!("\"read\" on {path}")
 }
 
-/// Consul's error responses are plain text.
+/// Extracts the message of an error response, which Consul sends as plain text.
 fn error_text(response: &Response) -> String {
     response.sanitize(&String::from_utf8_lossy(&response.body))
 }

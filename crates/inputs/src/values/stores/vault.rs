@@ -63,7 +63,7 @@ pub(super) fn client_options(settings: &StoreSettings) -> ServiceOptions {
 pub(super) async fn secret(service: &Service, mounts: &Mounts, path: &str, is_known: bool) -> Result<Found, Failure> {
     if !is_known {
         let url = format!("/v1/sys/internal/ui/mounts/{}", encode_path(path));
-        // Any token may query the mounts that it can use, although some policies hide them.
+        // Name both permissions in the error: any token may query the mounts that it can use, but some policies hide them.
         let permission = format!("\"read\" on {path} or on sys/internal/ui/mounts/{path}");
         let response = get(service, &url, Response::errors, &permission).await?;
         let mount = response.ok_or_else(|| {

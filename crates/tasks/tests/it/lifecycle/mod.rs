@@ -64,7 +64,7 @@ fn at(s: i64) -> Timestamp {
     Timestamp(1).plus(Nanos::from_secs(s))
 }
 
-/// A machine with a clock. Each input returns its actions as one line of text.
+/// An allocation state machine with a simulated clock. Each input returns its actions as one line of text.
 struct Sim {
     machine: AllocMachine,
     now: i64,

@@ -62,7 +62,7 @@ struct Node {
     /// Starts that were requested and have no result yet.
     pending: BTreeSet<String>,
     poststop_starts: BTreeSet<String>,
-    /// Every reported status. The persisted one may lag behind, but not behind `flushed`.
+    /// Every reported status. The persisted status may lag behind the newest, but is never older than the one at index `flushed`.
     reports: Vec<BTreeMap<String, floe_model::TaskState>>,
     flushed: usize,
     is_cleaned_up: bool,
@@ -228,11 +228,12 @@ impl Node {
         }
         self.pending.clear();
         self.poststop_starts.clear();
-        // The next agent's machine decides which tasks to signal: with stale records it may not know that the group was shutting down.
+        // Forget which tasks were signalled. The next agent decides again, and with stale records it may not know that the group was
+        // shutting down.
         self.processes.values_mut().for_each(|p| p.signalled = false);
         self.now += 1;
         let newest = (self.reports.len() - 1).saturating_sub(lag).max(self.flushed);
-        // Lost reports never come back.
+        // Discard the reports that were lost in the crash.
         self.reports.truncate(newest + 1);
         let saved = self.reports[newest].clone();
         let (machine, actions) = AllocMachine::recover(&self.alloc, &saved, self.recovered(), at(self.now), 0);
