@@ -46,7 +46,7 @@ async fn fetch_one(request: &FetchRequest, artifact: &Artifact, dir: &Path) -> R
     let fetcher = Fetcher { request, artifact, source, dest: dir.join(artifact.number.to_string()) };
     let result = tokio::time::timeout(after, fetcher.run()).await.unwrap_or(Err(FetchError::TimedOut { after, setting }));
     if result.is_err() {
-        // Free the space first: on a full disk the failure could not be reported otherwise.
+        // Delete the temporary files now. If they filled the disk, the helper could not write its outcome file.
         let _ = fs::remove_file(fetcher.download_path());
         let _ = fs::remove_dir_all(fetcher.unpack_path());
     }

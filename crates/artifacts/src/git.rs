@@ -27,8 +27,8 @@ pub(crate) async fn clone(source: &Source, to: &Path) -> Result<(), FetchError> 
     let fetch_args: Vec<&str> = common.clone().chain([git_ref]).collect();
     let revision = match run("fetch", &fetch_args).await {
         Ok(()) => "FETCH_HEAD",
-        // Some servers refuse to fetch a commit by hash, and none accept an abbreviated hash. For those, fetch all branches and find it in
-        // their history.
+        // Some servers refuse to fetch a commit by hash, and none accept an abbreviated hash. If the ref looks like a hash, fetch all
+        // branches and find the commit in their history.
         Err(error) if git_ref.len() < 4 || !git_ref.bytes().all(|b| b.is_ascii_hexdigit()) => return Err(error),
         Err(_) => {
             run("fetch", &["--quiet", "--tags", "--", &source.address, "+refs/heads/*:refs/remotes/origin/*"]).await?;
@@ -36,7 +36,7 @@ pub(crate) async fn clone(source: &Source, to: &Path) -> Result<(), FetchError> 
         }
     };
     run("checkout", &["--quiet", "--detach", revision]).await?;
-    // Relative submodule URLs resolve against `origin`. It is removed again because the address may contain credentials.
+    // Add the `origin` remote temporarily: relative submodule URLs resolve against it, but its URL may contain credentials.
     run("config", &["--", "remote.origin.url", &source.address]).await?;
     run("submodule", &["--quiet", "update", "--init", "--recursive"]).await?;
     run("config", &["--remove-section", "remote.origin"]).await

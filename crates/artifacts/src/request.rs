@@ -53,7 +53,7 @@ impl Default for Limits {
 /// An artifact to fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Artifact {
-    /// The artifact's name in the helper's output directory.
+    /// The artifact's number, used as its file name in the helper's output directory.
     pub number: usize,
     /// The source URL.
     pub source: String,
@@ -61,7 +61,7 @@ pub struct Artifact {
     pub options: StringMap,
     /// HTTP request headers.
     pub headers: StringMap,
-    /// The job's `mode`.
+    /// The `mode` of the job's `artifact` block: whether the result is a file or a directory.
     pub shape: FetchMode,
 }
 

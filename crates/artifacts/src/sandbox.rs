@@ -17,7 +17,7 @@ const TESTED_ABI: ABI = ABI::V6;
 /// Restricts this thread and everything it spawns: writes only under `writable`, no execution from there, no TCP binds, and no access to
 /// abstract sockets or processes outside the sandbox. Restrictions that the kernel does not support are skipped.
 pub(crate) fn enter(writable: &[&Path]) -> io::Result<()> {
-    // Before Linux 5.19, Landlock would deny every rename across directories.
+    // Skip Landlock before Linux 5.19, where it would deny every rename across directories.
     if Ruleset::default().set_compatibility(CompatLevel::HardRequirement).handle_access(AccessFs::Refer).is_err() {
         return Ok(());
     }

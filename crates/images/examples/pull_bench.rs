@@ -83,7 +83,7 @@ fn podman(base_dir: &Path, name: &str) {
         .output()
         .expect("run podman (Debian package podman)");
     assert!(output.status.success(), "podman: {}", String::from_utf8_lossy(&output.stderr));
-    // podman leaves a mount on its storage directory.
+    // Unmount the overlay directory, which podman leaves mounted.
     let mount = base_dir.join("overlay");
     drop(Command::new("umount").arg(mount).output());
 }

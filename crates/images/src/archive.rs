@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum number of files in an archive: three per layer, plus a few.
 const MAX_FILES: usize = 4096;
-/// How much is decompressed between two checks for cancellation.
+/// Number of bytes to decompress between cancellation checks.
 const CHUNK_BYTES: u64 = 4 << 20;
 
 /// The contents of an archive.
@@ -73,8 +73,8 @@ struct RawManifest {
     layers: Vec<String>,
 }
 
-/// Opens an archive for random access, because its layers may be in any order. A compressed one is decompressed once, into an unnamed
-/// file in the directory `temporary`.
+/// Opens an archive for random access, because its layers may be in any order. A compressed archive is decompressed once, into an unnamed
+/// file in `temp_dir`.
 fn seekable(image: &str, path: &Path, temp_dir: &Path, stop: &CancellationToken) -> Result<Span, ImageError> {
     let failed = |source| ImageError::Io { what: format!("decompress {} into {}", path.display(), temp_dir.display()), source };
     let unusable = |reason: String| ImageError::Unusable { image: image.to_owned(), reason: format!("{}: {reason}", path.display()) };

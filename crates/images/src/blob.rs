@@ -37,7 +37,7 @@ impl PartialBlob {
             partial.hash.update(chunk.get(..n).unwrap_or_default());
             partial.bytes += n as u64;
         }
-        // Larger than the blob, so the file holds something else.
+        // Start over if the file is larger than the blob: it must hold other data.
         if partial.bytes > size {
             partial.restart()?;
         }

@@ -26,7 +26,7 @@ pub struct ImageConfig {
     /// Whether the image is a WebAssembly module rather than native code.
     #[serde(default)]
     pub is_wasm: bool,
-    /// The directories that it declares as volumes, sorted.
+    /// The directories that the image declares as volumes, sorted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
 }
@@ -36,9 +36,9 @@ pub struct ImageConfig {
 pub struct Overrides {
     /// Replaces the image's entrypoint. The image's `cmd` is then ignored.
     pub entrypoint: Option<Vec<String>>,
-    /// Replaces the first element of the image's `cmd`.
+    /// The command that follows the entrypoint. If set, the image's `cmd` is ignored.
     pub command: Option<String>,
-    /// Replaces the remaining elements.
+    /// The arguments that follow `command`. If set, the image's `cmd` is ignored.
     pub args: Option<Vec<String>>,
 }
 

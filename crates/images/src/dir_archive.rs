@@ -69,7 +69,7 @@ pub fn pack_dirs(root: &Path, dirs: &[PathBuf], to: impl Write) -> io::Result<()
                 let target = Path::new(std::ffi::OsStr::from_bytes(target.as_bytes()));
                 archive.append_link(&mut header(&entry.metadata()?, EntryType::Symlink, 0), &path, target)?;
             } else if kind.is_file() {
-                // Non-blocking, because the file may have been replaced by one whose open blocks forever.
+                // Open non-blocking, because the file may have been replaced by a FIFO, which would block forever.
                 let file = File::from(open_beneath(&root, &path, OFlags::NONBLOCK)?);
                 let metadata = file.metadata()?;
                 if metadata.is_file() {

@@ -7,14 +7,14 @@ use serde::Deserialize;
 use std::{collections::BTreeMap, io, path::PathBuf, process::Stdio, time::Duration};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The largest configuration file or helper output.
+/// Maximum size of the configuration file or of a helper's output.
 const MAX_BYTES: usize = 1 << 20;
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where to look when neither the job nor a `registry` block has credentials.
+/// Fallback credential sources, used when neither the job nor a `registry` block has credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DockerAuth {
-    /// A file as `docker login` writes it.
+    /// The path of a `config.json` file, as written by `docker login`.
     pub config: Option<PathBuf>,
     /// The suffix of a `docker-credential-` program on `PATH`, or an absolute path.
     pub helper: Option<String>,
@@ -80,7 +80,7 @@ fn read(path: &std::path::Path) -> Result<ConfigFile, String> {
         .map_err(|error| format!("auth_config {}: line {} is not valid Docker configuration", path.display(), error.line()))
 }
 
-/// Keys are hosts or URLs.
+/// Finds a registry's entry in a map whose keys are host names or URLs.
 fn lookup<'a, T>(map: &'a BTreeMap<String, T>, registry: &str) -> Option<&'a T> {
     let matches = |key: &str| match key.split_once("://").map_or(key, |(_, rest)| rest).split('/').next() {
         Some("index.docker.io" | "registry-1.docker.io") => registry == "docker.io",
@@ -93,7 +93,7 @@ async fn run_helper(program: &str, server: &str) -> io::Result<Entry> {
     let mut child =
         tokio::process::Command::new(program).arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A helper may exit without reading.
+        // Ignore write errors: a helper may exit without reading its input.
         drop(stdin.write_all(server.as_bytes()).await);
     }
     let mut output = String::new();

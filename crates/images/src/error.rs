@@ -30,7 +30,7 @@ pub enum ImageError {
         /// The HTTP status.
         status: u16,
     },
-    /// The registry's pull limit is used up.
+    /// The registry's pull rate limit was exceeded.
     #[error(
         "registry {location} rate-limits pulls of image {image} (status 429): log in (auth, or client.images.registry) or use a mirror"
     )]
@@ -40,7 +40,7 @@ pub enum ImageError {
         /// The registry.
         location: String,
     },
-    /// Another error, with the registry's own message.
+    /// Wraps another error, adding the registry's error message.
     #[error("{0}; registry message: {1}")]
     Explained(Box<ImageError>, String),
     /// The registry cannot be reached.

@@ -34,7 +34,7 @@ pub(crate) async fn fetch(store: &Store, repository: &Repository, blob: &Blob, o
         if found == blob.digest {
             return partial.commit(&dest);
         }
-        // Otherwise the next attempt would resume from the corrupt file.
+        // Delete the corrupt file so that the next attempt does not resume from it.
         partial.discard();
         let image = repository.image();
         Err(ImageError::Digest { image, what: format!("layer {}", blob.digest), found, expected: blob.digest })

@@ -1,5 +1,5 @@
-//! Interprets layer entries. A layer is a tar archive of changes to the layers below it; names that start with `.wh.` are whiteouts, which
-//! delete.
+//! Interprets layer entries. A layer is a tar archive of changes to the layers below it. A name that starts with `.wh.` is a whiteout,
+//! which hides a path in those layers.
 
 use crate::limits::{MAX_ID, MAX_NAME_BYTES, MAX_PATH_BYTES};
 use std::{
@@ -12,7 +12,7 @@ const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 /// Prefix of the internal metadata of obsolete file systems such as AUFS.
 const RESERVED: &[u8] = b".wh..wh.";
-/// The owner of files whose ID does not exist in containers.
+/// The ID of `nobody`, which replaces user and group IDs that do not exist in containers.
 const NOBODY: u32 = 65_534;
 
 /// The effect of a layer entry. Paths are relative to the layer's root and contain neither `.` nor `..`.
@@ -30,7 +30,7 @@ pub(crate) enum Change {
     Ignored,
 }
 
-/// A path that no well-behaved tool writes.
+/// An invalid or malicious entry path.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadPath {
     #[error("the path {0:?} escapes the image through '..'")]
@@ -79,7 +79,7 @@ pub(crate) fn classify(raw: &[u8]) -> Result<Change, BadPath> {
         None => Ok(Change::Entry(path)),
         Some(_) if name == OPAQUE => Ok(Change::Opaque(dir.to_owned())),
         Some(_) if name.starts_with(RESERVED) => Ok(Change::Ignored),
-        // "." and ".." would white out a different directory.
+        // Reject "." and "..", which would hide a different directory.
         Some(b"" | b"." | b"..") => Err(BadPath::EmptyWhiteout(path.display().to_string())),
         Some(hidden) => Ok(Change::Whiteout(dir.join(OsStr::from_bytes(hidden)))),
     }
@@ -90,12 +90,12 @@ pub(crate) fn owner(id: u64) -> u32 {
     u32::try_from(id).ok().filter(|id| u64::from(*id) <= MAX_ID).unwrap_or(NOBODY)
 }
 
-/// The mode bits that a file keeps. Setuid and setgid have no effect in a task and would be dangerous on the host.
+/// Strips setuid and setgid from a file mode: they have no effect in a task and would be dangerous on the host.
 pub(crate) fn file_mode(mode: u32) -> u32 {
     mode & 0o1777
 }
 
-/// The mode bits that a directory keeps. Setgid stays because it determines the group of new files.
+/// Strips setuid from a directory mode. Setgid stays because it determines the group of new files.
 pub(crate) fn dir_mode(mode: u32) -> u32 {
     mode & 0o3777
 }

@@ -1,4 +1,4 @@
-//! The directory that a layer is unpacked into, and that no write can escape.
+//! The directory that a layer is unpacked into. No write can escape it.
 //!
 //! The kernel never follows a symlink (`openat2` with BENEATH and NO_SYMLINKS). This module resolves symlinks itself, as a container would
 //! see them with all lower layers: an entry `lib/x` above a layer in which `lib` links to `usr/lib` lands in `usr/lib`, and a directory
@@ -35,11 +35,11 @@ const CONFINED: ResolveFlags = ResolveFlags::BENEATH.union(ResolveFlags::NO_SYML
 pub(crate) struct LayerDir {
     path: PathBuf,
     root: OwnedFd,
-    /// Highest layer first.
+    /// The root directories of the lower layers, highest first.
     lowers: Vec<OwnedFd>,
     /// Caches the most recent lookup, because archives list entries directory by directory.
     last_dir: Option<(PathBuf, Rc<Dir>)>,
-    /// How many more directories may be created that the archive does not list.
+    /// Remaining quota of implicit directories: parent directories that the archive does not list.
     implicit_dirs_left: u64,
 }
 
@@ -226,7 +226,7 @@ impl LayerDir {
         Ok((fd, name))
     }
 
-    /// Removes whatever this layer has at `name`, to make way for a new entry. Returns whether that was a whiteout.
+    /// Removes this layer's entry at `name`, if any, so that a new one can be created. Returns whether the entry was a whiteout.
     pub(crate) fn clear_entry(&mut self, dir: &Dir, name: &OsStr) -> Result<bool, LayerError> {
         let at = dir.path.join(name);
         match lookup(self.root.as_fd(), &at).map_err(|e| path_error("inspect", &at, e))? {
@@ -242,7 +242,7 @@ impl LayerDir {
     fn remove(&self, at: &Path) -> Result<(), LayerError> {
         let (dir, name) = self.parent(at)?;
         match unlinkat(&dir, name, AtFlags::empty()) {
-            // Safe by path: only root can access the layer's parent directory, and no component of `at` is a symlink.
+            // Removing by path is safe: only root can access the layer's parent directory, and no component of `at` is a symlink.
             Err(Errno::ISDIR) => fs::remove_dir_all(self.path.join(at)).map_err(|e| LayerError::io(format!("remove {}", at.display()), e)),
             result => result.map_err(|e| path_error("remove", at, e)),
         }
@@ -288,7 +288,7 @@ impl LayerDir {
         if dir.path.as_os_str().is_empty() { self.whiteout_root() } else { self.mark_opaque(&dir.path) }
     }
 
-    /// overlayfs ignores the opaque attribute on a root, so each entry in the lower roots is whited out by name.
+    /// Hides each entry of the lower root directories by name, because overlayfs ignores the opaque attribute on a root.
     fn whiteout_root(&mut self) -> Result<(), LayerError> {
         let to_error = |e: io::Error| LayerError::io("list a lower layer", e);
         let mut names = Vec::new();

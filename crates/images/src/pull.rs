@@ -50,11 +50,11 @@ pub struct PullRequest {
     pub force: bool,
     /// The timeout of the pull.
     pub timeout: Duration,
-    /// Identifies the holder of the image: letters, digits, `.`, `_` and `-`.
+    /// The ID of the lease holder, such as a task: letters, digits, `.`, `_` and `-`. The image stays cached while it is leased.
     pub user: String,
 }
 
-/// A runnable image. It stays cached until its user is released.
+/// A runnable image. It stays cached until its lease is released.
 #[derive(Clone, Debug)]
 pub struct Image {
     /// The fully qualified reference.
@@ -114,7 +114,7 @@ impl Images {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Pulls an image if necessary and retains it for `pull.user`. `on_progress` is called while a pull is running.
+    /// Pulls an image if necessary and leases it to `pull.holder_id`. `on_progress` is called while a pull is running.
     ///
     /// # Errors
     /// If the image cannot be obtained. The message is worded for the job's submitter.
@@ -132,7 +132,7 @@ impl Images {
                 Err(_) => Err(ImageError::Timeout { image: name.clone(), after: pull.timeout }),
             };
             match pulled {
-                // A task must be able to restart while its registry is down or its password has expired.
+                // Fall back to the cached image, so that a task can restart while its registry is down or its password has expired.
                 Err(error)
                     if cached.is_some() && !pull.force && (!error.is_fatal() || matches!(error.inner(), ImageError::Denied { .. })) =>
                 {
@@ -142,7 +142,7 @@ impl Images {
             }
         }
         let (store, user) = (self.inner.store.clone(), pull.user.clone());
-        // Dropped with this future: a caller that cancels will not release an image that it never received.
+        // This guard is dropped with the future. It tells the store that the caller cancelled and will never release the lease.
         let request = Arc::new(());
         let caller_alive = Arc::downgrade(&request);
         let record = blocking(move || store.acquire(&user, &key, &caller_alive))
@@ -185,12 +185,12 @@ impl Images {
         shared_pull
     }
 
-    /// Releases the image that `user` holds.
+    /// Releases the image lease of `holder_id`.
     pub fn release(&self, user: &str) {
         self.inner.store.release(user);
     }
 
-    /// Releases every user for which `is_user` is false, such as those left over from a previous agent run.
+    /// Releases the lease of every holder for which `keep` returns false, such as leases left over from a previous agent run.
     pub fn retain_users(&self, is_user: impl Fn(&str) -> bool) {
         for user in self.inner.store.users() {
             if !is_user(&user) {

@@ -202,7 +202,7 @@ impl PullTask {
         let lock = self.inner.lock(format!("layer {chain}")).await;
         let (store, name, stop) = (self.inner.store.clone(), self.name.clone(), self.stop.clone());
         let work = move || {
-            // Held until unpacking ends, even if the pull is cancelled.
+            // Hold the lock until unpacking ends, even if the pull is cancelled.
             let _lock = lock;
             if let Some(bytes) = store.layer_bytes(&chain) {
                 return Ok(bytes);

@@ -38,7 +38,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const MAX_REDIRECTS: usize = 5;
 /// Largest error response that is read.
 const MAX_ERROR_BYTES: usize = 64 << 10;
-/// How much of a registry's error message is shown.
+/// Maximum number of characters of a registry's error message to report.
 const MAX_MESSAGE_CHARS: usize = 400;
 
 /// A repository at one endpoint: the registry itself or a mirror.
@@ -110,7 +110,8 @@ impl Repository {
         }
     }
 
-    /// The image's digest from a HEAD request, which Docker Hub does not count as a pull. `None` when only a GET can tell.
+    /// Gets the image's digest with a HEAD request, which Docker Hub does not count as a pull. Returns `None` if a GET is needed to learn
+    /// it.
     pub(crate) async fn current_digest(&self) -> Result<Option<Digest>, ImageError> {
         let response = self.exchange(&RepoRequest { method: Method::HEAD, path: self.manifest_path(), accept: ACCEPT, offset: 0 }).await?;
         if is_busy(response.status()) {
@@ -190,7 +191,7 @@ impl Repository {
         for _ in 1..MAX_ATTEMPTS {
             let response = self.request_ok(&query).await?;
             match self.body(response, max_bytes).await {
-                // The headers arrived, so a retry is worthwhile.
+                // Only reading the body failed, so a retry is worthwhile.
                 Err(ImageError::Unreachable { reason, .. }) => {
                     tracing::debug!(image = %self.reference, %reason, "retrying the registry request")
                 }
@@ -262,7 +263,7 @@ impl Repository {
         self.explain(error, response).await
     }
 
-    /// Adds the message of an error response, without any credentials that it repeats.
+    /// Attaches the message of an error response to `error`, redacting any credentials in it.
     async fn explain(&self, error: ImageError, response: Response<Incoming>) -> ImageError {
         let body = self.body(response, MAX_ERROR_BYTES).await.unwrap_or_default();
         let Some(mut message) = error_message(&body) else { return error };
@@ -305,7 +306,7 @@ impl Repository {
 
     /// Resolves a redirect target, refusing downgrades from HTTPS to HTTP.
     fn resolve_redirect(&self, from: &str, to: &str) -> Result<String, ImageError> {
-        // An absolute URL may be signed, so it is not normalized.
+        // Normalize relative URLs only: an absolute URL may carry a signature, which normalizing could invalidate.
         let is_relative = !to.is_empty() && !to.starts_with("https://") && !to.starts_with("http://");
         let resolved = url::Url::parse(from).and_then(|from| from.join(to)).ok().filter(|_| is_relative);
         let address = match resolved {
@@ -411,7 +412,7 @@ fn is_quota_exhausted(response: &Response<Incoming>) -> bool {
     response.status() == StatusCode::TOO_MANY_REQUESTS && (none_left || retry_after(response) > MAX_BACKOFF)
 }
 
-/// `errors[].message` of the distribution API, or `details` of Docker Hub's token service.
+/// Extracts the message from an error body: `errors[].message` (distribution API) or `details` (Docker Hub's token service).
 fn error_message(body: &[u8]) -> Option<String> {
     let json: serde_json::Value = serde_json::from_slice(body).ok()?;
     let errors = json.get("errors").and_then(|errors| errors.as_array()).into_iter().flatten();

@@ -81,7 +81,7 @@ impl Default for Settings {
 pub(crate) struct Endpoint {
     /// `https://host:port`.
     pub(crate) base: String,
-    /// What a mirror puts before repository names, with a trailing slash; usually empty.
+    /// The prefix that a mirror adds to repository names, with a trailing slash; usually empty.
     pub(crate) prefix: String,
     pub(crate) ca_cert: Option<PathBuf>,
     pub(crate) credentials: Option<Credentials>,
@@ -153,7 +153,8 @@ impl Settings {
     }
 }
 
-/// A mirror's scheme, host and repository prefix. A leading `/v2`, as containerd's configuration has it, is not part of the prefix.
+/// Splits a mirror URL into scheme, host and repository prefix. A leading `/v2`, as used in containerd's configuration, is dropped from the
+/// prefix.
 fn split_mirror(mirror: &str) -> Option<(&str, &str, String)> {
     let (scheme, rest) = mirror.split_once("://").filter(|(scheme, _)| matches!(*scheme, "https" | "http"))?;
     let mut parts = rest.trim_end_matches('/').split('/').peekable();

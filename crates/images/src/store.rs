@@ -1,13 +1,13 @@
-//! The on-disk image store, and the record of which users hold which images.
+//! The on-disk image store, and the leases that keep images in use from being garbage-collected.
 //!
 //! ```text
 //! <dir>/blobs/<digest>[.part]       layer downloads, as transferred
 //! <dir>/layers/<chain>/{fs,bytes}   unpacked layers; a chain ID covers a layer and all below it
 //! <dir>/images/<key>.json           image records; a key covers the reference and the credentials
-//! <dir>/users/<user>.json           the image that each user holds
+//! <dir>/users/<holder>.json         leases: the image that each holder uses
 //! ```
 //!
-//! A layer gets its final name only once it is complete and on disk. Anything in use or pinned is never removed.
+//! A layer gets its final name only once it is complete and on disk. Anything leased or pinned is never removed.
 
 use crate::{
     blob::{sync_parent_dir, write_file},
@@ -49,7 +49,7 @@ pub(crate) struct Layer {
     pub(crate) bytes: u64,
 }
 
-/// The image and layers that one user holds.
+/// A lease: the image and layers that one holder uses, which are protected from garbage collection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct User {
     key: String,
@@ -212,7 +212,8 @@ impl Store {
         Ok(())
     }
 
-    /// Requires the lock: concurrent calls would share a temporary file, and an older record could be written last.
+    /// Writes an image record to disk. The caller must hold the index lock: concurrent calls would share a temporary file, and an older
+    /// record could be written last.
     fn save(&self, key: &str, record: &ImageRecord) -> Result<(), ImageError> {
         let json = serde_json::to_vec(record).map_err(|e| io_error("write", Path::new(key), e.into()))?;
         write_file(&self.dir.join("images").join(format!("{key}.json")), &json)
@@ -222,10 +223,10 @@ impl Store {
         self.dir.join("users").join(format!("{user}.json"))
     }
 
-    /// Records that `user` holds an image until it is released. Returns `None` if the caller has cancelled or the image is not cached.
+    /// Leases an image to `holder_id` until it is released. Returns `None` if the caller has cancelled or the image is not cached.
     pub(crate) fn acquire(&self, user: &str, key: &str, caller_alive: &Weak<()>) -> Result<Option<ImageRecord>, ImageError> {
         let mut index = self.lock();
-        // Checked under the lock, so a release that follows a cancellation sees any entry written before it.
+        // Check for cancellation under the lock, so that a release that follows a cancellation sees any lease written before it.
         if caller_alive.strong_count() == 0 {
             return Ok(None);
         }
@@ -240,7 +241,7 @@ impl Store {
         Ok(Some(record))
     }
 
-    /// Releases the image that `user` holds.
+    /// Releases the lease of `holder_id`.
     pub(crate) fn release(&self, user: &str) {
         let mut index = self.lock();
         let Some(entry) = index.users.remove(user) else { return };
@@ -253,7 +254,7 @@ impl Store {
         }
     }
 
-    /// The users that hold an image.
+    /// The IDs of all lease holders.
     pub(crate) fn users(&self) -> Vec<String> {
         self.lock().users.keys().cloned().collect()
     }
@@ -269,7 +270,7 @@ impl Store {
                 fs::remove_file(&path).map_err(|e| io_error("remove", &path, e))?;
                 names.extend(index.records.remove(&key).map(|r| r.name));
             }
-            // Layers are renamed under the lock, so that no pull finds one that is being removed, and deleted after it is released.
+            // Rename layers under the lock, so that no pull finds a half-deleted one. They are deleted after the lock is released.
             (names, self.discard_layers(&index, retention.delay)?)
         };
         for path in trash {
@@ -279,8 +280,8 @@ impl Store {
         Ok(names)
     }
 
-    /// Renames layers that no image, user or pin references, and returns the new paths. Layers newer than `delay` stay, because a retry of
-    /// an interrupted pull needs them.
+    /// Renames layers that no image, lease or pin references, and returns the new paths for deletion. Layers newer than `delay` stay,
+    /// because a retry of an interrupted pull needs them.
     fn discard_layers(&self, index: &Index, delay: Duration) -> Result<Vec<PathBuf>, ImageError> {
         let mut referenced: BTreeSet<Digest> = index.records.values().flat_map(|r| r.layers.iter().map(|l| l.chain)).collect();
         referenced.extend(index.users.values().flat_map(|u| u.layers.iter().copied()));

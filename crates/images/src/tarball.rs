@@ -101,7 +101,8 @@ fn next_header(reader: &mut impl Read) -> io::Result<Option<Header>> {
     if header.cksum()? == stored { Ok(Some(header)) } else { Err(io::Error::other("archive header checksum mismatch")) }
 }
 
-/// The size of an entry's content. From 8 GiB on, PAX archives have it in the extended header and a placeholder in the entry's own.
+/// Returns the size of an entry's content. For 8 GiB or more, PAX archives store the size in the extended header and a placeholder in the
+/// entry's header.
 fn size(header: &Header, extensions: &Extensions) -> Result<u64, LayerError> {
     use EntryType::{GNULongLink, GNULongName, XGlobalHeader, XHeader};
     let in_header = header.entry_size().map_err(LayerError::Corrupt)?;

@@ -24,9 +24,9 @@ use tokio_util::sync::CancellationToken;
 #[path = "unpack_tests.rs"]
 mod tests;
 
-/// The minimum charge per entry, so that the budget also limits empty files.
+/// Bytes charged to the budget for each entry, so that the budget also limits empty files.
 const ENTRY_BYTES: u64 = 512;
-/// How much is copied between two checks for cancellation.
+/// Number of bytes to copy between cancellation checks.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The file name that a WebAssembly layer is unpacked to.
@@ -142,7 +142,7 @@ impl Unpacker<'_> {
 
     fn create_entry(&mut self, path: &Path, mut item: Entry<'_>) -> Result<(), LayerError> {
         let attributes = attributes(&item);
-        // Resolved first, because a hard link to itself would otherwise remove its own target.
+        // Resolve a hard link's target first, because a link to itself would otherwise remove its own target.
         let target = match item.kind {
             EntryType::Link => Some(self.layer_dir.hard_link_target(&layer::path(&item.link)?)?),
             _ => None,

@@ -60,7 +60,7 @@ struct Stack {
 
 impl Stack {
     fn new() -> Self {
-        // On tmpfs, because each layer is synced when it is unpacked.
+        // Use tmpfs for speed, because each layer is synced when it is unpacked.
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
         fs::write(dir.path().join("victim"), "untouched").unwrap();
         Self { dir, layers: Vec::new() }
@@ -156,7 +156,7 @@ fn gnu_and_pax_long_names_are_read_up_to_the_limit() {
 fn pax_records_are_split_by_length() {
     let pax = |records: &[u8]| Layer::new().add(EntryType::XHeader, "pax", "", records, |_| {}).file("short", "x");
     let mut stack = Stack::new();
-    // cap_dac_override and cap_fowner together are the byte 0x0a.
+    // The capability value contains a newline: cap_dac_override and cap_fowner together are the byte 0x0a.
     stack.push(pax(b"42 SCHILY.xattr.security.capability=\x01\0\0\x02\n\n12 path=a\nb\n")).unwrap();
     assert!(stack.top("a\nb").is_file());
     for malformed in ["0 a=b\n", "5 a=b\n", "7 a=b\n", "6 abc\n", "x a=b\n", "6 a=b\n1", "99999999999999999999 a=b\n"] {
@@ -230,7 +230,7 @@ fn links_cannot_escape_the_layer() {
         let through =
             Layer::new().link(EntryType::Symlink, "out", "..").link(EntryType::Symlink, "file", target).file("out/victim", "changed");
         stack.push(through).unwrap();
-        // The root is its own parent.
+        // `..` at the root resolves to the root, so the write stays inside the layer.
         assert_eq!(fs::read_to_string(stack.top("victim")).unwrap(), "changed");
         stack.push(Layer::new().link(EntryType::Symlink, "file", target).file("file", "changed")).unwrap();
         assert!(fs::symlink_metadata(stack.top("file")).unwrap().is_file(), "the link is replaced, not followed");

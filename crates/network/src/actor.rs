@@ -46,7 +46,7 @@ pub(crate) enum Command {
     Close(oneshot::Sender<Result<(), NetworkError>>),
 }
 
-/// An attachment and its validated ports.
+/// An attachment (an allocation's network namespace) and its validated ports.
 pub(crate) struct Attached {
     pub(crate) attachment: Attachment,
     pub(crate) ports: Vec<Port>,
@@ -187,7 +187,7 @@ impl NetworkActor {
         }
         let elements = kernel::elements(&self.config, &attachment.id, &link, ports);
         match self.kernel.add_port_maps(&self.config.table, &elements) {
-            // A firewall reload removed the table since the last check.
+            // Restore the table and retry: a firewall reload has removed it since the last check.
             Err(error) if error.is(Errno::ENOENT) => {
                 self.repair_table()?;
                 self.kernel.add_port_maps(&self.config.table, &elements)
@@ -209,7 +209,7 @@ impl NetworkActor {
             match self.kernel.connect(&self.config, attachment, &link, bridge, netns) {
                 Err(e) if e.is(Errno::EEXIST) => taken = e,
                 outcome => {
-                    // Even after a failure, a link with this name may exist.
+                    // Record the link for rollback even after a failure, because it may have been created.
                     attachment.link = Some(link.clone());
                     return outcome.map(|()| link);
                 }
@@ -255,7 +255,7 @@ impl NetworkActor {
     fn detach(&mut self, id: &str) -> Result<(), NetworkError> {
         check_id(id)?;
         let Some(Attached { attachment, ports }) = self.attached.get(id) else {
-            // Unknown ID, but a leftover namespace file may still exist.
+            // The ID is unknown, but remove its namespace file in case one was left behind.
             return Ok(netns::remove(&self.config.netns_dir.join(id))?);
         };
         if let Some(link) = attachment.link.as_ref().filter(|_| !ports.is_empty()) {
@@ -313,7 +313,7 @@ impl NetworkActor {
         }
         let (done, settled) = oneshot::channel();
         self.janitor.settle(done);
-        // An error means that the janitor has exited; deleting the bridge then has to suffice.
+        // Ignore the error: it means that the cleanup thread has exited, so deleting the bridge has to suffice.
         drop(settled.blocking_recv());
         outcomes.push(self.kernel.delete_link(&self.config.bridge));
         if let Some(before) = self.ip_forward_before.take() {

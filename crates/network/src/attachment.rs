@@ -76,15 +76,15 @@ impl fmt::Display for Protocol {
 /// An allocation's network namespace.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// As in the request.
+    /// The attachment's name, from [`AttachRequest::id`].
     pub id: String,
     /// Path of the namespace, for `setns` or the runtime's configuration.
     pub netns: PathBuf,
     /// The connection to the bridge; `None` if the namespace only has loopback.
     pub link: Option<Link>,
-    /// As in the request.
+    /// The published ports, from [`AttachRequest::ports`].
     pub ports: Vec<PortMap>,
-    /// What CNI plugins added to the namespace. The client runs them and sets this.
+    /// The network status that CNI plugins reported for the namespace. The client runs the plugins and sets this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cni: Option<Box<floe_model::alloc::AllocNetworkStatus>>,
 }
@@ -187,7 +187,7 @@ fn check_port(id: &str, map: &PortMap) -> Result<Port, RequestError> {
         return Err(RequestError::PortZero { id: id.into() });
     }
     let host_ip = map.host_ip.filter(|ip| !ip.is_unspecified());
-    // The kernel never routes ::1 off the loopback interface.
+    // Reject ::1, which the kernel never routes off the loopback interface.
     if let Some(host_ip) = host_ip.filter(|ip| ip.is_ipv6() && ip.is_loopback()) {
         return Err(RequestError::Ipv6 { id: id.into(), host_ip });
     }

@@ -1,19 +1,19 @@
-//! Spreads a service's backends over buckets, of which a packet picks one at random.
+//! Weighted load balancing: assigns a service's backends to buckets in an nftables map. Each new connection picks a random bucket.
 //!
-//! There is one rule for each bucket count, whatever the number of services. So a change touches only map elements, and the kernel does not
-//! validate the ruleset again.
+//! There is one rule for each bucket count, regardless of the number of services. An update therefore only changes map elements, and the
+//! kernel does not have to revalidate the ruleset.
 
-/// The bucket counts. Small services get exactly one bucket for each backend.
+/// The supported bucket counts. Small services with equal weights get exactly one bucket per backend.
 pub(crate) const SIZES: [u32; 9] = [1, 2, 3, 4, 5, 12, 60, 256, 1_024];
-/// Unless the weights divide a count, a backend gets at least this many buckets on average, which bounds the rounding error.
+/// Minimum average number of buckets per backend when no smaller count represents the weights exactly. This bounds the rounding error.
 const BUCKETS_PER_BACKEND: usize = 8;
 
-/// The number of the first bucket of this count. The counts share one map.
+/// The first bucket number for the bucket count `size`. All counts share one map, so each has its own range of numbers.
 pub(crate) fn first_bucket(size: u32) -> u32 {
     SIZES.iter().take_while(|other| **other < size).sum()
 }
 
-/// Each bucket's number and backend, in proportion to the weights.
+/// Assigns buckets to the backends in proportion to their weights. Returns each bucket's number and backend.
 pub(crate) fn buckets<T: Copy>(backends: &[(T, u16)]) -> Vec<(u32, T)> {
     let weights = || backends.iter().map(|(_, weight)| u64::from(*weight).max(1));
     let total: u64 = weights().sum();

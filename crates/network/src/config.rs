@@ -32,7 +32,7 @@ pub struct NetworkConfig {
     pub subnet_ipv6: Option<Subnet<Ipv6Addr>>,
     /// Overrides [the default](Self::service_subnet) range of service addresses.
     pub service_subnet: Option<Subnet>,
-    /// Whether attachments reach each other's addresses only within a [zone](crate::Network::set_zones).
+    /// Whether to block direct traffic between allocations in different [isolation zones](crate::Network::set_zones).
     pub isolate: bool,
     /// Name of the nftables table (family `ip`). floe owns everything in it.
     pub table: String,
@@ -100,7 +100,7 @@ pub enum ConfigError {
     /// The address has host bits set.
     #[error("subnet {given} has host bits set: did you mean {suggested}?")]
     SubnetHostBits {
-        /// As configured.
+        /// The configured subnet.
         given: Subnet,
         /// The network that contains it.
         suggested: Subnet,
@@ -154,9 +154,9 @@ impl NetworkConfig {
         self.service_subnet.unwrap_or(Subnet::new(Ipv4Addr::from_bits(0xf000_0000 + (index << 20)), 12))
     }
 
-    /// Loopback addresses that are forwarded to the DNS server on the gateway, which sees the queried address as the query's source. They
-    /// are derived from the bridge's subnet so that two agents on one machine do not collide, and lie above the loopback addresses in
-    /// common use.
+    /// The range of loopback addresses that serve as per-namespace DNS resolvers. Queries to them are forwarded to the DNS server on the
+    /// gateway, with the queried address as their source. The range is derived from the bridge's subnet so that two agents on one machine
+    /// do not collide, and lies above the loopback addresses in common use.
     #[must_use]
     pub fn resolver_subnet(&self) -> Subnet {
         Subnet::new(Ipv4Addr::from_bits(0x7f80_0000 | (self.subnet.network.to_bits() & 0x007f_f000)), 20)

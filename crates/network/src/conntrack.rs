@@ -32,11 +32,11 @@ pub(crate) enum StaleFilter {
     Allocation(IpAddr),
     /// Connections that left the subnet for another machine without source NAT.
     Unmasqueraded(Subnet<IpAddr>),
-    /// The UDP flows that a service address sent to a backend that it no longer has. TCP connections may finish.
+    /// UDP flows from a service address to a backend that was removed. TCP connections are left to finish.
     Withdrawn { service: Ipv4Addr, backend: SocketAddrV4 },
-    /// Connections that were translated to an unreachable machine and never got a reply.
+    /// Connections that were DNATed to an unreachable machine and never got a reply.
     Unanswered(IpAddr),
-    /// Untranslated flows to a UDP host port that has just been published.
+    /// Flows to a newly published UDP host port that started without DNAT.
     Untranslated {
         /// Port on the host.
         host_port: u16,
@@ -46,7 +46,7 @@ pub(crate) enum StaleFilter {
 }
 
 impl StaleFilter {
-    /// The entries that become stale when these ports are published.
+    /// Builds filters for the entries that become stale when these ports are published.
     pub(crate) fn by_publishing(ports: &[Port]) -> Vec<Self> {
         let udp = ports.iter().filter(|port| port.protocol == Protocol::Udp);
         udp.map(|p| Self::Untranslated { host_port: p.host_port, host_ip: p.host_ip }).collect()

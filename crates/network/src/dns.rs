@@ -24,7 +24,7 @@ pub struct DnsRules {
 #[derive(Default)]
 pub(crate) struct Dns {
     rules: Option<DnsRules>,
-    /// Empty if the table must be written again.
+    /// The table's chains and rules as last written; empty if the table must be rewritten.
     structure: Vec<Vec<u8>>,
 }
 
@@ -56,7 +56,8 @@ impl NetworkActor {
         Ok(())
     }
 
-    /// Fails if a process of the host would lose its traffic to this port map. The rules exempt the node's own resolvers from it.
+    /// Fails if this port map would capture traffic for a host process. For port 53, skips the addresses of the node's own resolvers, which
+    /// the DNS rules exempt from port maps.
     pub(crate) fn probe_port(&mut self, port: &Port) -> Result<(), AttachError> {
         let Some(rules) = self.dns.rules.as_ref().filter(|_| port.host_port == DNS_PORT && port.host_ip.is_none()) else {
             return host::probe(port);

@@ -104,7 +104,7 @@ pub enum OpenError {
     /// The subnet overlaps with another network on the host.
     #[error("subnet {subnet} overlaps with {other}: choose another subnet for the allocations")]
     Overlap {
-        /// As configured.
+        /// The configured subnet.
         subnet: Subnet<IpAddr>,
         /// The conflicting route or address, and its interface.
         other: String,
@@ -120,7 +120,7 @@ pub enum OpenError {
     /// The configured host namespace cannot be entered.
     #[error("cannot enter the network namespace {}", path.display())]
     HostNamespace {
-        /// As configured.
+        /// The configured namespace path.
         path: PathBuf,
         /// The cause.
         #[source]

@@ -85,58 +85,60 @@ impl Network {
     /// Replaces the published ports of an attachment; does nothing if it is not attached. Established connections continue.
     ///
     /// # Errors
-    /// When a port is invalid or held by another attachment, or the kernel refuses.
+    /// If a port is invalid or held by another attachment, or a kernel operation fails.
     pub async fn republish(&self, request: AttachRequest) -> Result<(), AttachError> {
         self.call(|reply| Command::Republish(request, reply)).await?
     }
 
-    /// Restores the table, the bridge and the sysctls if another program changed them. Returns one message for each host firewall that drops
-    /// the traffic between the bridge and all of the interfaces `uplinks`. The bridge's MTU follows theirs.
-    /// Cheap enough to call every few seconds.
+    /// Restores the table, the bridge and the sysctls if another program changed them, and adjusts the bridge's MTU to that of the
+    /// `uplinks` interfaces. Returns one warning for each host firewall that drops the traffic between the bridge and all uplinks. Cheap
+    /// enough to call every few seconds.
     ///
     /// # Errors
-    /// When a check or a repair fails; the next call tries again.
+    /// If a check or a repair fails; the next call tries again.
     pub async fn maintain(&self, uplinks: Vec<String>) -> Result<Vec<String>, OpenError> {
         self.call(|reply| Command::Maintain(uplinks, reply)).await?
     }
 
-    /// Puts attachments into zones, as pairs of ID and zone; does nothing unless [`NetworkConfig::isolate`] is set. Call it for all known
-    /// attachments after opening, and for each new one before its tasks start.
+    /// Assigns attachments to isolation zones, given as `(attachment ID, zone)` pairs. Attachments in different zones can reach each other
+    /// only through published ports. Does nothing unless [`NetworkConfig::isolate`] is set. Call it for all known attachments after
+    /// opening, and for each new one before its tasks start.
     ///
     /// # Errors
-    /// When the kernel refuses the rules.
+    /// If the kernel rejects the rules.
     pub async fn set_zones(&self, zones: Vec<(String, String)>) -> Result<(), NetworkError> {
         Ok(self.call(|reply| Command::SetZones(zones, reply)).await??)
     }
 
-    /// Turns service addresses on with exactly these backends, or off with `None`.
+    /// Enables virtual service addresses with exactly these backends, or disables them with `None`.
     ///
     /// # Errors
-    /// When the service subnet is in use, or the kernel refuses the rules.
+    /// If the service subnet is in use, or the kernel rejects the rules.
     pub async fn start_services(&self, routes: Option<Vec<(Ipv4Addr, Vec<Backend>)>>) -> Result<(), ServiceError> {
         self.call(|reply| Command::StartServices(routes, reply)).await?
     }
 
-    /// Replaces the backends of these service addresses. An address without any refuses connections.
+    /// Replaces the backends of these service addresses. An address without backends refuses connections.
     ///
     /// # Errors
-    /// When the kernel refuses; [`Network::maintain`] then tries again.
+    /// If the kernel rejects the update; [`Network::maintain`] then tries again.
     pub async fn route_services(&self, routes: Vec<(Ipv4Addr, Vec<Backend>)>) -> Result<(), ServiceError> {
         Ok(self.call(|reply| Command::RouteServices(routes, reply)).await??)
     }
 
-    /// Lets connections that still wait for a first response from these machines pick a backend again, with their next packet.
+    /// Flushes the conntrack entries of connections that have had no reply from these hosts, so that their next packet picks a backend
+    /// again.
     ///
     /// # Errors
-    /// When the network does not respond.
+    /// If the network thread does not respond.
     pub async fn reroute_from(&self, hosts: Vec<IpAddr>) -> Result<(), ServiceError> {
         Ok(self.call(|reply| Command::Reroute(hosts, reply)).await?)
     }
 
-    /// Sets the rules in front of the node's DNS server, or removes them with `None`.
+    /// Installs the nftables rules that direct queries to the node's DNS server, or removes them with `None`.
     ///
     /// # Errors
-    /// When the kernel refuses; [`Network::maintain`] then tries again.
+    /// If the kernel rejects the rules; [`Network::maintain`] then tries again.
     pub async fn set_dns(&self, rules: Option<DnsRules>) -> Result<(), NetworkError> {
         Ok(self.call(|reply| Command::SetDns(rules, reply)).await??)
     }

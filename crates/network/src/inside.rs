@@ -21,28 +21,28 @@ fn run<T: Send>(netns: &Path, job: impl FnOnce() -> Result<T, KernelError> + Sen
     })
 }
 
-/// A non-blocking listener.
+/// Opens a non-blocking TCP listener in the namespace.
 ///
 /// # Errors
-/// When the namespace is gone or the port is taken.
+/// If the namespace is gone or the port is taken.
 pub fn listen(netns: &Path, address: SocketAddr) -> Result<TcpListener, KernelError> {
     let bind = || TcpListener::bind(address).and_then(|listener| listener.set_nonblocking(true).map(|()| listener));
     run(netns, || bind().map_err(|e| KernelError::refused(format!("listen on {address}"), e)))
 }
 
-/// A non-blocking IPv4 socket that is not connected yet. It belongs to the namespace on whichever thread it is used.
+/// Creates an unconnected, non-blocking IPv4 TCP socket. It stays in the namespace regardless of which thread uses it.
 ///
 /// # Errors
-/// When the namespace is gone.
+/// If the namespace is gone.
 pub fn tcp_socket(netns: &Path) -> Result<TcpStream, KernelError> {
     let create = || socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None);
     run(netns, || create().map(TcpStream::from).map_err(|e| KernelError::refused("create a socket in the allocation", e)))
 }
 
-/// Closes TCP ports to everything outside the namespace, for as long as it exists.
+/// Blocks access to these TCP ports from outside the namespace, for as long as the namespace exists.
 ///
 /// # Errors
-/// When the kernel refuses the rules.
+/// If the kernel rejects the rules.
 pub fn close_ports(netns: &Path, ports: &[u16]) -> Result<(), KernelError> {
     let has_ipv6 = Path::new("/proc/sys/net/ipv6").exists();
     let families =

@@ -159,7 +159,7 @@ pub(crate) fn compare<'a>(
             map: port_map(e.port),
         }));
     }
-    // A link that the kernel has removed counts as gone, even if the janitor has not reported it yet.
+    // Only count links that still exist: the cleanup thread may not have reported a completed deletion yet.
     let still_present = inventory.links.iter().filter(|link| retiring.contains(*link));
     let mut audit = Audit { retiring: still_present.cloned().collect(), ..Audit::default() };
     if !inventory.bridge {

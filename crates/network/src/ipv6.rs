@@ -15,7 +15,7 @@ use crate::kernel::find_link;
 use crate::netlink::{Channel, Request};
 use crate::rtnl;
 
-/// Checks the subnet against the host's routes, and gives the bridge its addresses.
+/// Checks the IPv6 subnet for overlaps with the host's routes, and assigns the bridge's addresses.
 pub(crate) fn configure_bridge(channel: &mut Channel, config: &NetworkConfig) -> Result<(), OpenError> {
     let Some(subnet) = config.subnet_ipv6 else { return Ok(()) };
     let bridge = find_link(channel, &config.bridge)?.map_or(0, |link| link.index);
@@ -32,7 +32,7 @@ pub(crate) fn configure_bridge(channel: &mut Channel, config: &NetworkConfig) ->
                 _ => None,
             })
         })?;
-    // A shorter route is a delegated prefix or an aggregate, from which subnets are meant to be taken.
+    // Ignore routes with a shorter prefix: they are delegated prefixes or aggregates, from which subnets are meant to be taken.
     if let Some(other) = routes.iter().find(|route| route.overlaps(subnet) && route.prefix_len() >= subnet.prefix_len().min(64)) {
         return Err(OpenError::Overlap { subnet: subnet.any(), other: format!("the route to {other}") });
     }
@@ -41,7 +41,7 @@ pub(crate) fn configure_bridge(channel: &mut Channel, config: &NetworkConfig) ->
     Ok(channel.call(&add_addresses(config, bridge, config.subnet.gateway()))?)
 }
 
-/// Gives an allocation's interface its addresses and default route. Repeating it changes nothing.
+/// Assigns the addresses and default route of an allocation's interface. Idempotent.
 pub(crate) fn configure_link(channel: &mut Channel, config: &NetworkConfig, link: &Link) -> Result<(), KernelError> {
     let Some(subnet) = config.subnet_ipv6 else { return Ok(()) };
     let index = find_link(channel, &link.interface)?.map_or(0, |link| link.index);
@@ -50,7 +50,8 @@ pub(crate) fn configure_link(channel: &mut Channel, config: &NetworkConfig, link
     channel.call(&requests)
 }
 
-/// The address in the subnet, and a link-local one for neighbour discovery. Both are unique, so they skip duplicate address detection.
+/// Builds requests that add an address in the subnet and a link-local one for neighbour discovery. Both are unique, so they skip duplicate
+/// address detection.
 fn add_addresses(config: &NetworkConfig, index: u32, ipv4: Ipv4Addr) -> Vec<Request> {
     let link_local = Subnet::new(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0), 64).nth(ipv4.to_bits());
     let routed = config.ipv6_of(ipv4).zip(config.subnet_ipv6.map(Subnet::prefix_len));
@@ -79,7 +80,8 @@ pub(crate) fn addresses(channel: &mut Channel) -> Result<Vec<IpAddr>, KernelErro
     })
 }
 
-/// Enables forwarding. Interfaces that accept router advertisements keep doing so, or the host would lose its default route.
+/// Enables forwarding. First sets `accept_ra` to 2 on interfaces that accept router advertisements, because forwarding would otherwise make
+/// them ignore those, and the host would lose its default route.
 pub(crate) fn enable_forwarding() -> Result<(), KernelError> {
     let is_one = |name: &str| std::fs::read_to_string(format!("/proc/sys/net/{name}")).is_ok_and(|value| value.trim() == "1");
     if is_one("ipv6/conf/all/forwarding") {

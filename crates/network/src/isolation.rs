@@ -1,4 +1,5 @@
-//! Isolation between zones of the bridge. Bridged packets pass the IP forward hook, where a separate table filters them.
+//! Isolation between zones: groups of allocations that may reach each other directly on the bridge. Bridged packets pass the IP forward
+//! hook, where a separate table filters them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,12 +22,13 @@ impl NetworkActor {
         format!("{}-isolation", self.config.table)
     }
 
-    /// Turns filtering of the bridge on, or removes the table. An earlier agent's rules stay until the zones are set.
+    /// Enables netfilter on the bridge if isolation is on, and otherwise removes the table. A previous agent run's rules stay until the
+    /// zones are set.
     pub(crate) fn prepare_isolation(&mut self) -> Result<(), KernelError> {
         if !self.config.isolate {
             return self.kernel.delete_table(&self.isolation_table());
         }
-        // Without the module the rules would load but never see a packet.
+        // Require the br_netfilter module: without it the rules would load but never see a packet.
         std::fs::metadata("/proc/sys/net/bridge").map_err(|source| KernelError::MissingFeature {
             operation: "isolate namespaces on the bridge".to_owned(),
             feature: "CONFIG_BRIDGE_NETFILTER (module br_netfilter)",

@@ -18,10 +18,10 @@ use crate::kernel::Kernel;
 const QUEUE_CAPACITY: usize = 1_024;
 /// How long the kernel may take to destroy a namespace before its link is deleted explicitly.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
-/// How often retired links are checked.
+/// Interval between checks of the links that await deletion.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A link that is being removed.
+/// A link that awaits deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RetiredLink {
     pub(crate) host_interface: String,
@@ -55,7 +55,7 @@ impl Janitor {
         Ok(Self { jobs, removed })
     }
 
-    /// Watches a link until it is gone.
+    /// Waits in the background for a link to disappear, and deletes it if it outlasts the grace period.
     pub(crate) fn retire(&self, retired: RetiredLink) {
         self.send(Job::Retire(retired));
     }

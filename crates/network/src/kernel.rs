@@ -24,7 +24,7 @@ use crate::plan::{BridgeStep, Observed};
 use crate::rtnl::{self, LOOPBACK_INDEX, LinkState, VethPair};
 use crate::subnet::IpFamily;
 
-/// How many connections are deleted in one call, so that the acknowledgements fit the receive buffer.
+/// Maximum conntrack entries to delete in one call, so that the acknowledgements fit the receive buffer.
 const DELETIONS_PER_CALL: usize = 64;
 
 /// Maximum attempts to list the port maps while the kernel rehashes them, and the delay between attempts.
@@ -85,7 +85,7 @@ impl Kernel {
             mac: names::hardware_address(link.address),
             mtu: config.mtu,
         };
-        // A separate call: if another interface already has this name, it must not be reconfigured.
+        // Create the pair in a separate call, so that an existing interface with this name causes an error and is not reconfigured.
         self.route.call(&[rtnl::create_pair(&pair)])?;
         self.reconfigure(config, attachment, link, bridge, netns)
     }
@@ -104,7 +104,8 @@ impl Kernel {
         let name = &link.host_interface;
         self.route.call(&[rtnl::enslave(name, bridge), rtnl::configure_port(name, &alias, config.hairpin)])?;
         configure_namespace(&mut netns.channel, Some(link))?;
-        // Last: if its peer is already up, the port forwards immediately instead of after the kernel notices the change.
+        // Bring the host end up last. With its peer already up, the port forwards immediately instead of after the kernel notices the
+        // change.
         self.route.call(&[rtnl::bring_up_by_name(name)])?;
         ipv6::configure_link(&mut netns.channel, config, link)
     }
@@ -117,8 +118,8 @@ impl Kernel {
         }
     }
 
-    /// Updates floe's table to hold its rules and these port maps, in one transaction. Correct elements stay, so that no packet misses
-    /// them. A table with a different structure is replaced.
+    /// Updates floe's table to hold its rules and these port maps, in one transaction. Unchanged elements are left in place, so that no
+    /// packet misses them. A table with a different structure is replaced.
     pub(crate) fn sync_table(&mut self, config: &NetworkConfig, elements: &[Element<'_>]) -> Result<(), KernelError> {
         let synced = self.port_maps(&config.table).and_then(|present| {
             let present = present.iter().map(|(owner, address, port)| Element { owner, address: *address, port: *port });
@@ -233,12 +234,12 @@ impl Kernel {
         Ok(requests.len())
     }
 
-    /// The attributes of each listed nftables object.
+    /// Lists nftables objects and returns the raw attributes of each.
     pub(crate) fn list(&mut self, family: TableFamily, listing: Listing<'_>) -> Result<Vec<Vec<u8>>, KernelError> {
         self.netfilter.query(&listing.request(family), |_, payload| payload.get(NETFILTER_HEADER..).map(<[u8]>::to_vec))
     }
 
-    /// The number of the last nftables transaction in this network namespace.
+    /// The nftables generation: a counter that every transaction in this network namespace increments.
     pub(crate) fn generation(&mut self) -> Result<u32, KernelError> {
         const ID: u16 = 1;
         let found = self.list(TableFamily::Ip, Listing::Generation)?.first().and_then(|body| u32_be(find(body, ID)?));

@@ -9,8 +9,8 @@
 //!
 //! | thread | input | output |
 //! |---|---|---|
-//! | `floe-network`, which owns all state | commands on a bounded channel | replies; jobs for the janitor |
-//! | `floe-net-janitor` | retired links, conntrack entries to flush | confirmation that links are deleted |
+//! | `floe-network`, which owns all state | commands on a bounded channel | replies; cleanup jobs for the next thread |
+//! | `floe-net-janitor`, for background cleanup | links to delete, conntrack entries to flush | confirmation that links are deleted |
 //! | `floe-netns`, short-lived, one per operation | a namespace to create or enter | its file and a socket inside it |
 //!
 //! None of them is an async worker. The threads run in the host network namespace: that of the process, or a configured one, which lets
@@ -24,7 +24,7 @@
 //! # Limitations
 //!
 //! The crate knows nothing about jobs and runs no CNI plugins; the client does. It enables `ip_forward`, which makes the host a router, and
-//! modifies only its own table: firewalls that drop forwarded packets are reported, not changed. A published port does not prevent a host
+//! modifies only its own tables: firewalls that drop forwarded packets are reported, not changed. A published port does not prevent a host
 //! process from binding the same port later; packets then go to the allocation. A namespace that a process or another mount namespace still
 //! holds survives, without a link, until it is released.
 #![deny(unsafe_code)]

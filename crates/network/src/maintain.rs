@@ -14,7 +14,7 @@ use crate::kernel;
 use crate::nft::{self, Element};
 use crate::open;
 
-/// iptables-legacy has no change counter. Its table is read at this average rate at most, in bytes per check.
+/// Limits how often the iptables-legacy table is read, as average bytes per check. It has no change counter, so it must be polled in full.
 const LEGACY_BYTES_PER_CHECK: usize = 64 << 10;
 
 /// Results of earlier checks.
@@ -27,7 +27,7 @@ pub(crate) struct CheckCache {
     nftables: Vec<Firewall>,
     legacy: Option<Firewall>,
     legacy_checks_to_skip: usize,
-    /// The MTU that all attachments have.
+    /// The MTU that was last applied to all attachments.
     pub(crate) mtu: Option<u32>,
 }
 
@@ -41,7 +41,7 @@ impl NetworkActor {
     pub(crate) fn maintain(&mut self, uplinks: &[String]) -> Result<Vec<String>, OpenError> {
         let generation = Some(self.kernel.generation()?);
         let has_changed = generation != self.check_cache.generation;
-        // First, so that a restored port map does not capture the DNS server's queries.
+        // Repair the DNS rules first, so that a restored port map does not capture the DNS server's queries.
         let dns = self.repair_dns(has_changed);
         if has_changed {
             self.repair_isolation()?;
@@ -103,7 +103,7 @@ impl NetworkActor {
         if was_verified {
             tracing::warn!(table = self.config.table, "the nftables table was changed or deleted by another program; restored it");
         }
-        // Flows that began without the table would stay untranslated for as long as they send packets.
+        // Flush flows that began while the table was missing: they would stay untranslated for as long as they send packets.
         let published = self.attached.values().flat_map(|entry| StaleFilter::by_publishing(&entry.ports));
         self.janitor.flush_conntrack(published.chain(self.config.subnets().into_iter().map(StaleFilter::Unmasqueraded)).collect());
         Ok(())
@@ -114,7 +114,8 @@ impl NetworkActor {
         let (mut before, elements) = (self.kernel.generation()?, elements(&self.config, &self.attached));
         self.kernel.sync_table(&self.config, &elements)?;
         let mut structure = self.kernel.table_structure(&self.config.table)?;
-        // Updating in place loses no packets, but keeps foreign chains and the dormant flag.
+        // Rebuild the table if the in-place update was not enough: that update loses no packets, but keeps foreign chains and the dormant
+        // flag.
         if structure.len() != nft::CHAINS_AND_RULES * self.config.subnets().len() {
             before = self.kernel.generation()?;
             self.kernel.rebuild_table(&self.config, &elements)?;
@@ -136,7 +137,7 @@ impl NetworkActor {
         }
         let stale = StaleFilter::by_publishing(&ports);
         (entry.ports, entry.attachment.ports) = (ports, request.ports);
-        // If this write fails, the next check repeats it.
+        // Invalidate the cached generation, so that the next check repeats this write if it fails.
         self.check_cache.generation = None;
         self.sync_table()?;
         self.janitor.flush_conntrack(stale);

@@ -8,7 +8,7 @@ use crate::config::{MIN_IPV6_MTU, MTU};
 use crate::error::KernelError;
 use crate::{netns, rtnl};
 
-/// Jumbo frames on one link do not mean that other paths carry them.
+/// Upper limit of an MTU taken from the uplinks: jumbo frames on one link do not mean that other paths carry them.
 const MAX_AUTOMATIC_MTU: u32 = 1_500;
 
 impl NetworkActor {
@@ -42,7 +42,8 @@ impl NetworkActor {
         Ok(found.into_iter().min().map(|mtu| mtu.clamp(min_mtu, MAX_AUTOMATIC_MTU)))
     }
 
-    /// Only the host end is compared, and it is set last, so a task that chose its own MTU keeps it when the agent restarts.
+    /// Sets the MTU on both ends of an attachment's veth pair. Only the host end is compared, and it is set last, so a task that chose its
+    /// own MTU keeps it when the agent restarts.
     fn set_mtu_of(&mut self, attachment: &Attachment, mtu: u32) -> Result<(), KernelError> {
         let Some(link) = &attachment.link else { return Ok(()) };
         if self.kernel.find_link(&link.host_interface)?.is_none_or(|outer| outer.mtu == mtu) {
@@ -50,7 +51,7 @@ impl NetworkActor {
         }
         let Some(mut inside) = netns::open(&attachment.netns)? else { return Ok(()) };
         match inside.channel.call(&[rtnl::set_mtu(&link.interface, mtu)]) {
-            // A task with NET_ADMIN may have renamed it.
+            // Ignore a missing interface: a task with NET_ADMIN may have renamed it.
             Err(error) if error.is(nix::errno::Errno::ENODEV) => Ok(()),
             other => other.and_then(|()| self.kernel.route.call(&[rtnl::set_mtu(&link.host_interface, mtu)])),
         }

@@ -10,7 +10,7 @@ const LINK_PREFIX: &str = "fl";
 /// Number of hex digits after [`LINK_PREFIX`].
 const LINK_DIGITS: usize = 12;
 
-/// The name of an attachment's host end. `attempt` resolves collisions.
+/// The name of the host end of an attachment's veth pair. `attempt` resolves collisions.
 pub(crate) fn host_interface(id: &str, attempt: u32) -> String {
     let hash = fnv1a(id.bytes().chain(attempt.to_be_bytes()));
     format!("{LINK_PREFIX}{:0LINK_DIGITS$x}", hash >> 16)

@@ -203,7 +203,8 @@ impl Channel {
         others.iter().for_each(|request| {
             push(request, 0);
         });
-        // One ACK is enough: errors are reported for every message anyway, and thousands of ACKs would overflow the receive buffer.
+        // Request an ACK for the last message only: errors are reported for every message anyway, and thousands of ACKs would overflow the
+        // receive buffer.
         let awaited = push(last, NLM_F_ACK);
         push(&batch_marker(ControlMessage::BatchEnd), 0);
         self.send(&datagram, &last.operation)?;

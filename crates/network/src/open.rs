@@ -77,7 +77,7 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Netwo
 
 /// Sets the required sysctls. Returns the previous value of `ip_forward` if it was changed.
 pub(crate) fn set_sysctls(config: &NetworkConfig) -> Result<Option<String>, KernelError> {
-    // Lets the host reach published ports through 127.0.0.1. The guard chain blocks allocations from doing the same.
+    // Let the host reach published ports through 127.0.0.1. The nftables `guard` chain stops allocations from reaching the host's loopback.
     host::set_sysctl(&format!("conf/{}/route_localnet", config.bridge), "1")?;
     if config.subnet_ipv6.is_some() {
         crate::ipv6::enable_forwarding()?;

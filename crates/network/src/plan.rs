@@ -61,7 +61,7 @@ pub enum BrokenReason {
     OutsideSubnet {
         /// The attachment's address.
         address: Ipv4Addr,
-        /// As configured.
+        /// The configured subnet.
         subnet: Subnet,
     },
     /// Another attachment has the same address, port, link or ID.

@@ -8,7 +8,8 @@ use std::os::fd::AsRawFd;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, SockaddrStorage, connect, setsockopt, socket, sockopt};
 
-/// Requests to a dead neighbour count against the send buffer until address resolution fails, and must leave space for the others.
+/// Send buffer size. Requests to a dead neighbour occupy the buffer until address resolution fails, and must leave space for requests to
+/// other hosts.
 const BUFFER_BYTES: usize = 2 << 20;
 /// Maximum packets read from a socket per call. A raw socket receives all of the node's ICMP traffic.
 const MAX_PACKETS: usize = 4_096;
@@ -81,10 +82,10 @@ impl Dial {
         }
     }
 
-    /// Ends the attempt.
+    /// Ends the attempt and returns its result.
     ///
     /// # Errors
-    /// Unless the connection is open. `TimedOut` means that there was no response yet.
+    /// If the connection is not established. `TimedOut` means that there was no response yet.
     pub fn finish(self) -> Result<(), io::ErrorKind> {
         let stream = self.0?;
         match stream.take_error() {

@@ -18,9 +18,10 @@ pub struct Backend {
     pub service_port: u16,
     /// The backend's address. For an attachment on the bridge, the attachment's current IP address is used instead.
     pub to: SocketAddrV4,
-    /// Its share of new connections.
+    /// The backend's relative share of new connections.
     pub weight: u16,
-    /// The local attachment that serves the port. The backend is only used while it exists, because its address is reused.
+    /// The ID of the local attachment that serves the port. The backend is only used while that attachment exists, because its IP address
+    /// may be reused afterwards.
     pub attachment: Option<String>,
 }
 
@@ -33,12 +34,12 @@ pub enum ServiceError {
     /// A kernel operation failed.
     #[error(transparent)]
     Kernel(#[from] KernelError),
-    /// The network does not respond.
+    /// The network thread is not responding.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
 
-/// Each address with its backends. One without any is removed.
+/// Service addresses and their backends. An address without backends is removed.
 pub(crate) type Routes = Vec<(Ipv4Addr, Vec<Backend>)>;
 
 /// The desired backends, and what was last written to the kernel.
@@ -46,7 +47,7 @@ pub(crate) type Routes = Vec<(Ipv4Addr, Vec<Backend>)>;
 pub(crate) struct Services {
     is_enabled: bool,
     backends: BTreeMap<Ipv4Addr, Vec<Backend>>,
-    /// The addresses with a backend in an attachment.
+    /// The service addresses that have a backend on this node's bridge.
     local: BTreeSet<Ipv4Addr>,
     written: BTreeMap<Ipv4Addr, BTreeSet<Bucket>>,
     /// The chains and rules as they were last written; empty if the table must be written again.
@@ -73,7 +74,8 @@ impl NetworkActor {
         format!("{}-services", self.config.table)
     }
 
-    /// Replaces all routes, or with `None` removes the table. Connections that an earlier agent routed continue.
+    /// Replaces all service addresses and their backends, or removes the table with `None`. Connections established under a previous agent
+    /// run continue.
     pub(crate) fn start_services(&mut self, routes: Option<Routes>) -> Result<(), ServiceError> {
         self.services = Services::default();
         let Some(routes) = routes else { return Ok(self.kernel.delete_table(&self.services_table())?) };
@@ -89,7 +91,7 @@ impl NetworkActor {
         Ok(self.route_service_subnet()?)
     }
 
-    /// Changes some routes, at a cost that does not depend on the others.
+    /// Replaces the backends of the given service addresses, at a cost independent of the number of other services.
     pub(crate) fn route_services(&mut self, routes: Routes) -> Result<(), KernelError> {
         let addresses: Vec<_> = routes.iter().map(|(address, _)| *address).collect();
         routes.into_iter().for_each(|(address, backends)| self.services.put(address, backends));
@@ -119,7 +121,8 @@ impl NetworkActor {
         self.route_service_subnet()
     }
 
-    /// The route makes the host's own connections come from the gateway, so that they are masqueraded like those of tasks.
+    /// Routes the service subnet to the bridge. The host's own connections then have the gateway as their source, so they are masqueraded
+    /// like those of tasks.
     fn route_service_subnet(&mut self) -> Result<(), KernelError> {
         let Some(bridge) = self.kernel.find_link(&self.config.bridge)? else { return Ok(()) };
         self.kernel.route.call(&[rtnl::add_link_route(self.config.service_subnet(), bridge.index, self.config.subnet.gateway())])
@@ -159,7 +162,7 @@ impl NetworkActor {
             }
         }
         let requests = change(&self.services_table(), &deleted, &added);
-        // The table may be gone after a firewall reload.
+        // Rewrite the whole table on failure, because a firewall reload may have deleted it.
         let written = self.kernel.netfilter.transaction(&requests).or_else(|_| self.write_services());
         self.janitor.flush_conntrack(stale);
         written
@@ -172,7 +175,7 @@ impl NetworkActor {
         let mut requests = reset(Ruleset { table: &table, bridge: &self.config.bridge, subnet: self.config.service_subnet().any() });
         requests.extend(change(&table, &[], &all));
         if self.kernel.netfilter.transaction(&requests).is_err() {
-            // A table of that name may have other chains or maps.
+            // Delete the table and retry, because an existing table with this name may have incompatible chains or maps.
             self.kernel.delete_table(&table)?;
             self.kernel.netfilter.transaction(&requests)?;
         }

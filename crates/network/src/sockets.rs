@@ -14,7 +14,7 @@ const LIST: u16 = 20;
 const DESTROY: u16 = 21;
 const TCP: u8 = 6;
 const ESTABLISHED: u32 = 1 << 1;
-/// The size of `inet_diag_sockid`, which names a socket.
+/// The size of `inet_diag_sockid`, which identifies a socket.
 const ID_BYTES: usize = 48;
 
 /// Which connections to reset.
@@ -26,7 +26,7 @@ pub enum Reset {
     All,
 }
 
-/// Resets the connections from this network namespace to `destinations`, and returns how many there were. It blocks.
+/// Resets the connections from this network namespace to `destinations`, and returns their number. Blocks the calling thread.
 ///
 /// # Errors
 /// Without `CAP_NET_ADMIN`, or if the kernel lacks `CONFIG_INET_DIAG_DESTROY`.
@@ -37,7 +37,7 @@ pub fn reset(destinations: &BTreeSet<SocketAddr>, which: Reset) -> Result<usize,
         let is_wanted = |socket: &Socket| destinations.contains(&socket.to) && (which == Reset::All || socket.is_stalled);
         for Socket { id, to, .. } in channel.query(&list, |_, payload| Socket::parse(payload).filter(is_wanted))? {
             match channel.call(&[Request::new(format!("reset a connection to {to}"), Message { kind: DESTROY, family, id }, 0)]) {
-                // Its owner has closed it meanwhile.
+                // The socket was closed since it was listed.
                 Err(KernelError::Refused { source, .. }) if source.kind() == ErrorKind::NotFound => {}
                 result => count += result.map(|()| 1)?,
             }

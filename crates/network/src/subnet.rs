@@ -10,7 +10,7 @@ use crate::config::ConfigError;
 
 /// [`Ipv4Addr`], [`Ipv6Addr`], or [`IpAddr`] for either.
 pub trait Address: Copy + Eq + fmt::Display + FromStr + Into<IpAddr> {
-    /// The address of the same family with these low bits.
+    /// Builds an address of the same family from the low bits of `bits`.
     #[must_use]
     fn with_bits(self, bits: u128) -> Self;
 }
@@ -71,7 +71,7 @@ impl IpFamily {
         if matches!(address.into(), IpAddr::V4(_)) { Self::V4 } else { Self::V6 }
     }
 
-    /// One of two values, by family.
+    /// Returns `v4` or `v6`, depending on the family.
     pub(crate) fn pick<T>(self, v4: T, v6: T) -> T {
         if self == Self::V4 { v4 } else { v6 }
     }
@@ -127,7 +127,7 @@ impl<A: Address> Subnet<A> {
         Self { network: self.network.with_bits(bits(self.network) & bits(self.mask())), ..self }
     }
 
-    /// The address at an offset from the network's.
+    /// The address `offset` positions after the network address.
     #[must_use]
     pub fn nth(self, offset: u32) -> A {
         self.network.with_bits(bits(self.network).saturating_add(offset.into()))

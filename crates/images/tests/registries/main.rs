@@ -73,7 +73,7 @@ fn read(image: &Pulled, layer: usize, file: &str) -> String {
     fs::read_to_string(image.layers[layer].join(file)).unwrap()
 }
 
-/// "me:secret".
+/// The Basic authentication header for "me:secret".
 const BASIC: &str = "Basic bWU6c2VjcmV0";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,7 +134,7 @@ async fn credentials_go_only_to_their_registry() {
     node.images.acquire(&authenticated, |_| {}).await.unwrap();
     assert!(tokens.requests("/token")[0].path.contains("service=it&scope=repository:web:pull"), "{:?}", tokens.requests(""));
     assert!(elsewhere.requests("").iter().all(|r| r.authorization.is_none()) && elsewhere.requests("/blobs/").len() == 3);
-    // What one got with its password another does not get without.
+    // An image pulled with credentials is not served from the cache to a caller without them.
     assert!(matches!(node.pull_error(&name).await.inner(), ImageError::NotFound { .. }));
     let wrong = Some(Credentials { username: "me".to_owned(), password: "wrong".to_owned() });
     let denied = node.images.acquire(&PullRequest { credentials: wrong, ..pull(&name, "two") }, |_| {}).await.unwrap_err();
@@ -324,7 +324,7 @@ async fn gc_keeps_only_images_in_use_across_a_restart() {
     node.images.release("alpha.t");
     assert_eq!(node.images.collect_garbage().unwrap(), [registry.name("one:v1")]);
     assert_eq!((node.count("layers"), node.count("images"), node.count("users")), (2, 1, 1));
-    // A restarted agent still knows the users, and removes unfinished layers.
+    // A restarted agent still knows the leases, and removes unfinished layers.
     fs::create_dir_all(node.dir.path().join("layers/x.new/fs")).unwrap();
     let reopened = Images::open(node.dir.path(), settings.clone()).unwrap();
     assert!(reopened.collect_garbage().unwrap().is_empty() && node.count("layers") == 2);

@@ -1,13 +1,13 @@
-//! Evaluates firewall rules for a partly known packet. Pure.
+//! Evaluates firewall rules against a packet of which only some fields are known. No I/O.
 //!
-//! A condition that is not understood may or may not match, and both paths are followed. A packet counts as dropped only if no path accepts it, so
-//! an unusual ruleset can hide a problem but does not raise a false alarm.
+//! An unsupported condition may or may not match, so both paths are followed. A packet counts as dropped only if no path accepts it, so an
+//! unusual ruleset can hide a problem but does not raise a false alarm.
 
 use std::collections::BTreeMap;
 
 use crate::config::{MAX_INTERFACE_NAME, NetworkConfig};
 
-/// Deeper jumps are assumed to accept. nftables allows 16 levels.
+/// Maximum depth of jumps to follow; deeper ones are assumed to accept. nftables allows 16 levels.
 const MAX_DEPTH: usize = 64;
 
 // Connection states and status bits, as nftables numbers them.
@@ -68,14 +68,14 @@ pub(super) struct Filter {
     pub(super) chains: BTreeMap<String, Vec<Rule>>,
 }
 
-/// Towards the bridge, or away from it.
+/// A packet's direction relative to the bridge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     Inbound,
     Outbound,
 }
 
-/// A TCP packet between some allocation and some other machine.
+/// A hypothetical TCP packet between an arbitrary allocation and another machine.
 pub(super) struct Packet<'a> {
     config: &'a NetworkConfig,
     uplink: Option<&'a str>,
@@ -115,7 +115,7 @@ impl<'a> Packet<'a> {
     }
 }
 
-/// Ordered so that `min` is "and" and `max` is "or".
+/// A three-valued match result, ordered so that `min` is "and" and `max` is "or".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Match {
     No,
@@ -124,7 +124,7 @@ enum Match {
 }
 
 impl Condition {
-    /// An iptables match extension, which both iptables backends store in the same layout; `None` if it always matches.
+    /// Converts an iptables match extension, which both iptables backends store in the same layout. Returns `None` if it always matches.
     pub(super) fn of_extension(name: &str, revision: u32, data: &[u8]) -> Option<Self> {
         // Offsets and flags of `xt_conntrack_mtinfo2` and `xt_conntrack_mtinfo3`.
         const MATCH_FLAGS: usize = 146;
@@ -165,7 +165,7 @@ impl Condition {
 }
 
 impl Verdict {
-    /// An iptables target extension; `None` if evaluation continues after it, as after `LOG` or `MARK`.
+    /// Converts an iptables target extension. Returns `None` if evaluation continues after it, as after `LOG` or `MARK`.
     pub(super) fn of_extension(name: &str) -> Option<Self> {
         match name {
             "REJECT" => Some(Self::Drop),
@@ -184,7 +184,7 @@ enum Outcome {
 }
 
 impl Filter {
-    /// Whether the packet is dropped whatever its unknown parts are.
+    /// Whether the packet is dropped regardless of its unknown fields.
     pub(super) fn drops(&self, packet: &Packet<'_>) -> bool {
         match self.walk(&self.entry, packet, &mut BTreeMap::new(), 0) {
             Outcome::Dropped => true,

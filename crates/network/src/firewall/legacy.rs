@@ -15,14 +15,14 @@ use crate::host;
 const GET_INFO: i32 = 64;
 const GET_ENTRIES: i32 = 65;
 const NAME_BYTES: usize = 32;
-// `ipt_getinfo`
+// Size and field offsets of `ipt_getinfo`.
 const INFO_BYTES: usize = 84;
 const INFO_FORWARD_START: usize = 44;
 const INFO_FORWARD_POLICY: usize = 64;
 const INFO_SIZE: usize = 80;
-// `ipt_get_entries`
+// Offset of the entries in `ipt_get_entries`.
 const ENTRIES_START: usize = 40;
-// `ipt_entry`
+// Field offsets and flags of `ipt_entry`.
 const ENTRY_PROTOCOL: usize = 80;
 const ENTRY_FLAGS: usize = 82;
 const ENTRY_INVERTED: usize = 83;
@@ -42,9 +42,9 @@ const MASKED_FIELDS: [(Field, usize, usize, usize, u8); 4] = [
 const VERDICT_DROP: i32 = -1;
 const VERDICT_RETURN: i32 = -5;
 
-/// The FORWARD chain, if the filter table is in use, and the table's size in bytes.
+/// Reads the FORWARD chain, if the filter table is in use. Also returns the table's size in bytes.
 pub(crate) fn read() -> Result<(Option<Firewall>, usize), KernelError> {
-    // Requesting the table would create it.
+    // Check first that the table exists, because requesting it would create it.
     if !host::legacy_tables().lines().any(|table| table == "filter") {
         return Ok((None, 0));
     }
@@ -76,14 +76,14 @@ struct Extension<'a> {
     data: &'a [u8],
 }
 
-/// The extension at the start of `bytes`, and what follows it.
+/// Parses the extension at the start of `bytes`, and returns it with the remaining bytes.
 fn extension(bytes: &[u8]) -> Option<(Extension<'_>, &[u8])> {
     let (own, rest) = bytes.split_at_checked(u16_ne(bytes, 0)?.into())?;
     let ([_, _, name @ .., revision], data) = own.split_first_chunk::<32>()?;
     Some((Extension { name: text(name), revision: *revision, data }, rest))
 }
 
-/// Chains are named by the offset of their first rule, as jumps refer to them.
+/// Parses the table's entries. Each chain is named after the offset of its first rule, because jumps refer to chains by offset.
 fn parse(entries: &[u8], start: usize, policy: usize) -> Option<Filter> {
     let mut filter = Filter { entry: start.to_string(), policy_drops: false, chains: BTreeMap::new() };
     let (mut offset, mut chain) = (0, 0);

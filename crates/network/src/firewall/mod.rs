@@ -24,7 +24,8 @@ enum Origin {
 }
 
 impl Firewall {
-    /// What this chain is certain to block on all `uplinks`, and the fix. Without uplinks, any interface name may match.
+    /// Returns a warning, with the fix, if this chain certainly blocks the bridge's traffic on all `uplinks`. If `uplinks` is empty, the
+    /// uplink's name is treated as unknown.
     pub(crate) fn problem(&self, config: &NetworkConfig, uplinks: &[String]) -> Option<String> {
         let blocks = |direction| {
             let on = |uplink: Option<&str>| Packet::handshake(config, uplink, direction).iter().any(|packet| self.filter.drops(packet));

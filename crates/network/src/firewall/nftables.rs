@@ -89,7 +89,7 @@ impl Table<'_> {
         Ok(chains)
     }
 
-    /// One rule for each verdict that the expressions can reach: several for a verdict map.
+    /// Translates an nftables rule into one rule per verdict that it can reach; a verdict map yields several.
     fn translate(&mut self, expressions: &[u8]) -> Result<Vec<Rule>, KernelError> {
         let (mut conditions, mut loaded) = (Vec::new(), None::<Loaded>);
         for (_, expression) in attributes(expressions) {
@@ -118,7 +118,7 @@ impl Table<'_> {
     }
 
     fn membership(&mut self, loaded: Option<Loaded>, lookup: &[u8]) -> Result<Condition, KernelError> {
-        // Address sets can be block lists with millions of entries.
+        // Treat address sets as unknown instead of reading them: they can be block lists with millions of entries.
         let loaded = loaded.filter(|l| l.is_in(lookup, LOOKUP_SOURCE) && !matches!(l.field, Field::Source | Field::Destination));
         let Some(loaded) = loaded else { return Ok(Condition::Unknown) };
         let keys: Option<Vec<_>> = self.elements(lookup)?.into_iter().map(|element| element.key).collect();
@@ -152,7 +152,7 @@ const LOOKUP_DESTINATION: u16 = 3;
 const LOOKUP_FLAGS: u16 = 5;
 
 impl Loaded {
-    /// Whether the expression's attribute `source` names this register. It does not for a concatenation, which starts in an earlier one.
+    /// Whether the expression's `source` attribute names this register. False for a concatenation, which starts in an earlier register.
     fn is_in(&self, expression: &[u8], source: u16) -> bool {
         number(expression, source) == Some(self.register)
     }

@@ -1,4 +1,4 @@
-//! The table in front of the node's DNS server.
+//! The nftables table that directs queries to the node's DNS server.
 
 use std::net::Ipv4Addr;
 
@@ -11,15 +11,17 @@ use crate::dns::{DNS_PORT, DnsRules};
 use crate::netlink::Request;
 use crate::subnet::{IpFamily::V4, Subnet};
 
-/// After the host's firewall, which therefore sees only port 53.
+/// Runs after the host's firewall, so that the firewall sees only port 53.
 const PRIORITY_AFTER_FILTERS: i32 = 10_000;
 
-/// The transaction that replaces the table. `table.subnet` holds the namespace resolver addresses, which are forwarded to `gateway`.
+/// Builds the transaction that replaces the table. `table.subnet` holds the resolver addresses, one per job namespace, which are forwarded
+/// to `gateway`.
 pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> Vec<Request> {
     let mut requests = vec![table.create_table(), delete_table(V4, table.table), table.create_table()];
     let is_query = || step::port_is(End::Destination, DNS_PORT);
     let to = |address: Ipv4Addr| step::destination_is_in(Subnet::new(address, 32).any());
-    // Only a connection's first translation applies, so an identity NAT shields it from port maps on all addresses.
+    // NAT the destination to itself. Only a connection's first translation applies, so this shields queries from a port map for port 53 on
+    // all addresses.
     let identity_nat = || vec![step::load_destination_address(V4), step::translate_address(End::Destination)];
     for (chain, hook) in [("arriving", InetHookNumber::PreRouting), ("local", InetHookNumber::LocalOut)] {
         requests.push(table.chain(chain, "nat", hook, PRIORITY_DESTINATION_NAT - 1));
@@ -28,7 +30,7 @@ pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> 
     let to_gateway = vec![step::load_value(&gateway.octets()), step::translate_address(End::Destination)];
     requests.push(table.rule("local", vec![step::destination_is_in(table.subnet), is_query(), to_gateway]));
     requests.push(table.rule("local", vec![is_loopback_alias(), is_query(), identity_nat()]));
-    // The server identifies the namespace by the source address, so the source is set to the address that the task queried.
+    // Set the source to the address that the task queried, because the server identifies the job namespace by the source address.
     requests.push(table.chain("leaving", "nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT - 1));
     let from_resolver = vec![step::load_original_destination(), step::translate_address(End::Source)];
     let queried_resolver = step::address_is_in(step::load_original_destination(), table.subnet);
@@ -39,14 +41,15 @@ pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> 
     requests
 }
 
-/// Where local resolvers such as systemd-resolved listen.
+/// Matches loopback destinations other than 127.0.0.1, where local resolvers such as systemd-resolved listen.
 fn is_loopback_alias() -> Vec<Expression> {
     let mut steps = step::destination_is_in(Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).any());
     steps.extend([step::load_destination_address(V4), step::compare(Operator::NotEqual, &Ipv4Addr::LOCALHOST.octets())]);
     steps
 }
 
-/// Rewrites the port next to the server's sockets, without NAT, so that neither connection tracking nor a firewall sees the other port.
+/// Builds rules that rewrite port 53 to the server's port just before delivery, and back in responses. They use no NAT, so neither
+/// connection tracking nor a firewall sees the server's port.
 fn divert(table: Ruleset<'_>, rules: &DnsRules) -> Vec<Request> {
     let mut requests = vec![
         table.chain("queries", "filter", InetHookNumber::LocalIn, PRIORITY_AFTER_FILTERS),

@@ -254,7 +254,7 @@ pub(super) fn load_value(bytes: &[u8]) -> Expression {
         .into()
 }
 
-/// Loads the IPv4 address to which the connection was opened, before any translation.
+/// Loads the connection's original IPv4 destination, before any NAT.
 pub(super) fn load_original_destination() -> Expression {
     const DREG: u16 = 1;
     const KEY: u16 = 2;

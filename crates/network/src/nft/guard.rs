@@ -1,4 +1,4 @@
-//! The table inside an allocation's namespace that closes ports to everything but its own loopback.
+//! The table inside an allocation's namespace that blocks access to given ports from all interfaces except loopback.
 
 use netlink_packet_netfilter::nftables::{InetHookNumber, MetaKey, Operator, Register};
 
@@ -7,7 +7,7 @@ use crate::netlink::Request;
 
 const CHAIN: &str = "input";
 
-/// The requests for one address family.
+/// Builds the requests that create the table for one address family.
 pub(crate) fn write(table: Ruleset<'_>, ports: &[u16]) -> Vec<Request> {
     let close = |port: &u16| {
         let is_port = vec![step::load_destination_port(Register::Reg1), step::compare(Operator::Equal, &port.to_be_bytes())];

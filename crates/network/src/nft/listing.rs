@@ -33,7 +33,8 @@ pub(crate) enum Listing<'a> {
 
 impl Listing<'_> {
     pub(crate) fn request(self, family: TableFamily) -> Request {
-        // The message types are `NFT_MSG_GET*`; the names become attributes 1 and 2.
+        // The message types are the values of `NFT_MSG_GET*`. The table name is sent as attribute 1, and the chain or set name as attribute
+        // 2.
         let (what, message_type, flags, names) = match self {
             Self::Generation => ("generation", 16, 0, [None, None]),
             Self::Tables => ("tables", 1, NLM_F_DUMP, [None, None]),

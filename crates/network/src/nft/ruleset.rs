@@ -154,12 +154,12 @@ impl Ruleset<'_> {
             rules.push(self.rule(chain, vec![published_on_one_address(self.family())]).needs(FEATURE_DNAT));
             rules.push(self.rule(chain, vec![published_on_all_addresses(self.family())]).needs(FEATURE_DNAT));
         }
-        // Another namespace cannot reply to the host's 127.0.0.1.
+        // Masquerade traffic from the host's loopback, because another namespace cannot reply to 127.0.0.1.
         let from_loopback = step::source_is_in(self.loopback());
         let parts = vec![from_loopback, leaves(Operator::Equal), masquerade()];
         rules.push(self.rule(LEAVING, parts).needs(FEATURE_MASQUERADE));
-        // From an allocation to its own or another's published port: the reply must return through the host, or it would have the wrong
-        // source.
+        // Masquerade hairpin traffic, from an allocation to its own or another's published port. The reply must return through the host, or
+        // it would have the wrong source.
         let parts = vec![step::connection_was_translated(), leaves(Operator::Equal), subnet(), masquerade()];
         rules.push(self.rule(LEAVING, parts).needs(FEATURE_CONNTRACK));
         let parts = vec![subnet(), leaves(Operator::NotEqual), masquerade()];
@@ -202,7 +202,8 @@ fn published_on_one_address(family: IpFamily) -> Vec<Expression> {
 fn published_on_all_addresses(family: IpFamily) -> Vec<Expression> {
     let mut steps = step::destination_is_local();
     if family == IpFamily::V6 {
-        // A translated connection from ::1 would hang. Refusing it lets clients of `localhost` fall back to 127.0.0.1.
+        // Skip ::1, because a translated connection from it would hang. It is refused instead, so clients of `localhost` fall back to
+        // 127.0.0.1.
         steps.extend([step::load_destination_address(family), step::compare(Operator::NotEqual, &Ipv6Addr::LOCALHOST.octets())]);
     }
     steps.extend([

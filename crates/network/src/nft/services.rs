@@ -1,4 +1,5 @@
-//! The table that translates service addresses: a fixed set of rules, and one map of buckets.
+//! The table that load-balances virtual service addresses: a fixed set of rules, and one map from buckets to backends. Each new connection
+//! picks a random bucket.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -18,7 +19,8 @@ use crate::subnet::IpFamily::V4;
 const MAP: &str = "backends";
 /// nft's type for a number in host byte order.
 const TYPE_MARK: u32 = 19;
-/// A packet that crosses a commit can miss both the old buckets and the new ones. The second pass finds the new ones.
+/// How many times the lookup rules are repeated. A packet in flight during a commit can miss both the old and the new buckets; the second
+/// pass finds the new ones.
 const PASSES: usize = 2;
 const FEATURE_BALANCE: &str = "CONFIG_NFT_NUMGEN (module nft_numgen)";
 const FEATURE_REJECT: &str = "CONFIG_NFT_REJECT_IPV4 (module nft_reject_ipv4)";
@@ -41,7 +43,7 @@ pub(crate) fn reset(table: Ruleset<'_>) -> Vec<Request> {
         requests.extend([table.chain(chain, "nat", hook, PRIORITY_DESTINATION_NAT), table.flush(chain)]);
         requests.push(skip(chain, step::destination_is_not_in(table.subnet)));
         if chain == "arriving" {
-            // Other machines must not reach private ports through this node.
+            // Skip packets that do not come from the bridge: other machines must not reach private ports through this node.
             requests.push(skip(chain, step::interface_is(MetaKey::Iifname, Operator::NotEqual, table.bridge)));
         }
         let pick = |size: u32| {

@@ -1,4 +1,5 @@
-//! The isolation table: one set of addresses per zone, and a forward chain that drops traffic between zones.
+//! The isolation table: one set of addresses per zone (a group of allocations that may reach each other), and a forward chain that drops
+//! traffic between zones.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,7 +17,8 @@ use crate::subnet::octets;
 
 const CHAIN: &str = "forward";
 
-/// The transaction that sets the rules and the members of each zone. Sets are numbered, so their count stays bounded.
+/// Builds the transaction that writes the rules and the members of each zone. Sets are named by number, not by zone, so they are reused and
+/// their count stays bounded.
 pub(crate) fn write(table: Ruleset<'_>, zones: &BTreeMap<&str, Vec<IpAddr>>, previous_zones: usize) -> Vec<Request> {
     let family = table.family();
     let accept = |condition| table.rule(CHAIN, vec![condition, vec![step::accept()]]);
@@ -43,7 +45,7 @@ pub(crate) fn write(table: Ruleset<'_>, zones: &BTreeMap<&str, Vec<IpAddr>>, pre
     requests
 }
 
-/// A bridge has at most 1,023 ports, so the members fit into one message.
+/// Builds the requests that create, flush and fill a set. A bridge has at most 1,023 ports, so the members fit into one message.
 fn set(table: Ruleset<'_>, id: u32, name: &str, members: impl Iterator<Item = IpAddr>) -> [Request; 3] {
     let family = table.family();
     let attributes = vec![

@@ -91,7 +91,8 @@ async fn ports_move_to_another_address_unless_it_is_taken() {
     close(&world, &network).await;
 }
 
-/// Loads each ruleset; the report and real connections must both agree with `[inbound, outbound]`, and the advice must work.
+/// Runs each case's firewall commands, then checks that the reported problems and real connections both match the expected `[inbound,
+/// outbound]` reachability, and that the suggested fix restores traffic.
 async fn compare(cases: Vec<(String, [bool; 2])>) {
     let world = World::new();
     let (network, a) = serving(&world).await;

@@ -230,8 +230,8 @@ async fn connections_survive_reopening() {
     close(&world, &network).await;
 }
 
-/// A packet in flight while a chain or map is replaced misses both the old and the new one: 1,958 replacements caused 38 of 607,000
-/// connections to be refused.
+/// Chains and maps must be updated in place, because a packet in flight during a replacement misses both the old and the new one. In one
+/// measurement, 1,958 replacements caused 38 of 607,000 connections to be refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn reopening_does_not_replace_chains_or_maps() {
     let world = World::new();

@@ -26,7 +26,7 @@ const NO_RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 static NEXT_WORLD: AtomicU32 = AtomicU32::new(0);
 
-/// One test's host.
+/// Test fixture: an isolated host namespace and an "outside" namespace, connected by a veth pair.
 pub(crate) struct World {
     pub(crate) config: NetworkConfig,
     directory: PathBuf,
