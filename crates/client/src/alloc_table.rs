@@ -26,7 +26,7 @@ use std::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-/// How much longer than the longest kill timeout stopping all allocations may take.
+/// The extra time allowed for stopping all allocations, on top of the longest kill timeout.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
 
 /// A request to stop all allocations.
@@ -122,8 +122,9 @@ impl AllocTable {
         crash::point("start: received");
     }
 
-    /// The allocations that must finish before `new` may start: its ancestors, those it preempts, and those that hold its ports, devices or
-    /// cores, or a single-writer volume. The servers consider those resources free as soon as they decide to stop the holder.
+    /// Returns the `finished` channels of the allocations that must finish before `new` may start: the allocations that it replaces or
+    /// preempts, and any that hold its ports, devices, cores or a single-writer volume. The servers consider those resources free as soon
+    /// as they decide to stop the holder.
     fn blockers(&self, new: &Allocation, ancestors: &[AllocId]) -> Vec<watch::Receiver<bool>> {
         let node = self.components.host.node();
         let ports = |a: &Allocation| {
@@ -155,7 +156,8 @@ impl AllocTable {
         let _ = entry.runner.events.send(Event::Updated(alloc)).await;
     }
 
-    /// Persists the stop first, so that an agent restarted after a crash neither treats the exit as a failure nor restarts the allocation.
+    /// Stops an allocation. The stop is persisted first, so that an agent restarted after a crash neither treats the exit as a failure nor
+    /// restarts the allocation.
     fn stop(&self, alloc: Arc<Allocation>, reason: String) {
         let Some(entry) = self.registry.get(&alloc.id) else { return };
         tracing::info!(alloc = %alloc.id, %reason, "stopping allocation");
@@ -187,7 +189,7 @@ impl AllocTable {
             task_states: alloc.task_states.clone(),
             ..AllocUpdate::default()
         };
-        // Keep the entry: its successor follows the chain through it to find the earlier data.
+        // Keep an entry for an allocation with a sticky disk: its replacement follows the chain of previous allocations to find the data.
         if floe_storage::disk::is_sticky(alloc) {
             self.components.db.write_deferred(vec![Change::Allocation(alloc.clone()), Change::Status(status.clone())]);
             self.registry.insert(Entry { alloc: alloc.clone(), runner: RunnerHandle::already_finished() });

@@ -9,7 +9,7 @@ use floe_storage::{csi::Csi, volumes::VolumeSet};
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
 
-/// Only the step list sees all of these. Each step receives handles to those that it needs.
+/// The node-wide components. Only the code that builds the step list sees all of them; each step receives just the handles that it needs.
 pub(crate) struct Components {
     pub(crate) host: Arc<Host>,
     pub(crate) db: Db,

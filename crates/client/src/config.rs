@@ -61,9 +61,10 @@ pub struct ClientConfig {
     pub cdi_dirs: Vec<PathBuf>,
     /// Static host volumes, by name.
     pub host_volumes: BTreeMap<String, HostVolume>,
-    /// Where dynamic host volumes are created, and existing directories may be registered. Defaults to a directory of the agent.
+    /// The directory in which dynamic host volumes are created, and existing directories may be registered. Defaults to one that the agent
+    /// manages.
     pub host_volumes_dir: Option<PathBuf>,
-    /// The directory of host volume plugins. Defaults to a directory of the agent.
+    /// The directory of host volume plugins. Defaults to one that the agent manages.
     pub host_volume_plugin_dir: Option<PathBuf>,
     /// Container image settings.
     pub images: ImageSettings,
@@ -96,7 +97,7 @@ pub struct ClientConfig {
 }
 
 impl ClientConfig {
-    /// The settings of service networking.
+    /// Builds the settings for `floe-services`.
     pub(crate) fn services(&self) -> floe_services::Settings {
         floe_services::Settings {
             datacenter: self.datacenter.clone(),
@@ -118,13 +119,13 @@ impl ClientConfig {
 /// The settings that can be reloaded while the node runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReloadableConfig {
-    /// As [`ClientConfig::node_class`].
+    /// See [`ClientConfig::node_class`].
     pub node_class: String,
-    /// As [`ClientConfig::meta`].
+    /// See [`ClientConfig::meta`].
     pub meta: StringMap,
-    /// As [`ClientConfig::host_volumes`].
+    /// See [`ClientConfig::host_volumes`].
     pub host_volumes: BTreeMap<String, HostVolume>,
-    /// As [`ClientConfig::log_forwarders`].
+    /// See [`ClientConfig::log_forwarders`].
     pub log_forwarders: BTreeMap<String, LogForwarder>,
 }
 

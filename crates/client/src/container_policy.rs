@@ -1,16 +1,16 @@
-//! What a node permits containers beyond the default sandbox.
+//! The container privileges that a node allows beyond the default sandbox.
 
 use floe_model::{Node, container::requirements};
 
 /// The socket of journald's native protocol.
 pub(crate) const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 
-/// The permissions. They are published as node attributes, which both placement and task starts check.
+/// The privileges that containers may request. They are published as node attributes, and checked both at placement and when a task starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerPolicy {
     /// The capabilities that image tasks may have, in upper case without `CAP_`; `None` for the default.
     pub image_caps: Option<Vec<String>>,
-    /// The same for `exec`, `java` and `nix` tasks.
+    /// Like `image_caps`, for `exec`, `java` and `nix` tasks.
     pub exec_caps: Option<Vec<String>>,
     /// Whether `security_opt` may turn off the system call filter and path masking.
     pub unconfined: bool,

@@ -1,6 +1,6 @@
 //! Assigns CPU cores to tasks. Some tasks have reserved cores; the others share the rest, and are moved when that set changes.
 //!
-//! A task is a member from just before it starts until it exits. The assignment is stored in its cgroup, so it survives an agent restart.
+//! A task is tracked from just before it starts until it exits. The assignment is stored in its cgroup, so it survives an agent restart.
 
 use floe_model::AllocId;
 use floe_runtime::TaskProcess;
@@ -14,7 +14,7 @@ type Key = (AllocId, String);
 
 #[derive(Debug, Default)]
 struct Member {
-    /// Its `cpuset_cpus`, which reserve nothing.
+    /// The task's `cpuset_cpus` setting, which restricts where it runs but reserves no cores.
     cpuset: Vec<u16>,
     reserved: Vec<u16>,
     /// `None` while the task is starting.
@@ -27,19 +27,20 @@ struct Member {
 pub(crate) struct Cores {
     /// The cores available to tasks.
     all: Vec<u16>,
-    /// Whether other cores are reserved for the host.
+    /// Whether the cores outside `all` are reserved for the host.
     has_host_reserve: bool,
     members: Mutex<BTreeMap<Key, Member>>,
 }
 
-/// The shared cores (empty for all) that are in `cpuset`; all shared cores if other tasks have reserved the whole set.
+/// Intersects the shared cores (empty means all cores) with `cpuset`. Falls back to all shared cores if other tasks have reserved every
+/// core in `cpuset`.
 fn intersect(shared: &[u16], cpuset: &[u16]) -> Vec<u16> {
     let common: Vec<u16> = cpuset.iter().copied().filter(|core| shared.is_empty() || shared.contains(core)).collect();
     if common.is_empty() { shared.to_vec() } else { common }
 }
 
 impl Cores {
-    /// Applies a member's `cpuset_cpus`. Returns the cores to run on, or `None` if it sets none.
+    /// Applies a task's `cpuset_cpus`. Returns the cores to run on, or `None` if the task does not set it.
     pub(crate) fn restrict(&self, alloc: &floe_model::Allocation, task: &str) -> Option<Vec<u16>> {
         let cpuset = floe_model::container::cpuset(alloc.job.as_deref()?.group(&alloc.task_group)?.task(task)?);
         let mut members = self.members();
@@ -86,7 +87,7 @@ impl Cores {
         self.members().insert((alloc.clone(), task.to_owned()), Member { reserved, process: Some(process), assigned, cpuset: Vec::new() });
     }
 
-    /// Removes an exited task. Returns true if that freed reserved cores, which calls for [`Cores::rebalance`].
+    /// Removes an exited task. Returns true if that freed reserved cores; the caller should then call [`Cores::rebalance`].
     pub(crate) fn remove(&self, alloc: &AllocId, task: &str) -> bool {
         self.members().remove(&(alloc.clone(), task.to_owned())).is_some_and(|member| !member.reserved.is_empty())
     }
@@ -108,7 +109,7 @@ impl Cores {
         }
     }
 
-    /// The cores for tasks without reserved cores; empty means all of the machine's.
+    /// The cores for tasks without reserved cores. An empty list means all cores of the machine.
     fn shared(&self, members: &BTreeMap<Key, Member>) -> Vec<u16> {
         let is_free = |core: &&u16| !members.values().any(|member| member.reserved.contains(core));
         let free: Vec<u16> = self.all.iter().filter(is_free).copied().collect();

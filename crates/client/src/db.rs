@@ -94,7 +94,7 @@ struct Database {
 }
 
 impl Database {
-    /// After a failure it commits even without changes, to find out whether the disk works again.
+    /// Commits the changes. After a failed write, it commits even an empty batch, to find out whether the disk works again.
     fn write(&mut self, changes: &[&Change]) -> Result<(), DbError> {
         if changes.is_empty() && self.state.is_some() {
             return Ok(());
@@ -124,7 +124,7 @@ impl Db {
         Ok(Db { writes, deferred, is_failing })
     }
 
-    /// Whether the last write failed. Any write retries, including [`Db::flush`].
+    /// Whether the last write failed. The next write, including [`Db::flush`], tries the disk again.
     pub(crate) fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }

@@ -20,7 +20,7 @@ pub(crate) enum Event {
     Updated(Arc<Allocation>),
     /// Skip the shutdown delays of the stop that follows.
     SkipShutdownDelay,
-    /// The servers have deregistered its services; a stop follows.
+    /// The servers have deregistered the allocation's services; a stop follows.
     Deregistered,
     /// Stop the allocation, for this reason.
     Stop(String),
@@ -46,7 +46,7 @@ pub(crate) enum Event {
     RegistrationFailed(String),
     /// A setup message for the events of all tasks.
     SetupMessage(String),
-    /// A driver's progress message about a starting task.
+    /// A driver's progress message about a starting task: the task name and the message.
     DriverMessage(String, String),
     /// An event from a task's templates.
     Templates(String, TemplateEvent),
@@ -68,7 +68,7 @@ pub(crate) enum Event {
     Exited(String, Exit),
     /// The result of the check with this ID.
     Checked(String, CheckResult),
-    /// The API wants the latest results of the checks.
+    /// A request for the latest check results.
     GetChecks(oneshot::Sender<floe_api::node::AllocChecks>),
     /// A request to restart or signal running tasks.
     Act(ActRequest, oneshot::Sender<Result<(), ActError>>),
@@ -85,7 +85,7 @@ pub(crate) enum TemplateEvent {
     /// A token could not be obtained or renewed.
     Token(String),
 
-    /// The output changed while the task is running.
+    /// The rendered output changed while the task is running.
     Changed {
         restart: bool,
         reads_services: bool,
@@ -96,9 +96,9 @@ pub(crate) enum TemplateEvent {
         /// Dropped when the change has been applied.
         done: DropGuard,
     },
-    /// The task is running after the first render, so these scripts are due. The guard is dropped when they have finished.
+    /// The task has started after the first render, so these scripts must run now. The guard is dropped when they have finished.
     FirstRender(Vec<ChangeScript>, DropGuard),
-    /// The allocation got a rolling change slot, but no change was left to apply.
+    /// The servers allowed the allocation to apply a rolling template change, but no change was left to apply.
     SlotUnused,
     /// A `change_script` has finished.
     ScriptFinished(ScriptOutcome),

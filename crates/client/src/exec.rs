@@ -85,7 +85,7 @@ pub(crate) async fn exec(
     let process = entry.runner.processes().await.remove(&task);
     let process = process.ok_or_else(|| NodeError::Invalid(format!("task {task:?} is not running: cannot exec into it")))?;
     let slot = sessions.acquire(&request.alloc)?;
-    // Arguments may hold secrets.
+    // Log only the command name, because arguments may hold secrets.
     let name = request.command.first().cloned().unwrap_or_default();
     let (alloc, asked_by) = (request.alloc, request.asked_by);
     tracing::info!(%alloc, %task, command = %name, terminal = request.terminal, by = %asked_by, "exec session started");

@@ -1,4 +1,4 @@
-//! The machine that the client runs on, as most of its parts need it.
+//! Host state that most of the client's modules share.
 
 use crate::config::ClientConfig;
 use floe_model::Node;

@@ -1,4 +1,4 @@
-//! The address at which the node's ports are reachable.
+//! Lists the host's network addresses, and picks the one at which the node's ports are reachable.
 
 use nix::ifaddrs::getifaddrs;
 use std::{fs, net::IpAddr};

@@ -1,26 +1,27 @@
 //! A client node: it registers with the servers, runs the allocations that they assign, and reports their status.
 //!
-//! | task | in | out |
+//! | background task | input | output |
 //! |---|---|---|
-//! | heartbeat loop (`floe_node::link`) | leases, the node when it changes | registrations, heartbeats |
-//! | allocation watcher (`floe_node::link`) | the stream of desired allocations | frames for the allocation table |
+//! | heartbeat loop (`floe_node::link`) | heartbeat leases, node updates | registrations, heartbeats |
+//! | allocation watcher (`floe_node::link`) | the stream of desired allocations | updates for the allocation table |
 //! | allocation table ([`alloc_table`]) | desired allocations, finished runners | runners started, updated, stopped and purged |
-//! | runner ([`runner`]), one per allocation | its allocation, task exits, time | calls of the [`steps`], processes, statuses |
+//! | runner ([`runner`]), one per allocation | its allocation, task exits, timers | calls to the [`steps`], processes, statuses |
 //! | reporter (`floe_node::report`) | statuses | reports, retried until a server accepts them |
-//! | device monitor ([`devices`]) | CDI directories, every ten seconds | the node, when they change |
-//! | driver monitor ([`drivers`]) | the host's executables and external drivers, every ten seconds | the same |
-//! | network monitor ([`networking`]) | nftables and the bridge, every two seconds; addresses | repairs; the node, when it changes |
+//! | device monitor ([`devices`]) | CDI directories, every ten seconds | node updates |
+//! | driver monitor ([`drivers`]) | the host's executables and external drivers, every ten seconds | node updates |
+//! | network monitor ([`networking`]) | nftables and the bridge, every two seconds; addresses | network repairs, node updates |
 //! | disk monitors ([`disk_monitor`]) | free space, the allocations' usage | directories removed, allocations stopped, node health |
-//! | image collector ([`node`]) | time | unused images removed |
-//! | forwarder (`floe-forward`), one per configured destination | the tasks' log files | their lines, sent to the destination |
-//! | probe ([`runner`]), one per service check | the service's responses | results, for the runner |
+//! | image collector ([`node`]) | a timer | unused images removed |
+//! | log forwarder (`floe-forward`), one per configured destination | the tasks' log files | log lines, sent to the destination |
+//! | probe ([`runner`]), one per service check | the service's responses | check results, for the runner |
 //! | template watcher ([`steps`]), one per running task | the data that its templates read | files; restarts and signals, for the runner |
-//! | renewer ([`task`]), one per task with tokens | time; the Vault requests of its templates | token files, Vault responses |
-//! | task API listener ([`task_api`]), one per running task | connections to its socket | the same, for the agent's HTTP API |
-//! | `client-state` thread ([`db`]) | changes to the local database | one transaction for all that are waiting |
+//! | token renewer ([`task`]), one per task with tokens | timers; the Vault requests of its templates | token files, Vault responses |
+//! | task API listener ([`task_api`]), one per running task | connections to its socket | connections, passed to the agent's HTTP API |
+//! | `client-state` thread ([`db`]) | changes to the local database | one transaction per batch of changes |
 //!
-//! It also starts the tasks of `floe-services`, `floe-storage` and `floe-inputs`. An agent that exits or is killed leaves its tasks running;
-//! the next one finds them through the database and the shims' records. Nothing here knows Raft or the scheduler.
+//! The client also starts the background tasks of `floe-services`, `floe-storage` and `floe-inputs`. An agent that exits or is killed
+//! leaves its allocations' tasks running; the next agent finds them through the database and the records of their shims (per-task
+//! supervisor processes). This crate does not depend on Raft or the scheduler.
 #![forbid(unsafe_code)]
 
 mod alloc_table;

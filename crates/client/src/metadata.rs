@@ -9,7 +9,7 @@ use floe_api::node::{NodeError, NodeMetadata};
 use floe_model::{Node, StringMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The limit on all dynamic metadata together, in bytes. Every server stores it.
+/// The maximum total size of the dynamic metadata, in bytes. It is limited because every server stores it.
 const MAX_DYNAMIC_BYTES: usize = 64 * 1024;
 
 /// The node's metadata. `write_lock` is held until an update is on disk.

@@ -31,14 +31,15 @@ pub(crate) enum AllocOp {
     Purge(AllocId),
 }
 
-/// The operations that lead to `desired`. Stops and purges come first, so that resources are freed before they are reused.
+/// Returns the operations needed to reach `desired`. Stops and purges come first, so that resources are freed before they are reused.
 pub(crate) fn reconcile(known: &BTreeMap<AllocId, KnownAlloc>, desired: Desired) -> Vec<AllocOp> {
     let mut stops = Vec::new();
     let mut runs = Vec::new();
     for alloc in desired.changed {
         let alloc = Arc::new(alloc);
         let unwanted = alloc.desired_status != AllocDesiredStatus::Run;
-        // The servers marked it lost while this node was disconnected. Any tasks that still run must stop.
+        // A terminal status means that the servers marked the allocation lost while this node was disconnected. Any of its tasks that still
+        // run must stop.
         let is_terminal = alloc.client_status.is_terminal();
         match known.get(&alloc.id) {
             None if unwanted && !is_terminal => stops.push(AllocOp::ReportMissing(alloc)),

@@ -1,4 +1,5 @@
-//! Recovery of a node whose database is lost or reset: its tasks are stopped and its dynamic host volumes are kept. Never deletes user data.
+//! Recovery of a node whose database is lost or reset: its tasks are stopped and its dynamic host volumes are kept. Never deletes user
+//! data.
 
 use floe_model::NodeId;
 use floe_node::paths::NodePaths;
@@ -13,10 +14,11 @@ use std::{
 /// The client database, relative to the data directory.
 pub const STATE_FILE: &str = "client/state.redb";
 
-/// Fills an empty database from the volume manifest, or updates the manifest from the database. `node_id` is the ID in the agent's certificate.
+/// Fills an empty database from the volume manifest (a file that lists the node ID and the dynamic host volumes), or updates the manifest
+/// from the database. `node_id` is the ID in the agent's certificate.
 pub(crate) async fn prepare(state: &LocalState, data: &Path, node_id: Option<&NodeId>) -> Result<(), LocalError> {
     if state.identity()?.is_none() {
-        // These tasks have no records in the database any more. They restart if the servers still want them.
+        // Stop any running tasks, because the database has no records of them. They restart if the servers still want them.
         let paths = NodePaths::new(data);
         let _ = tokio::task::spawn_blocking(move || floe_runtime::stop_gracefully(paths.shims())).await;
         let random = || uuid::Uuid::new_v4().to_string();

@@ -47,8 +47,8 @@ impl Registry {
         let chain = std::iter::successors(Some(alloc.previous_allocation.clone()), previous);
         chain.take_while(|id| !id.is_empty()).take(entries.len() + 1).collect()
     }
-    /// The allocation that holds the ephemeral disk data of `id`: itself, or a local successor that was stopped while inheriting the data,
-    /// which the servers never learn.
+    /// Returns the allocation that holds the ephemeral disk data of `id`. That is `id` itself, or a local replacement that was stopped
+    /// while taking over the data. The servers do not know when that has happened.
     pub(crate) fn data_holder(&self, id: &AllocId, paths: &NodePaths) -> Option<Entry> {
         let finished: Vec<Entry> = self.read().values().filter(|e| e.runner.is_finished()).cloned().collect();
         let successors = finished
@@ -74,7 +74,7 @@ pub(crate) struct RunnerHandle {
 
 /// The runner's ends of the channels in its [`RunnerHandle`].
 pub(crate) struct Mailbox {
-    /// For the tasks that the runner spawns.
+    /// A sender for the async tasks that the runner spawns.
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) inbox: mpsc::Receiver<Event>,
     pub(crate) finished: watch::Sender<bool>,
@@ -89,7 +89,7 @@ impl RunnerHandle {
         (handle, Mailbox { events, inbox, finished, cleaning_up })
     }
 
-    /// A handle for an allocation that has already finished, of which only directories are left.
+    /// A handle for an allocation that has already finished and has no runner.
     pub(crate) fn already_finished() -> Self {
         let (events, _) = mpsc::channel(1);
         let (_, finished) = watch::channel(true);

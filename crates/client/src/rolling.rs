@@ -1,6 +1,6 @@
-//! Rolling change slots: when a change affects a whole group, at most `update.max_parallel` allocations apply it at a time. The servers
-//! grant the slots, and the holder reports its health until the slot is released. A slot is persisted on the node before it is used,
-//! because a new leader only learns of it from there.
+//! Rolling change slots. When a change, such as re-rendered templates, affects a whole group, at most `update.max_parallel` allocations
+//! apply it at a time. The servers grant the slots, and the holder reports its health until the slot is released. A slot is persisted on
+//! the node before it is used, because a new leader learns of it only from the node.
 
 use crate::{
     db::{Change, Db},
@@ -44,7 +44,7 @@ pub(crate) fn needs_slot(alloc: &Allocation) -> bool {
     max_parallel > 0 && (job.job_type == JobType::System || i64::from(group.count()) > max_parallel)
 }
 
-/// Waits for a slot, and reports the reason for the wait as a task event. It also waits while no server is reachable, because the change
+/// Waits for a slot, and reports the reason for the wait as a task event. Keeps waiting while no server is reachable, because the change
 /// came from the servers.
 pub(crate) async fn wait_for_slot(link: Link, alloc: AllocId, task: String, events: mpsc::Sender<Event>) {
     let mut has_reported = false;
@@ -84,7 +84,7 @@ impl Slot {
         }
         let (link, alloc, healthy) = (link.clone(), alloc.id.clone(), self.healthy.subscribe());
         let (db, cancel) = (db.clone(), CancellationToken::new());
-        // The release of the previous slot may just have cleared the record.
+        // Record the slot again, because releasing the previous slot may just have cleared the record.
         db.write_deferred(slot_changes(&alloc, true));
         tokio::spawn(cancel.clone().run_until_cancelled_owned(async move {
             loop {

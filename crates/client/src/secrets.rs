@@ -11,7 +11,7 @@ use std::{
 /// The default size of a secrets directory, in MiB.
 const DEFAULT_SECRETS_MB: u64 = 1;
 
-/// Where the client keeps a task's tokens and leases, below the task's directory. It is in memory, and no task sees it.
+/// The directory for a task's tokens and leases, relative to the task's directory. It is in memory, and not visible to any task.
 pub(crate) const CREDENTIALS: &str = "private/credentials";
 const CREDENTIALS_BYTES: u64 = 32 << 20;
 
@@ -22,8 +22,8 @@ pub(crate) fn mount_credentials(task_dir: &Path) -> Result<(), String> {
     floe_runtime::mount_secrets(&dir, CREDENTIALS_BYTES).map(drop).map_err(|e| floe_errors::chain(&e))
 }
 
-/// Mounts a task's in-memory secrets directory if necessary, sized by its `resources`. Returns whether it lacks the files of earlier
-/// starts. That is true from mounting until [`mark_populated`], across task starts and agent restarts.
+/// Mounts a task's in-memory secrets directory if necessary, sized by its `resources`. Returns true if the directory needs to be populated.
+/// That holds from mounting until [`mark_populated`], across task starts and agent restarts.
 ///
 /// # Errors
 /// If it cannot be mounted.
@@ -53,7 +53,7 @@ pub(crate) fn unmount(paths: &NodePaths, alloc: &AllocId) {
     // An allocation without directories has no secrets.
     for entry in fs::read_dir(&root).into_iter().flatten().flatten() {
         for dir in ["secrets", CREDENTIALS].map(|name| entry.path().join(name)) {
-            // Tasks write to the shared directory, so a path in it may be a link to anywhere.
+            // Skip the shared `alloc` directory: tasks can write to it, so a path in it may be a symlink to anywhere.
             if entry.file_name() != "alloc"
                 && let Err(error) = floe_runtime::unmount_secrets(&dir)
             {

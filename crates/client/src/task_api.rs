@@ -47,19 +47,19 @@ pub(crate) fn listen(secrets: &Path, agent: mpsc::Sender<TaskConnection>) -> io:
     Ok(stop.drop_guard())
 }
 
-/// The task owns the directory and may be running, so no link in it is followed.
+/// Binds the socket without following symlinks, because the task owns the directory and may be running.
 fn bind(secrets: &Path) -> io::Result<UnixListener> {
     let directory = nix::fcntl::open(secrets, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW, Mode::empty())?;
-    // The real path may be longer than a socket address.
+    // Go through the directory's descriptor, because the real path may be too long for a socket address.
     let path = format!("/proc/self/fd/{}/{API_SOCKET}", directory.as_raw_fd());
-    // If an old socket stays, bind reports it.
+    // Ignore errors: if an old socket remains, `bind` fails and reports that.
     drop(fs::remove_file(&path));
     let listener = UnixListener::bind(&path)?;
     let socket = File::from(open_beneath(&directory, API_SOCKET.as_ref(), OFlag::O_PATH, Mode::empty())?);
     if !socket.metadata()?.file_type().is_socket() {
         return Err(io::Error::other("the socket was replaced"));
     }
-    // Only the task's user can enter the directory.
+    // Make the socket world-writable. This is safe because only the task's user can enter the directory.
     fs::set_permissions(format!("/proc/self/fd/{}", socket.as_raw_fd()), Permissions::from_mode(0o666))?;
     Ok(listener)
 }

@@ -109,7 +109,7 @@ fn read(path: &Path) -> Result<CniNetwork, String> {
 }
 
 impl Networks {
-    /// Advertises the usable networks, and records the problem of each other one in a node attribute.
+    /// Advertises the usable networks, and records in a node attribute why each of the others is unusable.
     pub(crate) fn write_into(&self, node: &mut Node) {
         node.attributes.retain(|name, _| !name.starts_with(CNI_PROBLEM));
         node.node_resources.networks.retain(|network| !network.mode.starts_with("cni/"));

@@ -16,14 +16,14 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Everything that `DEL` needs, even after the network's file has changed.
+/// An allocation's interface in a CNI network. It holds everything that `DEL` needs, because the network's configuration file may change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct CniAttachment {
     name: String,
     netns: PathBuf,
     network: CniNetwork,
     args: StringMap,
-    /// Capability arguments; each plugin gets those that it declares.
+    /// Capability arguments (`runtimeConfig`). Each plugin receives the ones whose capability it declares.
     runtime: Map<String, Value>,
     result: Value,
 }
@@ -97,7 +97,8 @@ impl CniAttachment {
         let mut input = plugin.clone();
         input.insert("name".to_owned(), json!(self.network.name));
         input.insert("cniVersion".to_owned(), json!(self.network.cni_version));
-        // Fixed addresses need no declaration: networks that replace Docker's rarely have it.
+        // Pass fixed addresses to every plugin with IPAM, even if it does not declare the `ips` capability: configurations that replace
+        // Docker networks rarely declare it.
         let runtime =
             self.runtime.clone().into_iter().filter(|(name, _)| declares(plugin, name) || (name == "ips" && plugin.contains_key("ipam")));
         input.insert("runtimeConfig".to_owned(), Value::Object(runtime.collect()));

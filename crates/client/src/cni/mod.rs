@@ -1,4 +1,4 @@
-//! CNI networks: their configuration files, and the calls of their plugins.
+//! CNI networks: configuration files and plugin calls.
 
 pub(crate) mod config;
 pub(crate) mod interface;

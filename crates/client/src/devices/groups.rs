@@ -57,7 +57,7 @@ pub(super) fn build(registry: &Registry, nvidia: &Nvidia) -> (Vec<NodeDeviceReso
     (groups.into_values().collect(), problems)
 }
 
-/// Annotations override the driver's attributes.
+/// Merges the driver's attributes with the device's annotations, which take precedence.
 fn attributes(device: &Device, info: &GpuInfo) -> BTreeMap<String, Attribute> {
     let annotations = device.annotations.iter().filter(|(key, _)| *key != MODEL_ANNOTATION);
     let mut attributes = info.attributes.clone();

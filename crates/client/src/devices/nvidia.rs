@@ -160,7 +160,7 @@ impl Nvidia {
     }
 }
 
-/// The GPU index and the MIG index in a name of nvidia-ctk's strategies `index` (`0`, `0:1`) and `type-index` (`gpu0`, `mig0:1`).
+/// Parses the GPU index and MIG index from a device name in nvidia-ctk's `index` (`0`, `0:1`) or `type-index` (`gpu0`, `mig0:1`) format.
 fn indexes(name: &str) -> Option<(u32, Option<u32>)> {
     match name.split_once(':') {
         Some((gpu, mig)) => Some((gpu.strip_prefix("mig").unwrap_or(gpu).parse().ok()?, Some(mig.parse().ok()?))),

@@ -42,7 +42,7 @@ fn raise_capacity(host: &Host) {
 }
 
 async fn check(host: &Host, db: &Db) -> Option<&'static str> {
-    // The two may be separate mounts.
+    // Check both directories, because they may be on separate mounts.
     let full = [host.paths.allocs(), host.paths.shims()].into_iter().find_map(|path| Space::of(path).problem());
     if full.is_none() && db.is_failing() && db.flush().await.is_err() {
         return Some("the client state in data_dir cannot be written; see the agent's log");

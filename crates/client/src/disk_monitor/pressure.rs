@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// How long to wait for a stopping allocation before choosing the next one.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The cooldown after a measurement that found no excess, as a multiple of its duration.
+/// The cooldown after a usage scan that found nothing to evict, as a multiple of the scan's duration.
 const COOLDOWN_FACTOR: u32 = 9;
 
 /// Tracks the allocations that were evicted and have not terminated yet.
@@ -20,7 +20,10 @@ pub(super) struct Pressure {
 }
 
 impl Pressure {
-    /// `live` must have been listed before the last garbage collection, so that no allocation is stopped for space that is about to be freed.
+    /// If free space is low, evicts the allocation that is furthest over its reservation.
+    ///
+    /// `live` must have been listed before the last garbage collection, so that no allocation is stopped for space that is about to be
+    /// freed.
     pub(super) async fn relieve(&mut self, host: &Host, mut live: Vec<Entry>) {
         let is_low = || Space::of(host.paths.allocs()).is_low();
         let started = Instant::now();
@@ -44,13 +47,13 @@ impl Pressure {
         self.stopping.insert(alloc.id.clone());
         self.stopped_at = Some(Instant::now());
         if let Some(entry) = live.iter().find(|entry| entry.alloc.id == alloc.id) {
-            // It may have ended meanwhile.
+            // The runner may already have finished.
             let _ = entry.runner.events.send(Event::DiskPressure(excess)).await;
         }
     }
 }
 
-/// Chooses among candidates with their usage and reserved bytes. Usage that cannot be measured counts as the largest.
+/// Picks the candidate whose usage exceeds its reserved bytes by the most. Usage that cannot be measured counts as the largest.
 fn furthest_over<T>(candidates: impl Iterator<Item = (T, Usage, u64)>) -> Option<T> {
     let over = candidates.map(|(candidate, usage, reserved)| match usage {
         Usage::Bytes(bytes) => (candidate, bytes.saturating_sub(reserved)),

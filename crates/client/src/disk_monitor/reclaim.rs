@@ -31,8 +31,8 @@ pub(crate) async fn reclaim_space(collector: Arc<Collector>, stop: CancellationT
     }
 }
 
-/// Collects directories before a new allocation starts, if space or inodes are scarce: short jobs can use up the rest between two checks.
-/// The channel closes when that is done.
+/// Collects directories before a new allocation starts, if space or inodes are scarce, because short jobs can fill the disk between two
+/// checks. The returned channel closes when the collection has finished.
 pub(crate) fn reclaim_before_start(collector: &Arc<Collector>) -> Option<watch::Receiver<bool>> {
     let host = &collector.host;
     let space = Space::of(host.paths.allocs());
@@ -72,7 +72,7 @@ fn reason_to_collect(host: &Host) -> Option<String> {
     Some(format!("the node used more than {percent}% of its {resource} (client.gc_disk_usage_threshold)"))
 }
 
-/// Syncs the file system. Some release freed space only on their next commit, and report the old usage until then.
+/// Syncs the file system, because some file systems report freed space only after their next commit.
 async fn sync_disk(host: &Host) {
     let dir = host.paths.allocs().to_owned();
     let synced = tokio::task::spawn_blocking(move || nix::unistd::syncfs(std::fs::File::open(dir)?).map_err(std::io::Error::from)).await;

@@ -61,7 +61,7 @@ pub(super) fn is_visible(path: &Path) -> bool {
 /// Returns the executable if tasks can see it.
 ///
 /// # Errors
-/// A message with its path and where to install `what` instead.
+/// If tasks cannot see it. The message has its path, and says where to install `name` instead.
 pub(super) fn require_visible(executable: Executable, what: &str) -> Result<Executable, String> {
     if is_visible(&executable.host) {
         return Ok(executable);

@@ -108,8 +108,8 @@ pub(crate) async fn initial_scan(node: &mut Node) -> Fingerprint {
     found
 }
 
-/// Scans immediately and then periodically, and publishes the node whenever its drivers change. When an external driver recovers, the
-/// cleanup that it missed for the tasks in `shims` is retried.
+/// Scans immediately and then periodically, and publishes the node whenever its drivers change. When an external driver recovers, retries
+/// the cleanup of its tasks, whose records are in the `shims` directory.
 pub(crate) async fn monitor(
     (external, shims): (Vec<ExternalDriver>, PathBuf),
     mut known: Fingerprint,

@@ -72,7 +72,8 @@ pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, e
         let (node_type, numbers, mode, uid, gid) = (None, None, None, None, None);
         spec.devices.nodes.push(DeviceNode { path: kvm(), host_path: kvm(), node_type, numbers, mode, uid, gid, read: true, write: true });
     }
-    // The guest gets all the memory that the job reserves. Without an allowance, QEMU would be killed when the guest uses it.
+    // Raise the memory limit by QEMU's overhead. The guest gets all the memory that the job reserves, so QEMU would otherwise be killed
+    // when the guest uses it.
     let limit = spec.resources.memory_bytes.saturating_add(MEMORY_OVERHEAD_BYTES);
     spec.resources.memory_max_bytes = Some(spec.resources.memory_max_bytes.unwrap_or(0).max(limit));
     Ok(())
@@ -155,12 +156,12 @@ pub(crate) fn has_graceful_shutdown(config: &BTreeMap<String, Value>) -> bool {
 /// If QEMU does not accept the command, for example because it has exited.
 pub(crate) fn power_down(tmp: &Path) -> io::Result<()> {
     let dir = open(tmp, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty())?;
-    // The task controls this directory, and a symlink could point to any socket on the host.
+    // Do not follow symlinks: the task controls this directory, and a symlink could point to any socket on the host.
     let socket = openat(&dir, MONITOR_SOCKET, OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty())?;
     let path = format!("/proc/self/fd/{}", socket.as_raw_fd());
     let mut monitor = floe_runtime::connect(Path::new(&path), MONITOR_TIMEOUT)?;
     monitor.write_all(b"system_powerdown\n")?;
-    // QEMU discards unread commands when the client disconnects. After reading them, it responds and closes the connection.
+    // Wait for QEMU to respond and close the connection, because it discards unread commands when the client disconnects.
     monitor.shutdown(Shutdown::Write)?;
     monitor.set_read_timeout(Some(MONITOR_TIMEOUT))?;
     io::copy(&mut monitor.take(MAX_RESPONSE_BYTES), &mut io::sink()).map(drop)

@@ -1,4 +1,4 @@
-//! The driver `wasm.spin`: a Spin application, run by the node's `spin` in a container like that of `exec`.
+//! The `wasm.spin` driver: runs a Spin application with the host's `spin`, in a container like that of `exec`.
 
 use super::{
     config_string, config_strings,
@@ -10,15 +10,15 @@ use floe_runtime::TaskSpec;
 use floe_tasks::env::TaskEnv;
 use std::collections::BTreeMap;
 
-/// The driver's name in jobs. The dot keeps it apart from every external driver's name.
+/// The driver's name in jobs. The dot prevents a clash with the name of an external driver.
 pub(crate) const NAME: &str = "wasm.spin";
 /// The argument that prints the version.
 pub(super) const VERSION_ARG: &str = "--version";
 
-/// The node's `spin`.
+/// Locates the host's `spin`.
 ///
 /// # Errors
-/// Why tasks cannot use one.
+/// If it is missing or not visible to tasks.
 pub(super) fn find() -> Result<Executable, String> {
     executable::require_visible(
         Executable::find("spin").ok_or("there is no spin on this node: install it, or put it into the agent's PATH")?,
@@ -26,7 +26,7 @@ pub(super) fn find() -> Result<Executable, String> {
     )
 }
 
-/// `spin 3.1.2 (3d37bd8 2025-01-13)`. Unrelated programs are called `spin` too; they print no commit.
+/// Parses `spin 3.1.2 (3d37bd8 2025-01-13)`. The commit is required, to reject unrelated programs that are also called `spin`.
 pub(super) fn attributes(output: &str) -> Option<StringMap> {
     let (version, _) = output.strip_prefix("spin ")?.split_once(" (")?;
     Some([("version".to_owned(), version.to_owned())].into())
@@ -39,7 +39,8 @@ pub(super) fn attributes(output: &str) -> Option<StringMap> {
 pub(crate) fn configure(spec: &mut TaskSpec, config: &BTreeMap<String, Value>, env: &TaskEnv) -> Result<(), String> {
     spec.command = find()?.host.to_string_lossy().into_owned();
     let app = config_string(config, "app", env).ok_or("config: app is missing")?;
-    // Spin's caches default to the home directory, which tasks do not have. A state directory would collect unrotated copies of the logs.
+    // Put Spin's cache in the task's local directory, because tasks have no home directory. Disable the state directory, which would
+    // collect unrotated copies of the logs.
     let cache = spec.visible_dirs().local.join(".spin").display().to_string();
     let args = ["up", "--from", &app, "--cache-dir", &cache, "--state-dir", "", "--disable-cache"];
     spec.args = args.map(str::to_owned).to_vec();

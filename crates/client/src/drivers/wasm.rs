@@ -73,7 +73,7 @@ fn arguments(config: &BTreeMap<String, Value>, env: &TaskEnv, dirs: &[&Path], me
         Some(address) => ["serve", "--addr", &address, "-S", "cli=y"].map(str::to_owned).to_vec(),
         None => vec!["run".to_owned()],
     };
-    // The compilation cache would live in the home directory, which tasks do not have.
+    // Disable the compilation cache, which needs a home directory that tasks do not have.
     args.extend(["-W", &format!("max-memory-size={memory_bytes}"), "-C", "cache=n"].map(str::to_owned));
     args.extend(WASI_PERMISSIONS.iter().flat_map(|permission| ["-S".to_owned(), (*permission).to_owned()]));
     args.extend(dirs.iter().flat_map(|dir| ["--dir".to_owned(), dir.display().to_string()]));

@@ -9,9 +9,10 @@ use floe_tasks::Exit;
 const TAIL_BYTES: u64 = 8 << 10;
 /// Maximum length of the reason, in characters.
 const MAX_CHARS: usize = 500;
-/// Prefixes of the runtimes' load errors. Other output may be the module's own, and reading that needs the `read-logs` capability.
+/// Prefixes of the runtimes' load errors. Only these are copied: other output may come from the module, and reading that needs the
+/// `read-logs` capability.
 const LOAD_ERRORS: [&str; 15] = [
-    // wasmtime, also within Spin
+    // Errors from wasmtime, which Spin also embeds.
     "failed to compile",
     "failed to parse WebAssembly",
     "failed to run main module",
@@ -20,7 +21,7 @@ const LOAD_ERRORS: [&str; 15] = [
     "component imports",
     "expected ",
     "running a precompiled module requires",
-    // Spin
+    // Errors from Spin.
     "TOML parse error",
     "File or directory '",
     "Failed to load manifest",
@@ -41,7 +42,7 @@ pub(crate) async fn explain(mut exit: Exit, alloc: &Allocation, task: &str, path
     exit
 }
 
-/// The last error and its causes on one line, unless it is a trap or not the runtime's.
+/// Joins the last error and its causes into one line. Returns `None` for a trap, or an error that did not come from the runtime.
 fn load_error(stderr: &str) -> Option<String> {
     let lines: Vec<&str> = stderr.lines().collect();
     let start = lines.iter().rposition(|line| line.starts_with("Error: "))?;

@@ -11,10 +11,10 @@ use std::{
 /// How many sections are checked for completeness.
 const MAX_SECTIONS: usize = 10_000;
 
-/// Checks `module`, a path as the task sees it. Only files of the task's own directories and of its image are read.
+/// Checks `module`, a path as the task sees it. Only files in the task's own directories and in its image are read.
 ///
 /// # Errors
-/// Why wasmtime could not run it, or serve it.
+/// If wasmtime could not run the module or, with `serves_http`, serve it.
 pub(super) fn check(spec: &TaskSpec, module: &str, serves: bool) -> Result<(), String> {
     let Some((root, path)) = locate(spec, &Path::new("/").join(module)) else { return Ok(()) };
     // The task controls the path: do not follow symlinks or block on a FIFO.
@@ -46,7 +46,7 @@ fn problem(mut file: impl Read + Seek, serves: bool) -> io::Result<Option<&'stat
         [] => Some("is empty"),
         b"\0asm\x01\0\0\0" if serves => Some("is a core module, but http_port needs a wasi:http component: build it for wasm32-wasip2"),
         [0, b'a', b's', b'm', ..] => (head.len() < 8 || !is_complete(&mut file)?).then_some("is truncated or corrupt"),
-        // Precompiled, or in the text format.
+        // Accept precompiled modules and the text format without further checks.
         [0x7f, b'E', b'L', b'F', ..] => None,
         _ if matches!(head.trim_ascii_start(), [] | [b'(' | b';', ..]) => None,
         _ => Some("is not WebAssembly: check what the artifact downloaded"),

@@ -23,7 +23,7 @@ pub(crate) const EXEC: &str = "exec";
 /// The driver that runs tasks as plain processes.
 pub(crate) const RAW_EXEC: &str = "raw_exec";
 
-/// The names of the container image driver, which are all aliases.
+/// Aliases for the container image driver.
 pub(crate) const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
 /// The driver that runs Nix packages.
 pub(crate) const NIX: &str = "nix";

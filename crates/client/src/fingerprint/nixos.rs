@@ -1,14 +1,14 @@
-//! Keeps the node's `os.nixos.*` attributes current: a switch need not restart the agent.
+//! Keeps the node's `os.nixos.*` attributes current, because switching to a new NixOS configuration may not restart the agent.
 
 use floe_api::nixos;
 use floe_model::Node;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// How often the system's links are read.
+/// How often the NixOS system symlinks are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Updates `node` for as long as it is polled. Returns at once on other operating systems.
+/// Keeps the attributes of `node` current until the future is dropped. Returns at once on other operating systems.
 pub(crate) async fn follow(node: watch::Sender<Arc<Node>>) {
     if !node.borrow().attributes.contains_key(nixos::SYSTEM) {
         return;

@@ -34,7 +34,7 @@ pub(super) fn list(root: &Path, path: &str) -> Result<Vec<AllocFileInfo>, NodeEr
                 "{path:?} has more than {MAX_FOLDER_ENTRIES} entries: list it from inside of the task (floe alloc exec)"
             )));
         }
-        // Skip entries that have been removed since.
+        // Skip entries that were removed after they were listed.
         if let Ok(stat) = fstatat(dir.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW) {
             entries.push(file_info(name.to_string_lossy().into_owned(), &stat));
         }

@@ -72,7 +72,7 @@ pub(crate) async fn read(
     let chunks = stream::try_unfold(initial, move |state| async move {
         let Some((mut cursor, runner, permit)) = state else { return Ok(None) };
         loop {
-            // Check before reading, so that everything written before the end is still read.
+            // Check before reading, so that data written just before the runner finished is still read.
             let ended = runner.is_finished();
             let (returned, outcome) = blocking(move || {
                 let outcome = if follow { cursor.follow() } else { cursor.read() };

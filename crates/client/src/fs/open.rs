@@ -42,7 +42,7 @@ pub(super) fn resolve(root: &Path, path: &str) -> Result<ResolvedPath, NodeError
         OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     let fd = loop {
         match openat2(root.as_fd(), &relative, how) {
-            // A concurrent rename interfered with the resolution.
+            // Retry: a concurrent rename interfered with the resolution.
             Err(Errno::EAGAIN) => {}
             found => break found.map_err(failed)?,
         }

@@ -1,4 +1,4 @@
-//! Creates an allocation's network namespace with all its interfaces, and describes it.
+//! Creates and removes an allocation's network namespace and interfaces, and reports their status.
 
 use super::{cni, port_maps};
 use crate::host::Host;
@@ -59,7 +59,7 @@ pub(crate) fn zone(alloc: &Allocation) -> (String, String) {
     (alloc.id.to_string(), alloc.namespace.to_string())
 }
 
-/// The addresses of the first interface, and the CNI interfaces.
+/// Builds the network status from the addresses of the first interface and the list of CNI interfaces.
 pub(crate) fn status(config: &NetworkConfig, attachment: &Attachment) -> Option<AllocNetworkStatus> {
     let cni = attachment.cni.as_deref().cloned();
     let Some(link) = &attachment.link else { return cni };

@@ -1,7 +1,7 @@
 //! Connects allocations to CNI networks.
 //!
-//! A record per allocation is written before any plugin runs, and removed after `DEL` succeeds. So addresses are released after a crash
-//! or a reboot too.
+//! A record file per allocation is written before any plugin runs, and removed after `DEL` succeeds, so that addresses are released even
+//! after a crash or a reboot.
 
 use crate::{
     cni::{config::Networks, interface::CniAttachment},

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The time between checks, which bounds the outage after a firewall reload.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Addresses are read only on every nth check, because listing them takes time for each allocation's link.
+/// Addresses are read only on every nth check, because the cost of listing them grows with the number of allocation links.
 const CHECKS_PER_ADDRESS_SCAN: u64 = 5;
 
 /// Writes the host networks and any problems into a node that is about to register. `bridge_error` says why `network` is missing.
@@ -38,7 +38,7 @@ pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>
     set_problems(node, problems);
 }
 
-/// Runs until `stop`. `service_problem` is reported among the network's own problems.
+/// Runs until `stop` is cancelled. `service_problem` is reported together with the network problems.
 pub(crate) async fn monitor(host: Arc<Host>, registry: Registry, service_problem: Option<String>, stop: CancellationToken) {
     let orphans = cni::release_orphans(&host, |id| registry.get(id).is_some_and(|entry| !entry.runner.is_finished()));
     stop.run_until_cancelled(futures::future::join(orphans, run(&host, &registry, service_problem))).await;
@@ -53,7 +53,7 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
         {
             if found != resolved {
                 set_host_networks(host, &found);
-                // The next check catches allocations that are being attached with the old address now.
+                // Update the port maps in the next check too, to catch allocations that are being attached with the old address right now.
                 (resolved, republish_until) = (found, check + 1);
             }
             interfaces = uplinks(&host.node(), default);
@@ -77,7 +77,7 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
     }
 }
 
-/// The host networks and the default route's interface.
+/// Resolves the host networks and finds the default route's interface.
 async fn scan(host: Arc<Host>) -> Option<(Resolved, Option<String>)> {
     let read = move || (host.config.host_networks.resolve(&host.config.network.bridge), default_interface());
     tokio::task::spawn_blocking(read).await.ok()
@@ -93,7 +93,7 @@ fn uplinks(node: &Node, default: Option<String>) -> Vec<String> {
 async fn maintain(network: &Network, uplinks: &[String]) -> Vec<String> {
     let mut result = network.maintain(uplinks.to_vec()).await;
     if result.is_err() {
-        // A check fails when the firewall is reloaded in the middle of it.
+        // Retry once, because a check fails if the firewall is reloaded in the middle of it.
         result = network.maintain(uplinks.to_vec()).await;
     }
     result.unwrap_or_else(|error| vec![format!("failed to check or repair the bridge network: {}", floe_errors::chain(&error))])

@@ -23,8 +23,8 @@ pub(crate) fn port_maps(alloc: &Allocation, node: &Node) -> Result<Vec<PortMap>,
     Ok(maps)
 }
 
-/// Restricts stored wildcard port maps to the default address, if the configuration no longer allows wildcards. This runs before the table
-/// is written, so that a restart does not briefly expose them.
+/// Restricts stored wildcard port maps to the default address, if the configuration no longer allows wildcards. This runs before the
+/// nftables table is written, so that a restart does not briefly expose the ports on all addresses.
 pub(crate) fn restrict_wildcards(mut stored: Vec<Attachment>, config: &ClientConfig) -> Vec<Attachment> {
     if config.host_networks.binds_wildcard {
         return stored;

@@ -161,7 +161,8 @@ impl NodeApi for Client {
         let (collector, registry) = (self.inner.collector.clone(), self.inner.registry.clone());
         Box::pin(async move {
             if let Some(entry) = only.as_ref().and_then(|only| registry.get(only)) {
-                // The servers learn that its tasks have exited shortly before its resources are released.
+                // Wait for the cleanup: the servers learn that the tasks have exited shortly before the allocation's resources are
+                // released.
                 let _ = tokio::time::timeout(CLEANUP_TIMEOUT, entry.runner.wait_for_cleanup()).await;
             }
             collector.flush_logs(only.as_ref()).await;

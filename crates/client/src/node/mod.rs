@@ -1,4 +1,4 @@
-//! The running client: its reloads and its shutdown.
+//! The running client, with configuration reload and shutdown.
 
 mod api;
 mod restore;
@@ -121,7 +121,8 @@ impl Client {
         self.unmount_secrets().await;
     }
 
-    /// Asks the servers for the restart grace, if tasks still run here. Call it after [`Client::detach`], when heartbeats have stopped.
+    /// If tasks are still running, tells the servers that the agent is restarting, so that they allow a grace period without heartbeats.
+    /// Call it after [`Client::detach`], when heartbeats have stopped.
     pub async fn announce_restart(&self) {
         let has_tasks = self.inner.registry.read().values().any(|e| !e.runner.is_finished());
         if has_tasks {
@@ -159,7 +160,7 @@ impl Client {
                 Err(error) => tracing::debug!(error = %floe_errors::chain(&error), "failed to look up the tasks' cgroup"),
             }
         }
-        // This fails if the directory is not empty, and so still in use.
+        // Ignore errors: removal fails if the directory is still in use.
         let _ = std::fs::remove_dir(&config.network.netns_dir);
     }
 

@@ -1,4 +1,4 @@
-//! Takes over what a previous agent left: its database, tasks, images and networks.
+//! Restores the state that a previous agent left behind: its database, tasks, images and networks.
 
 use super::StartError;
 use crate::{
@@ -79,13 +79,13 @@ pub(super) fn load_state(state: &LocalState, node_id: Option<&NodeId>) -> Result
 
 /// Kills the shims of allocations that are not in the database, because their agent crashed before persisting them.
 pub(super) async fn reap_orphans(paths: &NodePaths, saved: &SavedState) {
-    // Terminal allocations have only records left.
+    // Leave out terminal allocations, so that their remaining shim records are removed too.
     let known: BTreeSet<String> =
         saved.allocs.iter().filter(|a| !saved.is_terminal(a)).flat_map(|a| task_names(a).into_iter().map(|t| shim_id(&a.id, &t))).collect();
     let (root, prefetched) = (paths.shims().to_owned(), paths.prefetched());
     let reaped = tokio::task::spawn_blocking(move || {
         let reaped = floe_runtime::reap_leftovers(&root, &known);
-        // Only the previous agent knew what it had prefetched.
+        // Remove prefetched artifacts, because only the previous agent knew what they were.
         drop(std::fs::remove_dir_all(prefetched));
         reaped
     });
@@ -139,7 +139,7 @@ pub(super) async fn open_images(
     images
 }
 
-/// Returns the network or the reason why there is none, and the allocations whose network was lost.
+/// Opens the bridge network. Returns the network or the reason why it is unavailable, and the IDs of allocations whose network was lost.
 pub(super) async fn open_network(config: &ClientConfig, saved: &SavedState) -> (Option<Network>, Option<String>, BTreeSet<String>) {
     let live: BTreeSet<&AllocId> = saved.allocs.iter().filter(|a| !saved.is_terminal(a)).map(|a| &a.id).collect();
     let known: Vec<Attachment> = saved.networks.iter().filter(|(id, _)| live.contains(id)).map(|(_, a)| a.clone()).collect();
@@ -212,7 +212,7 @@ fn reattach_tasks(
 ) -> Vec<(String, Attached)> {
     let mut found = Vec::new();
     for task in task_names(alloc) {
-        // An agent killed right after starting a task has no handle in its database, but the shim saved one.
+        // Prefer the handle that the shim saved: an agent killed right after starting a task has none in its database.
         let on_disk = TaskHandle::load(&paths.shim(&alloc.id, &task)).ok().flatten();
         let Some(handle) = on_disk.or_else(|| handles.get(&task).cloned()) else { continue };
         let attached = match floe_runtime::reattach(&handle) {

@@ -41,7 +41,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How often unused images are garbage-collected.
 const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(30);
-/// How many frames are buffered for the allocation table before the stream is paused.
+/// How many updates of the desired allocations are buffered for the allocation table before the stream is paused.
 const FRAME_CAPACITY: usize = 8;
 
 /// The fingerprints taken at startup, which the monitors compare with.
@@ -145,7 +145,7 @@ impl Inner {
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
     }
 
-    /// Keeps the node's fingerprint current.
+    /// Spawns the monitors that keep the node's fingerprint current.
     fn spawn_monitors(&self, Fingerprints { devices, volumes, drivers }: Fingerprints) {
         let Inner { components, tasks, stop, .. } = self;
         let Host { config, paths, node, .. } = &*components.host;
@@ -163,14 +163,14 @@ impl Inner {
         self.spawn(disk_monitor::report_health(components.host.clone(), components.db.clone()));
     }
 
-    /// Heartbeats, status reports, template data, and the allocation table with its stream of desired allocations.
+    /// Spawns the tasks for heartbeats, status reports and template data, and the allocation table with its stream of desired allocations.
     fn spawn_server_sync(&self, stops: mpsc::Receiver<StopAll>) {
         let Inner { components, registry, registered, tasks, stop, link_tasks, stop_link, .. } = self;
         let Components { host, link, reporter, values, .. } = &**components;
-        // After a start, the time without servers is counted from now.
+        // Until the first heartbeat succeeds, count the node as disconnected since now.
         let (lease, lease_expiry) = watch::channel(clock::now());
         let statuses = reporter.clone();
-        // Servers that did not know the node may also lack the statuses of its allocations.
+        // Resend all statuses after registering: servers that did not know the node may also lack the statuses of its allocations.
         let on_registered = move || statuses.resend_all();
         link_tasks.spawn(link.clone().run_heartbeats(host.node.subscribe(), on_registered, (registered.clone(), lease), stop_link.clone()));
         link_tasks.spawn(reporter.clone().run(link.clone(), stop_link.clone()));
@@ -193,7 +193,7 @@ impl Inner {
         services.start(&components.host.node, self.registered.subscribe(), failures, (tasks, stop));
     }
 
-    /// Frees volumes, disk space and images.
+    /// Spawns the tasks that free volumes, disk space and images.
     fn spawn_collectors(&self) {
         let Inner { components, tasks, stop, .. } = self;
         let (csi, registry) = (components.csi.clone(), self.registry.clone());
@@ -206,7 +206,7 @@ impl Inner {
     }
 }
 
-/// Opens the database, and stops the tasks that it does not know.
+/// Opens the database, and stops any running tasks that are not recorded in it.
 async fn open_state(config: &ClientConfig, paths: &NodePaths, data_dir: &DataDir) -> Result<(Db, SavedState), StartError> {
     for dir in [paths.allocs(), paths.shims()] {
         let io = |source| StartError::Io { operation: format!("make {}", dir.display()), source };
@@ -243,7 +243,7 @@ fn collector(Components { host, dirs_lock, .. }: &Components, registry: &Registr
     Collector { host: host.clone(), registry: registry.clone(), forwarders, dirs_lock: dirs_lock.clone(), reasons: Default::default() }
 }
 
-/// Passes Consul's refusals on to the allocations, unless they have ended.
+/// Forwards Consul registration failures to the runners of the affected allocations, unless they have finished.
 async fn report_registration_failures(mut failures: mpsc::Receiver<(AllocId, String)>, registry: Registry) {
     while let Some((alloc, message)) = failures.recv().await {
         if let Some(entry) = registry.get(&alloc) {

@@ -1,7 +1,7 @@
 //! Nix's download cache, shared by the flake evaluations of a node so that each allocation does not fetch nixpkgs again.
 //!
-//! Evaluations run as nobody and cannot enter the data directory, so the cache is a temporary directory. Its name is random and its parent
-//! cannot be listed: a flake can read any path that it can name, and the cache holds the URLs of other jobs.
+//! Evaluations run as the user `nobody` and cannot enter the data directory, so the cache is a temporary directory. Its name is random and
+//! its parent cannot be listed: a flake can read any path that it can name, and the cache holds the URLs of other jobs.
 
 use super::evaluation::{NOBODY, remove};
 use sha2::{Digest, Sha256};
@@ -52,7 +52,7 @@ impl Cache {
     /// The directory for the next evaluation. Blocks on the disk.
     pub(super) fn get(&self) -> io::Result<Arc<CacheDir>> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        // Any user can create a directory with this name while it does not exist.
+        // Check that root owns the parent: any user can create a directory with this name while it does not exist.
         let is_ours = || self.parent.symlink_metadata().is_ok_and(|found| found.is_dir() && found.uid() == 0);
         if let Some(dir) = current.take().filter(|dir| dir.created.elapsed() < MAX_AGE && is_ours() && dir.path.is_dir()) {
             return Ok(current.insert(dir).clone());
@@ -72,7 +72,7 @@ impl Cache {
 impl Drop for CacheDir {
     fn drop(&mut self) {
         remove(&self.path);
-        // Fails while a newer cache is in it.
+        // Also remove the parent. This fails harmlessly while it contains a newer cache.
         drop(self.path.parent().map(fs::remove_dir));
     }
 }

@@ -70,7 +70,7 @@ impl PackageError {
         if let Some(path) = quoted("ignoring substitute for").or_else(|| quoted("cannot add path")) {
             return Self::Untrusted(path);
         }
-        // A path that no other cache has may be in the unreachable one.
+        // Check this before reporting a missing path, because the path may be in the unreachable cache.
         if let Some(details) = stderr.rsplit_once("unable to download ").and_then(|(_, rest)| rest.lines().next()) {
             return Self::Unreachable(details.chars().take(MAX_MESSAGE_CHARS).collect());
         }

@@ -40,7 +40,7 @@ impl Evaluation {
         command
     }
 
-    /// Removes the temporary directory. That of a cancelled evaluation is removed with the task's packages.
+    /// Removes the temporary directory. If an evaluation is cancelled, its directory is removed later, with the task's packages.
     pub(super) async fn finish(self) {
         let _ = tokio::task::spawn_blocking(move || remove(&self.home)).await;
     }

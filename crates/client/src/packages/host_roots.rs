@@ -1,5 +1,6 @@
-//! GC roots for the store paths behind a task's view of the host. On NixOS a container keeps the generation that was current when it started,
-//! and would lose its programs and CA bundle to the first garbage collection after a switch.
+//! GC roots for the store paths behind the host directories that a task sees. On NixOS a container keeps using the system generation that
+//! was current when it started. Without these roots, the first garbage collection after a switch to a new generation would remove its
+//! executables and CA bundle.
 
 use super::{PackageError, Packages, blocking, run_nix};
 use std::{

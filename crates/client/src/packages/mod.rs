@@ -1,5 +1,5 @@
 //! Nix packages for tasks: fetched by the node's Nix, protected from its garbage collector while a task uses them, and assembled into the
-//! task's view.
+//! task's file system.
 //!
 //! ```text
 //! <data>/client/nix/<allocation>.<task>/
@@ -77,11 +77,11 @@ pub(crate) struct PackageRequest {
     pub(crate) owner: String,
     /// Store paths and installables whose executables the task can run by name. On a name conflict, the first wins.
     pub(crate) packages: Vec<String>,
-    /// Additional store paths.
+    /// Additional store paths that the task refers to.
     pub(crate) named: BTreeSet<String>,
     /// The timeout for fetching everything.
     pub(crate) timeout: Duration,
-    /// When its job was submitted. Unpinned flakes are revalidated once for each submission.
+    /// When the task's job was submitted. Unpinned flakes are revalidated once for each submission.
     pub(crate) submit_time: i64,
 }
 
@@ -206,12 +206,13 @@ impl Packages {
         let evaluation = Evaluation::start(&self.dir.join(&request.owner)).await?;
         let mut build = evaluation.command(&self.bin_dir.join("nix"));
         build.env("XDG_CACHE_HOME", &cache.path);
-        // Push a flake, then run the job: that must deploy what was pushed, however recent the last download is.
+        // Bypass the download cache once per job submission, so that running a job right after pushing its flake deploys the pushed
+        // version.
         let submission = (package.to_owned(), request.submit_time);
         if !cache.evaluated().contains(&submission) {
             build.args(["--option", "tarball-ttl", "0"]);
         }
-        // The evaluation cache would also remember failures, such as a download that timed out.
+        // Disable the evaluation cache, because it also stores failures, such as a download that timed out.
         build.args(["--option", "eval-cache", "false"]);
         build.args(["--extra-experimental-features", "nix-command", "build", "--no-link", "--json", "--", package]);
         let built = run_nix(build, report).await;

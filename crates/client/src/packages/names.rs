@@ -12,7 +12,7 @@ pub(crate) fn find_store_paths<'t>(store: &str, text: &'t str) -> impl Iterator<
         let rest = text.get(start..)?;
         let name = rest.get(prefix_len..).filter(|_| rest.as_bytes().get(store.len()) == Some(&b'/'))?;
         let length = name.bytes().position(|b| !is_name_byte(b)).unwrap_or(name.len());
-        // A trailing dot may be sentence punctuation in a configuration file.
+        // Drop trailing dots, which may be sentence punctuation in a configuration file.
         let name = name.get(..length)?.trim_end_matches('.');
         is_name(name).then(|| rest.get(..prefix_len + name.len())).flatten()
     })

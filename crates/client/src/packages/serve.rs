@@ -42,7 +42,7 @@ impl Packages {
                     .args(["--extra-experimental-features", "nix-command", "path-info", "--json"])
                     .args(json_format(&self.version))
                     .arg(&path);
-                // A path that is being written or deleted exists on disk but is not valid.
+                // Report a failure as not found: a path that is being written or deleted exists on disk but is not valid.
                 let info = run_nix(query, |_| {}).await.map_err(|error| {
                     let error = floe_errors::chain(&error);
                     tracing::warn!(path = %path.display(), %error, "nix path-info failed; the path is not shared with other nodes");
@@ -69,7 +69,7 @@ impl Packages {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
             let read = (&mut output).take(CHUNK_BYTES as u64).read_to_end(&mut chunk).await;
             let chunk = match read {
-                // The receiver must not mistake a partial archive for a complete one.
+                // End the stream cleanly only if Nix succeeded, so that the receiver cannot mistake a partial archive for a complete one.
                 Ok(0) if child.wait().await.is_ok_and(|status| status.success()) => return None,
                 Ok(0) => Err(io::Error::other("nix did not read the path to its end")),
                 Ok(_) => Ok(Bytes::from(chunk)),

@@ -36,7 +36,7 @@ impl Runner {
                 self.dispatch(Input::ScriptFailed { task, message, fatal })
             }
         }
-        // Only from now on does the allocation's health reflect the change.
+        // Start reporting health only now, so that the reported health reflects the change.
         if is_disruptive {
             self.hold_slot();
         }

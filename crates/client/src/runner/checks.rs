@@ -86,7 +86,8 @@ impl Runner {
     }
 }
 
-/// The port on the allocation's loopback for a check of a `connect` service, which may listen nowhere else.
+/// The loopback port to probe for a check of a `connect` service, because such a service may listen only on the allocation's loopback
+/// interface.
 fn loopback_port(alloc: &Allocation, check: &Check) -> Option<u16> {
     let Check { service, check, .. } = check;
     if check.port_label.is_empty() || check.port_label == service.port_label {

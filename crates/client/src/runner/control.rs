@@ -36,7 +36,8 @@ impl Runner {
         }
     }
 
-    /// Replies when the current processes of these tasks have exited, so that a caller who restarts allocations in batches keeps the others up.
+    /// Replies only when the current processes of these tasks have exited, so that a caller that restarts allocations in batches does not
+    /// take the next batch down too early.
     fn reply_after_exit(&mut self, tasks: &[String], reply: oneshot::Sender<Result<(), ActError>>) {
         let running = tasks.iter().filter(|task| self.tasks.running.contains_key(*task));
         let exits: Vec<_> =

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 /// Whether the other tasks' states must be durable before a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flush {
-    /// Not needed: the shims' records lead a restarted agent to the same decision.
+    /// No flush is needed: a restarted agent reaches the same decision from the shims' records.
     NotNeeded,
     /// Flush first: an agent that recovers this task must not re-evaluate the other tasks' exits.
     BeforeStart,
@@ -80,7 +80,7 @@ impl Runner {
         }
     }
 
-    /// Spawns a task that has the steps supervise the process until it exits.
+    /// Spawns an async task that runs the steps' `supervise` hooks until the process exits, then reports the exit.
     pub(super) fn watch_exit(&mut self, task: String, process: Arc<TaskProcess>) {
         self.tasks.running.insert(task.clone(), process.clone());
         let (alloc, events) = (self.alloc.clone(), self.mailbox.events.clone());
@@ -151,7 +151,7 @@ impl Launcher {
         Context { host, link, values, permit: &self.permit, events: &self.events }
     }
 
-    /// Credentials come before all steps, because any field of the task may refer to them.
+    /// Builds the task's initial spec. Credentials are obtained before any step runs, because any field of the task may refer to them.
     async fn draft(&self, credentials: Option<(Credentials, Injected)>) -> Result<Launch, LaunchError> {
         let (credentials, injected) = credentials.unzip();
         let (host, alloc, task, netns) = (self.components.host.clone(), self.alloc.clone(), self.task.clone(), self.netns.clone());
@@ -175,7 +175,7 @@ impl Launcher {
                 crash::point("start: the process is on its way to the disk");
                 let at = process.started().and_then(|s| i64::try_from(s.started_at_ns).ok()).map_or_else(clock::now, Timestamp);
                 send(&events, Event::Started(task, process, at)).await;
-                // In a task of its own, so that the memory of the launch is freed.
+                // Spawn the background work separately, so that the launch's memory is freed.
                 tokio::spawn(permit.cancel.run_until_cancelled_owned(join_all(background)));
             }
             Launched::Exited(at, exit) => {

@@ -1,7 +1,7 @@
 //! The allocation runner: an async task that owns an [`AllocMachine`], feeds it events and executes its actions.
 //!
-//! Setup and cleanup are the work of the [`Steps`]. They run in spawned tasks that send their results back as events, so a runner always
-//! responds to a stop. It finishes when only the allocation's directories are left.
+//! The [`Steps`] do the setup and cleanup. They run in spawned tasks that send their results back as events, so a runner always responds to
+//! a stop. The runner finishes once everything except the allocation's directories is cleaned up.
 
 mod changes;
 mod checks;
@@ -90,7 +90,7 @@ impl Runner {
         (runner, handle)
     }
 
-    /// Starts a new allocation once its blockers have finished.
+    /// Starts a new allocation once the conflicting allocations in `predecessors` have finished.
     pub(crate) fn start(components: Arc<Components>, alloc: Arc<Allocation>, predecessors: Predecessors) -> RunnerHandle {
         let machine = AllocMachine::new(&limits::cap_kill_timeouts(&alloc, components.host.config.max_kill_timeout), clock::now());
         let steps = Steps::new(&components);
@@ -120,7 +120,8 @@ impl Runner {
         }
         runner.interpolate_services();
         runner.machine.restore_checks(&checks);
-        // The change that it applied may have stopped its tasks, while the servers still consider it healthy.
+        // Resume reporting health for the rolling change slot: an interrupted change may have stopped the tasks, while the servers still
+        // consider the allocation healthy.
         if had_slot || runner.tasks.running.is_empty() {
             runner.hold_slot();
         }
@@ -153,7 +154,7 @@ impl Runner {
         self.steps.iter().for_each(|step| step.finished(&self.alloc));
     }
 
-    /// Services and checks follow the node's addresses, attributes and metadata.
+    /// Updates services and checks after a change to the node's addresses, attributes or metadata.
     fn node_changed(&mut self) {
         if let Some(moved) = readdressed(&self.alloc, &self.components.host.node()) {
             self.alloc = Arc::new(moved);
@@ -171,7 +172,8 @@ impl Runner {
                 let alloc = readdressed(&alloc, &self.components.host.node()).map_or(alloc, Arc::new);
                 self.steps.iter().for_each(|step| step.update(&self.alloc, &alloc));
                 self.alloc = alloc.clone();
-                // A persisted allocation counts as prepared. If preparation persists the older version, the servers send this update again.
+                // Do not persist the update during preparation, because a persisted allocation counts as prepared. If preparation persists
+                // the older version, the servers send this update again.
                 if self.preparing.is_none() {
                     self.components.db.write_deferred(vec![Change::Allocation(alloc.clone())]);
                 }
@@ -211,7 +213,7 @@ impl Runner {
             Event::Templates(task, event) => self.handle_template_event(task, event),
             Event::PrepareFailed(error) => {
                 self.prepared(Input::PrepareFailed(error));
-                // Persist it: its successor follows the chain through it to find the earlier data.
+                // Persist the failed allocation: its replacement follows the chain of previous allocations to find the sticky disk's data.
                 self.components.db.write_deferred(vec![Change::Allocation(self.alloc.clone())]);
             }
             Event::Started(task, process, at) => {

@@ -59,7 +59,7 @@ async fn fetch_task(
     task: &Task,
     events: &mpsc::Sender<Event>,
 ) -> Result<(), LaunchFailure> {
-    // Its image and artifacts may refer to secrets and tokens, which the task gets only when it starts.
+    // Skip the task: its image and artifacts may refer to secrets and tokens, which it gets only when it starts.
     if !task.secrets.is_empty() || (task.needs_credentials() && !task.artifacts.is_empty()) {
         return Ok(());
     }

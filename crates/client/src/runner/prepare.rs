@@ -1,4 +1,4 @@
-//! Runs the steps that prepare an allocation, and those that clean it up.
+//! Runs the steps' hooks that prepare an allocation and clean it up.
 
 use super::{Runner, prefetch};
 use crate::{
@@ -15,17 +15,17 @@ use tokio_util::sync::CancellationToken;
 /// The other allocations that a new one depends on.
 #[derive(Default)]
 pub(crate) struct Predecessors {
-    /// Those that must finish first, because this one needs their ports or data.
+    /// The `finished` channels of the allocations that must finish first, because this one needs their ports or data.
     pub(crate) blockers: Vec<watch::Receiver<bool>>,
-    /// Those that this one replaces, newest first.
+    /// The allocations that this one replaces, newest first.
     pub(crate) ancestors: Vec<AllocId>,
 }
 
 /// A preparation in progress.
 pub(super) struct Preparing {
-    /// Cancels its waits.
+    /// Cancelled when the allocation is stopped, which interrupts any waiting in the preparation.
     pub(super) stopped: CancellationToken,
-    /// Cleanup is deferred until the preparation ends, or the resources that it creates would leak.
+    /// Whether cleanup was requested. It is deferred until the preparation ends, or the resources that the preparation creates would leak.
     is_cleanup_due: bool,
 }
 
@@ -89,7 +89,7 @@ impl Runner {
     }
 }
 
-/// Prepares and persists the allocation. A failure fails all its tasks, so the cleanup follows.
+/// Prepares and persists the allocation. An error fails all its tasks, which triggers the cleanup.
 async fn run_steps(steps: &Steps, mut preparation: Preparation, db: &Db) -> Result<Event, String> {
     for step in steps.iter() {
         step.prepare(&mut preparation).await?;

@@ -8,7 +8,7 @@ use std::{path::Path, sync::Arc};
 /// Runs a script until it exits or times out.
 pub(super) async fn run(process: &Arc<TaskProcess>, script: &ChangeScript, exe: &Path) -> ScriptOutcome {
     let timeout = script.timeout.unwrap_or(DEFAULT_SCRIPT_TIMEOUT);
-    // Arguments may hold secrets.
+    // Mention only the command name in messages, because arguments may hold secrets.
     let name = &script.command;
     let command = [std::slice::from_ref(name), &script.args].concat();
     let (message, succeeded) = match exec::run_with_timeout(process.clone(), command, exe.to_owned(), timeout.to_std()).await {

@@ -9,15 +9,16 @@ use floe_model::{
 use floe_tasks::env::{Paths, Source, TaskEnv};
 use std::collections::BTreeMap;
 
-/// How many bytes interpolation may add to an allocation's registrations, which are part of every status report. Further fields stay as written.
+/// How many bytes interpolation may add to an allocation's registrations, which are part of every status report. Fields that would exceed
+/// the limit are left uninterpolated.
 const MAX_GROWTH_BYTES: usize = 64 << 10;
 
 /// The variables of an allocation's services.
 #[derive(Default)]
 pub(super) struct ServiceEnv {
-    /// By task: what its `env = true` templates held when it started.
+    /// The variables from each task's `env = true` templates as of the task's start, by task name.
     from_templates: BTreeMap<String, StringMap>,
-    /// What is reported to the servers.
+    /// The interpolated service fields that are reported to the servers.
     pub(super) values: ServiceValues,
 }
 
@@ -36,7 +37,7 @@ impl Runner {
             TaskEnv::new(Source { node: &node, alloc: &alloc, job, group, task: &Task::default(), region, path: "" }, &Paths::default());
         let mut values = ServiceValues::from([(String::new(), interpolate(&mut expanded.services, &env, &mut budget))]);
         for task in expanded.tasks.iter_mut().filter(|task| has_variables(&task.services)) {
-            // A task that cannot be resolved fails to start, and reports why.
+            // Skip a task that cannot be resolved: it will fail to start, and report the error then.
             let Ok(spec::ResolvedTask { mut env, task_view, .. }) = spec::resolve(&self.components.host, &alloc, &task.name) else {
                 continue;
             };
@@ -53,14 +54,15 @@ impl Runner {
         std::mem::replace(&mut self.services.values, values) != self.services.values
     }
 
-    /// A task has a new process, whose templates may have given it other variables.
+    /// Reloads a task's template variables after it has started a new process, because they may have changed.
     pub(super) fn reload_service_env(&mut self, task: &str) {
         self.services.from_templates.remove(task);
         self.interpolate_services();
     }
 }
 
-/// Reads the rendered files, so that a restarted agent has the same values even while the servers are unreachable.
+/// Reads a task's variables from its rendered env templates. Using the files gives a restarted agent the same values even while the servers
+/// are unreachable.
 fn read_env_files(task: &Task, env: &TaskEnv, dirs: &Dirs) -> StringMap {
     let mut vars = StringMap::new();
     for template in task.templates.iter().filter(|template| template.envvars == Some(true)) {

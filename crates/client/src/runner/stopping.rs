@@ -1,4 +1,4 @@
-//! Signals and kills tasks. A task whose services are deregistered gets its signal only when traffic has stopped coming.
+//! Signals and kills tasks. If a task's services are being deregistered, its stop signal is delayed until traffic has drained.
 
 use super::Runner;
 use crate::{
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How long the signal waits for the stop to be persisted.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long open connections may delay the signal. Pooled ones never close by themselves.
+/// How long open connections may delay the signal. Pooled connections never close by themselves.
 const MAX_DRAIN: Duration = Duration::from_secs(2);
 const DRAIN_POLL: Duration = Duration::from_millis(50);
 
@@ -35,11 +35,11 @@ type Delay = Shared<BoxFuture<'static, Duration>>;
 
 #[derive(Default)]
 pub(super) struct Stopping {
-    /// The servers stopped the allocation.
+    /// Whether the servers have stopped the allocation and deregistered its services.
     pub(super) is_deregistered: bool,
     /// Cancelled by `-no-shutdown-delay`.
     pub(super) skip_delay: CancellationToken,
-    /// By task, until its process exits.
+    /// The signal delay of each task, kept until its process exits.
     pub(super) delays: BTreeMap<String, Delay>,
 }
 
@@ -87,7 +87,7 @@ impl Runner {
         let Some(process) = self.tasks.running.get(task).cloned() else { return };
         let delay = self.stopping.delays.get(task).cloned();
         tokio::spawn(async move {
-            // The task gets its whole kill_timeout after the signal.
+            // Postpone the kill by as long as the signal was delayed, so that the task gets its whole `kill_timeout`.
             if let Some(delay) = delay {
                 tokio::time::sleep(delay.await).await;
             }
@@ -99,7 +99,7 @@ impl Runner {
         });
     }
 
-    /// Starts the wait that comes before the task's signal, if its services are being deregistered.
+    /// Starts the connection drain that delays the task's stop signal, if its services are being deregistered.
     fn drain(&mut self, task: &str, process: &Arc<TaskProcess>) -> Option<Delay> {
         let group = self.alloc.job.as_deref()?.group(&self.alloc.task_group)?;
         let states = self.machine.task_states();
@@ -116,7 +116,7 @@ impl Runner {
             let port = |service: &Service| target_port(&self.alloc, &service.name).or_else(|| inner_port(&self.alloc, &service.port_label));
             ports.extend(services.iter().filter_map(port));
         }
-        // Older servers have no catalog feed.
+        // Skip the drain with older servers, which do not stream the service catalog.
         if owners.is_empty() || self.components.services.catalog.borrow().version().is_none() {
             return None;
         }
@@ -144,7 +144,7 @@ async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<T
     }
     let deadline = Instant::now() + MAX_DRAIN;
     loop {
-        // The first pause lets connections arrive that were routed just before.
+        // Sleep before the first check, so that connections that were routed just before the deregistration can arrive.
         tokio::time::sleep(DRAIN_POLL).await;
         let (process, ports) = (process.clone(), ports.clone());
         let is_busy = move || {

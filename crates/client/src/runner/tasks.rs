@@ -1,4 +1,4 @@
-//! What a runner tracks about the processes of its tasks.
+//! A runner's per-task state: processes, launches in progress and write permits.
 
 use crate::task::permit::WritePermit;
 use floe_runtime::TaskProcess;
@@ -8,22 +8,22 @@ use std::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// All maps are keyed by task name.
+/// The state of an allocation's tasks. All maps are keyed by task name.
 #[derive(Default)]
 pub(super) struct Tasks {
     pub(super) running: BTreeMap<String, Arc<TaskProcess>>,
     /// Cancels the latest launch, as long as its process has not started.
     pub(super) starting: BTreeMap<String, CancellationToken>,
-    /// Cancelled when the process exits, which a restart request waits for.
+    /// Tokens that are cancelled when the task's process exits. Restart requests wait for them.
     pub(super) awaited_exits: BTreeMap<String, CancellationToken>,
-    /// Removing an entry revokes the permit, and cancels the background work of that process.
+    /// Guards for the tasks' [`WritePermit`]s. Removing an entry revokes the permit, and cancels the background work for that process.
     permits: BTreeMap<String, DropGuard>,
     /// Held while a task's files are written.
     write_lock: Arc<Mutex<()>>,
 }
 
 impl Tasks {
-    /// Revokes the permit of the task's current process, and returns the one for its next.
+    /// Revokes the write permit of the task's current process, and returns a permit for its next process.
     pub(super) fn next_permit(&mut self, task: &str) -> WritePermit {
         let cancel = CancellationToken::new();
         self.permits.insert(task.to_owned(), cancel.clone().drop_guard());

@@ -41,7 +41,7 @@ type Prefetched = BTreeMap<String, (Vec<Artifact>, Outcome)>;
 pub(super) struct Artifacts {
     host: Arc<Host>,
     processes: Arc<Processes>,
-    /// By fetcher ID. This is not persisted, so a restarted agent fetches them again.
+    /// Prefetched artifacts, by fetcher ID. This is not persisted, so a restarted agent fetches them again.
     prefetched: Mutex<Prefetched>,
 }
 
@@ -64,7 +64,7 @@ impl Step for Artifacts {
             self.prefetched().clear();
             let dirs: Vec<_> =
                 cleanup.tasks.iter().map(|task| self.host.paths.prefetched().join(fetcher_id(&cleanup.alloc, task))).collect();
-            // Most tasks have none. Anything that cannot be removed is deleted at the next agent start.
+            // Ignore errors: most tasks have no such directory, and anything that cannot be removed is deleted at the next agent start.
             drop(tokio::task::spawn_blocking(move || dirs.iter().for_each(|dir| drop(fs::remove_dir_all(dir)))).await);
             crash::point("stop: what it ran is released");
         })
@@ -130,7 +130,7 @@ impl Artifacts {
         install(missing, stage, outcome).await
     }
 
-    /// Runs a fetcher that downloads the artifacts into `stage`.
+    /// Runs a fetcher that downloads the artifacts into `staging_dir`.
     async fn run_fetcher(&self, id: String, stage: PathBuf, artifacts: Vec<Artifact>) -> Result<Outcome, String> {
         let settings = &self.host.config.artifacts;
         let dirs = settings.file_dirs.iter().map(|f| f.to_string_lossy().into_owned()).collect();
@@ -248,7 +248,7 @@ fn move_into_place(missing: &[Target], stage: &Path, outcome: Result<Outcome, St
             let name = missing.iter().find(|m| m.artifact.number == number).map_or("an artifact", |m| &m.name);
             Err(format!("{name}: {reason}"))
         }
-        // A compromised fetcher can report anything.
+        // Do not trust the reported success, because a compromised fetcher can report anything.
         None if outcome.fetched.len() < missing.len() => Err("not all artifacts were fetched".to_owned()),
         None => Ok(()),
     }

@@ -22,7 +22,7 @@ impl Step for Command {
             let draft = &launch.draft;
             if draft.spec.driver != Driver::Image {
                 let (driver, config, env) = (draft.task.driver.clone(), draft.config.clone(), draft.env.clone());
-                // Some drivers search the disk for their executable.
+                // Run this on a blocking thread, because some drivers search the disk for their executable.
                 let complete = move |spec: &mut TaskSpec| {
                     configure(spec, &driver, &config, &env)?;
                     spec.env.clone_from(env.vars());

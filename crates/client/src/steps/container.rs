@@ -24,8 +24,8 @@ impl Step for Container {
     }
 }
 
-/// Applies these settings to a task. Placement checked the permissions too, but before interpolation, and the node may have been
-/// reconfigured since.
+/// Applies the container settings to a task's spec. The permissions are checked again here, because placement checked them before
+/// interpolation, and the node may have been reconfigured since.
 fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, node: &Node) -> Result<(), String> {
     let list = |key: &str| strings(task, key).into_iter().map(|text| env.interpolate(text)).collect::<Vec<_>>();
     if spec.driver == Driver::RawExec {
@@ -81,7 +81,7 @@ fn image_options(spec: &mut TaskSpec, task: &Task, env: &TaskEnv) -> Result<(), 
     Ok(())
 }
 
-/// The fields of Docker's journald driver.
+/// Builds the journal settings, with the same fields as Docker's journald driver.
 fn journal(options: &StringMap, spec: &TaskSpec, task: &Task, env: &TaskEnv) -> JournalSpec {
     let name = env.substitute("${NOMAD_TASK_NAME}-${NOMAD_ALLOC_ID}");
     let image = env.interpolate(setting(task, "image").unwrap_or_default());
@@ -99,7 +99,7 @@ fn journal(options: &StringMap, spec: &TaskSpec, task: &Task, env: &TaskEnv) -> 
     JournalSpec { socket: JOURNAL_SOCKET.into(), fields }
 }
 
-/// `*` matches any text.
+/// Matches a name against a pattern in which `*` stands for any text.
 fn matches_glob(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
     let (Some(head), Some(tail)) = (parts.next(), parts.next_back()) else { return pattern == name };

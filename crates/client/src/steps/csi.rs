@@ -55,7 +55,7 @@ impl Step for CsiVolumes {
     }
 }
 
-/// Sends each message to the runner, as the event that `wrap` makes of it.
+/// Returns a callback that converts each message to an event with `wrap`, and sends it to the runner.
 fn event_sink(events: mpsc::Sender<Event>, wrap: impl Fn(String) -> Event) -> impl Fn(String) -> Hook<'static> {
     move |message| {
         let (events, event) = (events.clone(), wrap(message));

@@ -18,7 +18,7 @@ impl Step for Devices {
             let assigned = launch.alloc.allocated_resources.tasks.get(&task.name).map(|t| t.devices.clone()).unwrap_or_default();
             let assign = move |spec: &mut TaskSpec| {
                 let assigned = if selects_gpus { devices::visible_gpus(spec, &host.config.cdi_dirs) } else { assigned };
-                // The devices come back soon if their driver is just being replaced.
+                // The error is retryable, because the devices come back soon if their driver is just being replaced.
                 devices::assign(&assigned, &host.config.cdi_dirs, spec).map_err(LaunchError::retryable)
             };
             Ok(launch.update_spec(assign).await?)

@@ -1,4 +1,4 @@
-//! Has the file system enforce an allocation's disk limit, where it supports that.
+//! Enforces an allocation's disk limit with a file system quota, where quotas are supported.
 
 use super::step::{Hook, Preparation, Step};
 use crate::host::Host;

@@ -1,4 +1,4 @@
-//! Protects what a container sees of a NixOS host from garbage collection. The roots are released with the task's packages.
+//! Adds Nix GC roots for the NixOS host paths that a container sees. The roots are released with the task's packages.
 
 use super::step::{Launch, Step, TaskHook};
 use crate::packages::Packages;

@@ -139,7 +139,7 @@ impl ContainerImages {
             Err(_) if resolved.task.config.values().any(|value| value.to_string().contains("${")) => return Ok(()),
             Err(message) => return Err(LaunchError { message, fatal: true }),
         };
-        // An archive for `load` exists only after the artifacts are downloaded.
+        // Skip the pull for `load`: its archive exists only after the artifacts are downloaded.
         let (Ok(images), None) = (&self.images, setting(resolved.task, "load")) else { return Ok(()) };
         acquire(&config, images, &alloc.id, task, events).await.map(drop)
     }
@@ -164,7 +164,7 @@ async fn acquire(
     image.map_err(|e| LaunchError { message: floe_runtime::chain(&e), fatal: e.is_fatal() })
 }
 
-/// Reports the progress as task events.
+/// Pulls an image, and reports the progress as task events.
 async fn pull_image(images: &Images, pull: &PullRequest, task: &str, events: &mpsc::Sender<Event>) -> Result<Image, ImageError> {
     let (progress_tx, progress_rx) = tokio::sync::watch::channel(None::<Progress>);
     let acquired = images.acquire(pull, |progress| {
@@ -185,7 +185,7 @@ async fn pull_image(images: &Images, pull: &PullRequest, task: &str, events: &mp
     Ok(image)
 }
 
-/// Removes the tasks' writable layers.
+/// Removes the tasks' scratch directories, which hold their writable layers.
 pub(crate) fn remove_scratch(paths: &NodePaths, alloc: &AllocId, tasks: &[String]) {
     for task in tasks {
         let path = scratch(paths, alloc, task);

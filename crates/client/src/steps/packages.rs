@@ -28,7 +28,8 @@ pub(super) struct NixPackages {
 }
 
 impl Step for NixPackages {
-    /// Configuration errors, and packages that only rendered templates name, are left for the start.
+    /// Prefetches the task's packages. Configuration errors, and packages that appear only in rendered templates, are handled when the task
+    /// starts.
     fn prefetch<'a>(&'a self, alloc: &'a Allocation, task: &'a ResolvedTask<'_>, events: &'a mpsc::Sender<Event>) -> TaskHook<'a> {
         Box::pin(async move {
             let (Ok(nix), true) = (&*self.packages, task.task.driver == NIX && task.task.needs_fetch()) else { return Ok(()) };
@@ -74,7 +75,7 @@ async fn acquire(nix: &Packages, request: &PackageRequest, task: &str, events: &
     closure.map_err(|e| LaunchError { message: format!("fetch packages: {}", floe_errors::chain(&e)), fatal: e.is_fatal() })
 }
 
-/// The task's `packages`, and the store paths in its command, arguments, environment and templates.
+/// Builds the request from the task's `packages`, and the store paths in its command, arguments, environment and templates.
 fn build_request(nix: &Packages, alloc: &Allocation, task: &Task, env: &TaskEnv) -> Result<PackageRequest, String> {
     let value = |key: &str| task.config.get(key).unwrap_or(&Value::Null);
     let packages = read_packages(value("packages"), env, &nix.store).map_err(|reason| format!("config: packages: {reason}"))?;
@@ -111,7 +112,7 @@ fn read_timeout(value: &Value, env: &TaskEnv) -> Result<Duration, String> {
     value.as_str().map_or(Ok(DEFAULT_TIMEOUT), |text| Nanos::parse(&env.interpolate(text)).map(|n| n.to_std()).map_err(|e| e.to_string()))
 }
 
-/// What the task sees besides the store: its executables in `/bin` and `/usr/bin`, and a few host files.
+/// The host paths that the task sees besides the store: its executables in `/bin` and `/usr/bin`, and a few host files.
 fn host_view(closure: &Closure) -> Vec<ViewEntry> {
     let entry = |host: &Path, container: &str| ViewEntry { host: host.to_owned(), container: container.into() };
     let certificates = closure.certificates.clone().or_else(|| CA_BUNDLES.iter().find_map(|file| Path::new(file).canonicalize().ok()));

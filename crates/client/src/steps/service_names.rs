@@ -6,7 +6,7 @@ use floe_model::{Allocation, Task, service::Service, service_name};
 use floe_tasks::env::{Paths, Source, TaskEnv};
 use std::sync::Arc;
 
-/// How much of an invalid service name an error shows.
+/// How many characters of an invalid service name an error shows.
 const MAX_SHOWN_NAME_CHARS: usize = 100;
 
 pub(super) struct ServiceNames {
@@ -19,7 +19,7 @@ impl Step for ServiceNames {
     }
 }
 
-/// Refuses to start a task if a service of it or of its group would get a name that the servers do not register.
+/// Refuses to start a task if one of its services, or one of its group's, interpolates to a name that the servers would not register.
 fn check_names(host: &Host, alloc: &Allocation, task: &Task, env: &TaskEnv) -> Result<(), String> {
     let check = |services: &[Service], env: &TaskEnv| {
         services.iter().filter(|service| service.name.contains("${")).try_for_each(|service| match env.substitute(&service.name) {

@@ -1,4 +1,4 @@
-//! Removes the records of an allocation's shims.
+//! Removes the on-disk records of an allocation's shims, the processes that supervise its tasks.
 
 use super::step::{Cleanup, Hook, Step};
 use crate::{db::Db, host::Host};
@@ -15,7 +15,8 @@ impl Step for Shims {
         Box::pin(async move {
             let (Cleanup { alloc, tasks, .. }, paths) = (&*cleanup, &self.host.paths);
             let fetchers = tasks.iter().map(|task| paths.shims().join(fetcher_id(alloc, task)));
-            // Until the final status is durable, only the shim records hold the exit statuses. The next agent removes any that are kept.
+            // Keep the tasks' shim records if the flush fails: until the final status is durable, only they hold the exit statuses. The
+            // next agent removes any that are kept.
             let is_written = self.db.flush().await.is_ok();
             let dirs: Vec<_> = tasks.iter().filter(|_| is_written).map(|task| paths.shim(alloc, task)).chain(fetchers).collect();
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || dirs.iter().try_for_each(|dir| floe_runtime::destroy(dir))).await {

@@ -37,7 +37,7 @@ pub(crate) trait Step: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// Rebuilds the step's state after an agent restart. The node registers only afterwards, so it must not wait for a server.
+    /// Rebuilds the step's state after an agent restart. It must not wait for a server, because the node registers only afterwards.
     fn restore<'a>(&'a self, _restoration: &'a mut Restoration) -> Hook<'a> {
         Box::pin(async {})
     }
@@ -67,7 +67,7 @@ pub(crate) trait Step: Send + Sync {
     }
 
     /// Runs in reverse order once all tasks have exited, even if this step was never prepared. It logs its own errors. After a crash it may
-    /// not run, so the agent's startup must find what is left.
+    /// not run, so agent startup must be able to find and remove the step's leftovers.
     fn clean_up<'a>(&'a self, _cleanup: &'a mut Cleanup) -> Hook<'a> {
         Box::pin(async {})
     }
@@ -76,23 +76,24 @@ pub(crate) trait Step: Send + Sync {
     fn finished(&self, _alloc: &Allocation) {}
 }
 
-/// An allocation whose first task is about to start.
+/// The state passed to [`Step::prepare`], before the allocation's first task starts.
 pub(crate) struct Preparation {
     pub(crate) alloc: Arc<Allocation>,
     /// The allocations that this one replaces, newest first. Empty after an agent restart, when it already has their data.
     pub(crate) ancestors: Vec<AllocId>,
-    /// Cancelled when the allocation is stopped. A step that waits long should return then.
+    /// Cancelled when the allocation is stopped. A step that may wait for a long time should then return.
     pub(crate) stopped: CancellationToken,
     /// The ancestor whose ephemeral disk it inherits.
     pub(crate) data_source: Option<AllocId>,
     pub(crate) attachment: Option<Attachment>,
     /// Messages for the events of all tasks.
     pub(crate) messages: Vec<String>,
-    /// Written in one transaction with the allocation, so that after a crash either all of it is known or everything is prepared again.
+    /// Database changes that are written in one transaction with the allocation. After a crash, either all of them are stored or the whole
+    /// preparation runs again.
     pub(crate) changes: Vec<Change>,
 }
 
-/// An allocation that a previous agent had prepared.
+/// The state passed to [`Step::restore`], for an allocation that a previous agent had prepared.
 pub(crate) struct Restoration {
     pub(crate) alloc: Arc<Allocation>,
     pub(crate) attachment: Option<Attachment>,
@@ -104,14 +105,15 @@ pub(crate) struct Restoration {
     pub(crate) messages: Vec<String>,
 }
 
-/// One start of a task.
+/// The state passed to the task hooks for one start of a task.
 pub(crate) struct Launch {
     /// The allocation, with its local network status.
     pub(crate) alloc: Arc<Allocation>,
     pub(crate) draft: Draft,
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) permit: WritePermit,
-    /// Whether an earlier start got as far as a process. If not, files may be missing that the task did not delete.
+    /// Whether an earlier start of the task created a process. If not, a missing file may never have been written, as opposed to deleted by
+    /// the task.
     pub(crate) is_restart: bool,
     /// Work that begins when the process has started, and is dropped when it exits or fails to start.
     pub(crate) background: Vec<Hook<'static>>,
@@ -130,10 +132,10 @@ impl Launch {
     }
 }
 
-/// An allocation whose tasks have all exited.
+/// The state passed to [`Step::clean_up`], after all of the allocation's tasks have exited.
 pub(crate) struct Cleanup {
     pub(crate) alloc: AllocId,
     pub(crate) tasks: Vec<String>,
-    /// Written after the last step.
+    /// Database changes that are written after the last step.
     pub(crate) changes: Vec<Change>,
 }

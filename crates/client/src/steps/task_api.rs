@@ -24,7 +24,7 @@ impl Step for TaskApi {
 }
 
 impl TaskApi {
-    /// Most tasks never use the socket, so they start without it if they have to.
+    /// Opens the socket. A failure is only logged, because most tasks never use the socket.
     async fn listen(&self, launch: &mut Launch) {
         let (secrets, agent) = (launch.draft.dirs.task_dir.join("secrets"), self.agent.clone());
         match blocking(move || Ok(listen(&secrets, agent).map_err(|error| error.to_string())?)).await {

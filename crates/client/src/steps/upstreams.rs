@@ -19,7 +19,7 @@ impl Upstreams {
         Self { connect, listeners: Mutex::default() }
     }
 
-    /// Returns why a port could not be opened. The tasks start regardless.
+    /// Opens the upstream ports. Returns an error message if a port could not be opened; the tasks start regardless.
     async fn listen(&self, alloc: &Allocation, attachment: Option<&Attachment>) -> Option<String> {
         let mut listeners = self.listeners.lock().await;
         *listeners = None;

@@ -17,7 +17,7 @@ impl Step for VolumeAccess {
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
             let host_namespaces = self.host_namespaces;
-            // A failure is retried, because the disk may just be being remounted.
+            // A failure is retryable, because the disk may be in the middle of a remount.
             let check = move |spec: &mut TaskSpec| {
                 volumes::check(&spec.volumes).and_then(|()| volumes::choose_user_ids(spec, host_namespaces)).map_err(LaunchError::retryable)
             };

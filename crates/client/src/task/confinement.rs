@@ -65,7 +65,7 @@ impl Confinement {
     }
 }
 
-/// `soft:hard`, or one number for both; -1 is no limit.
+/// Parses `soft:hard`, or one number for both. -1 means no limit.
 fn ulimit(name: &str, text: &str) -> Result<Ulimit, String> {
     let (soft, hard) = text.split_once(':').unwrap_or((text, text));
     let number = |text: &str| match text.trim() {

@@ -1,4 +1,5 @@
-//! A task's tokens and secrets: obtained before it starts, kept valid while it runs, and applied by their `change_mode`.
+//! A task's tokens and secrets. They are obtained before the task starts and kept valid while it runs. A replaced token triggers its
+//! `change_mode`.
 //!
 //! They are saved in memory-backed storage, so a restarted task or agent continues with the same tokens and leases.
 
@@ -37,7 +38,7 @@ pub(crate) struct Credentials {
     _renewing: DropGuard,
 }
 
-/// What credentials are obtained with.
+/// The handles needed to obtain credentials.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) host: &'a Arc<Host>,
@@ -119,7 +120,7 @@ async fn open(alloc: &Allocation, task: &str, context: Context<'_>) -> Result<Op
     Ok(Some((Renewer::load(alloc, declared, storage.clone(), context).await?, storage, env)))
 }
 
-/// How the task reacts to a change of tokens.
+/// The restart or signals that replaced tokens trigger.
 #[derive(Debug, Default, PartialEq)]
 struct Reaction {
     restart: bool,

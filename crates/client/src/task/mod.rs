@@ -1,4 +1,4 @@
-//! One task of an allocation: the draft of its spec, its credentials and files, and its process. The steps and the runner build on these.
+//! Building blocks for running one task of an allocation: its spec, credentials, files and process. The steps and the runner use them.
 
 pub(crate) mod config;
 pub(crate) mod confinement;

@@ -1,16 +1,16 @@
-//! Orders the writes to a task's files across its processes.
+//! Serializes writes to a task's files across restarts of the task.
 
 use super::error::LaunchError;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// Permission to write a task's files. Passes run one at a time, and a cancelled watcher runs none, so that a pass over older values never
-/// finishes after one over newer values.
+/// Permission to write a task's templates and credentials. Writes run one at a time, and a cancelled permit allows none, so that a write of
+/// older values never finishes after a write of newer values.
 #[derive(Clone)]
 pub(crate) struct WritePermit {
     /// Shared by all writers of the allocation's files.
     pub(crate) lock: Arc<Mutex<()>>,
-    /// Cancelled when the task's next watcher starts.
+    /// Cancelled when the task's process exits or its next launch begins.
     pub(crate) cancel: CancellationToken,
 }
 

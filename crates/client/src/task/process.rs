@@ -73,12 +73,12 @@ impl Processes {
 /// Converts a runtime exit status for the state machine.
 pub(crate) fn to_exit(status: &floe_runtime::ExitStatus) -> Exit {
     let at = i64::try_from(status.finished_at_ns).ok().filter(|n| *n > 0).map_or_else(clock::now, Timestamp);
-    // The shell convention.
+    // Report a signal as 128 plus its number, as shells do.
     let code = if status.signal == 0 { status.exit_code } else { 128 + status.signal };
     Exit { code, signal: status.signal, oom_killed: status.oom_killed, at, error: status.error.clone() }
 }
 
-/// `spawn` succeeded, so the task did start, shortly before now.
+/// Builds the result for a task that exited before the agent attached. `spawn` succeeded, so the task did start, shortly before now.
 fn exited(exit: Exit) -> Launched {
     Launched::Exited(clock::now().min(exit.at), exit)
 }

@@ -1,4 +1,4 @@
-//! One render pass over a task's templates: renders them from the known data, and writes the files that are due.
+//! One render pass over a task's templates: renders them from the known data, and writes the files that need updating.
 
 use super::{dirs::Dirs, error::LaunchError};
 use floe_model::{
@@ -40,16 +40,17 @@ impl FilePolicy {
     }
 }
 
-/// The situation in which a pass runs.
+/// When a pass runs, which determines the files that it may write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RenderMode {
     /// Before the task starts. Files written by an earlier pass of the same start are in the record, and are kept.
     Start(FilePolicy),
-    /// While the task runs: only templates with `change_mode = "noop"` are written.
+    /// The task is running, and only templates with `change_mode = "noop"` are written.
     Running,
-    /// While the task runs without a rolling change slot: changes that cannot stop it are written.
+    /// The task is running, and only changes that cannot stop it are written. They need no permission from the servers (a rolling change
+    /// slot).
     Reloading,
-    /// While the task runs and may apply every change.
+    /// The task is running, and every change is written.
     Applying,
 }
 
@@ -124,7 +125,8 @@ impl Renderer {
             let message = format!("template {:?}: {message}", template.dest_path);
             match mode {
                 RenderMode::Running | RenderMode::Reloading | RenderMode::Applying => pass.failures.push(message),
-                // It may depend on the file or the variables of a template that is still waiting.
+                // Ignore the error for now: this template may depend on the file or the variables of a template that is still waiting for
+                // data.
                 RenderMode::Start(_) if !pass.missing.is_empty() => {}
                 RenderMode::Start(_) => return Err(LaunchError { message, fatal }),
             }
@@ -151,7 +153,7 @@ impl Renderer {
         let Some(text) = rendered.text else {
             let only_files = rendered.missing.iter().all(|d| matches!(d, Dependency::File(_)));
             if let Some(file) = rendered.missing.first().filter(|_| only_files && pass.missing.is_empty()) {
-                // Nothing else will create the file.
+                // Fail instead of waiting, because nothing else will create the file.
                 return Err(format!("{file} does not exist").into());
             }
             pass.missing.extend(rendered.missing);
@@ -244,7 +246,8 @@ impl Renderer {
     }
 }
 
-/// Whether a change of this template can stop its task. Reloads never wait for a slot: a proxy would keep dead upstreams meanwhile.
+/// Whether a change of this template can stop its task. Other changes never wait for a rolling change slot, because a proxy would keep
+/// routing to dead upstreams in the meantime.
 pub(crate) fn is_disruptive(template: &Template) -> bool {
     match template.change_mode.unwrap_or_default() {
         ChangeMode::Restart => true,

@@ -114,7 +114,7 @@ pub(crate) fn draft(host: &Host, alloc: &Allocation, name: &str, netns: Option<P
     let ResolvedTask { mut spec, env, task, group, task_view } = resolve_with(host, alloc, name, injected)?;
     let paths = host.paths.alloc(&alloc.id);
     let task_dir = paths.task(name);
-    // The mount does not survive a reboot.
+    // Mount the secrets directory at every start, because the mount does not survive a reboot.
     let secrets_were_reset = secrets::mount(&host.paths, &task_dir.join("secrets"), task)?;
     spec.allocs_mount = Some(host.paths.allocs().to_owned());
 
@@ -179,7 +179,7 @@ fn limits(host: &Host, alloc: &Allocation, task: &Task) -> Resources {
     let mebibytes = |n: i64| u64::try_from(n).unwrap_or(0).saturating_mul(MIB);
     let reserved = mebibytes(allocated.memory.memory_mb).max(MIB);
     let max = match allocated.memory.memory_max_mb {
-        // All of the node's memory.
+        // -1 means all of the node's memory.
         -1 => Some(mebibytes(host.node().node_resources.memory.memory_mb).max(reserved)),
         n if mebibytes(n) > reserved => Some(mebibytes(n)),
         _ => None,

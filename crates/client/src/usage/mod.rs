@@ -1,7 +1,7 @@
 //! Resource usage of tasks and of the host.
 //!
 //! Usage is measured on demand. A CPU percentage needs two samples: the previous request's sample is the baseline if it is neither too
-//! recent nor too old. Otherwise the request takes [`MIN_INTERVAL`].
+//! recent nor too old. Otherwise the request takes two new samples, [`MIN_INTERVAL`] apart.
 
 pub(crate) mod devices;
 mod host;

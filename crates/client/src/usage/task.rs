@@ -15,7 +15,7 @@ pub(crate) struct Sample {
 /// The task's CPU usage between two samples, and its memory usage at the later one. `core_mhz` is the speed of one core.
 pub(crate) fn usage(before: &Sample, now: &Sample, core_mhz: f64) -> TaskResourceUsage {
     let span = now.at.since(before.at).0.max(1) as f64;
-    // A cgroup that was recreated in between counts from zero again.
+    // Saturate at zero, because a cgroup that was recreated between the samples restarts its counters.
     let percent = |counter: fn(&TaskStats) -> u64| counter(&now.stats).saturating_sub(counter(&before.stats)) as f64 / span * 100.0;
     let total = percent(|s| s.cpu_ns);
     let cpu = CpuStats {

@@ -10,13 +10,13 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, client::conn::http2, header};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
-/// How much of a response is read.
+/// The maximum response size that is read.
 const RESPONSE_BYTES: usize = 4 << 10;
 /// The tags of field 1 as a string and as a varint.
 const STRING_FIELD: u8 = 0x0a;
 const VARINT_FIELD: u8 = 0x08;
 
-/// Only `SERVING` passes.
+/// Calls the health service at `address`. The check passes only if the status is `SERVING`.
 pub(super) async fn call(stream: Box<dyn Connection>, check: &ServiceCheck, to: &str) -> Result<Outcome, String> {
     let scheme = if check.grpc_use_tls { "https" } else { "http" };
     let request = Request::post(format!("{scheme}://{to}/grpc.health.v1.Health/Check"))
@@ -33,7 +33,7 @@ pub(super) async fn call(stream: Box<dyn Connection>, check: &ServiceCheck, to: 
 async fn exchange(mut sender: http2::SendRequest<Full<Bytes>>, request: Request<Full<Bytes>>) -> Result<&'static str, String> {
     let (head, body) = sender.send_request(request).await.map_err(|e| floe_errors::chain(&e))?.into_parts();
     let body = Limited::new(body, RESPONSE_BYTES).collect().await.map_err(|e| e.to_string())?;
-    // A call that fails at once has its status in the headers.
+    // Fall back to the headers: a call that fails immediately has its status there instead of in the trailers.
     let field = |name: &str| body.trailers().unwrap_or(&head.headers).get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     match field("grpc-status").as_deref() {
         Some("0") => {}

@@ -10,17 +10,17 @@ use std::{convert::Infallible, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use url::Url;
 
-/// How much of a response is kept.
+/// How many bytes of the response body are kept as the check's output.
 const OUTPUT_BYTES: usize = 3 << 10;
-/// How much of a response is read, and for how long. A larger or slower one still counts.
+/// The size and time limits for reading a response body. Exceeding them does not fail the check.
 const RESPONSE_BYTES: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of requests per attempt, as in Nomad and Consul.
 pub(super) const MAX_REQUESTS: usize = 10;
-/// Sent unless the check sets them. Some servers refuse requests without.
+/// Headers that are sent unless the check sets them, because some servers refuse requests without them.
 const DEFAULT_HEADERS: [(&str, &str); 2] = [("user-agent", "floe health check"), ("accept", "*/*")];
 
-/// One request of an attempt: the check's own, or one that a redirect leads to.
+/// One HTTP request of a check attempt: the initial request, or one that follows a redirect.
 pub(super) struct Call<'a> {
     check: &'a ServiceCheck,
     /// The host and port to connect to.
@@ -41,7 +41,7 @@ impl<'a> Call<'a> {
         Self { check, address, method: &check.method, path: format!("/{}", check.path.trim_start_matches('/')), body: &check.body }
     }
 
-    /// The status decides: 2xx and 3xx pass, 429 is a warning, and anything else is critical. The body is not read after `deadline`.
+    /// Sends the request. Status 2xx and 3xx pass, 429 is a warning, and anything else is critical. The body is not read after `deadline`.
     pub(super) async fn send(&self, stream: Box<dyn Connection>, deadline: Instant) -> Result<Next<'a>, String> {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
         let request = self.request()?;
@@ -66,8 +66,8 @@ impl<'a> Call<'a> {
         drive(connection, exchange).await
     }
 
-    /// The redirected request, or `None` if the location is on another server. That server says nothing about this instance, and a task
-    /// must not steer the agent there.
+    /// Builds the redirected request, or returns `None` if the location is on another server. Another server's response would not reflect
+    /// this instance's health, and a task must not be able to direct the agent's requests elsewhere.
     fn redirected(&self, status_code: u16, location: &str) -> Option<Self> {
         let scheme = if self.check.protocol == "https" { "https" } else { "http" };
         let url_at = |host: &str| Url::parse(&format!("{scheme}://{host}{}", self.path)).ok();
@@ -95,7 +95,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Polls a connection during an exchange. The exchange notices the connection's end itself, after it has read what came before.
+/// Drives `connection` until `exchange` completes. The end of the connection is ignored here, so that the exchange can read the remaining
+/// data before it notices the end itself.
 pub(super) async fn drive<T>(connection: impl Future, exchange: impl Future<Output = T>) -> T {
     let connection = async {
         drop(connection.await);

@@ -1,4 +1,4 @@
-//! One attempt of a check, within its timeout.
+//! Runs one attempt of a check, within its timeout.
 
 use super::{grpc, http};
 use crate::exec;
@@ -14,7 +14,7 @@ use tokio::{
     time::Instant,
 };
 
-/// What a check examines.
+/// The target of a check.
 #[derive(Clone)]
 pub(super) enum Target {
     Address {
@@ -130,10 +130,10 @@ impl Probe {
     }
 }
 
-/// Exit code 0 passes, 1 is a warning, and anything else is critical.
+/// Runs a script check. Exit code 0 passes, 1 is a warning, and anything else is critical.
 async fn script(check: &ServiceCheck, process: Arc<TaskProcess>, exe: PathBuf, timeout: Duration) -> Result<Outcome, String> {
     let command = [std::slice::from_ref(&check.command), &check.args].concat();
-    // In its own task, so that the helper process is reaped even if the check is cancelled.
+    // Spawn the command as a separate async task, so that the helper process is reaped even if the check is cancelled.
     let result = tokio::spawn(exec::run_with_timeout(process, command, exe, timeout)).await.map_err(|e| e.to_string())?;
     let (code, output) = result?;
     let code = code.ok_or_else(|| format!("killed after the timeout of {timeout:?}{output}"))?;

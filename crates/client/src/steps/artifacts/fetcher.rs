@@ -47,13 +47,13 @@ fn exe_path(exe: &Path) -> PathBuf {
 
 enum Launched {
     Running(File, Arc<TaskProcess>),
-    /// On a busy node it can exit before the agent attaches.
+    /// The fetcher exited before the agent could attach, which can happen on a busy node.
     Exited(floe_tasks::Exit),
 }
 
 pub(super) struct Fetcher {
     pub(super) id: String,
-    /// The staging directory.
+    /// The directory that artifacts are downloaded into.
     pub(super) stage: PathBuf,
     pub(super) request: FetchRequest,
     pub(super) host: Arc<Host>,
@@ -107,7 +107,7 @@ impl Fetcher {
     }
 
     fn start(&self) -> Result<Launched, String> {
-        // Removes what a killed agent left behind.
+        // Remove any fetcher that a killed agent left behind.
         floe_runtime::destroy(&self.shim_dir()).map_err(|e| floe_errors::chain(&e))?;
         let pipe = self.prepare().map_err(|e| format!("prepare {}: {e}", self.stage.display()))?;
         let handle = floe_runtime::spawn(&self.spec(), &self.shim_dir(), &self.processes.zygote).map_err(|e| floe_errors::chain(&e))?;
@@ -135,7 +135,8 @@ impl Fetcher {
         }
         let path = host_path(&self.stage, REQUEST_PIPE);
         nix::unistd::mkfifo(&path, Mode::S_IRUSR)?;
-        // The fetcher has another user ID, and no other user can enter this directory.
+        // Make the FIFO world-readable, because the fetcher runs as another user. This is safe because no other user can enter the
+        // directory.
         fs::set_permissions(&path, Permissions::from_mode(0o644))?;
         let mut pipe = OpenOptions::new().read(true).write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path)?;
         let request = self.request.to_bytes().ok_or_else(|| std::io::Error::other("sources, options and headers are too long together"))?;
@@ -149,7 +150,7 @@ impl Fetcher {
         let logs = LogSpec { disabled: true, ..LogSpec::new(at("alloc"), "fetch") };
         let mut spec = TaskSpec::new(&self.id, Driver::Exec, CONTAINER_EXE, dirs, logs);
         spec.args = vec!["fetch-artifacts".to_owned()];
-        // For git, which is on the agent's `PATH` or in the NixOS system profile.
+        // Set `PATH` so that the fetcher finds git, which is on the agent's `PATH` or in the NixOS system profile.
         let path = format!("{}:{EXEC_PATH}:{NIXOS_PATH}", std::env::var("PATH").unwrap_or_default());
         spec.env.insert("PATH".to_owned(), path);
         spec.env.extend(floe_https::Proxies::from_env().child_environment());

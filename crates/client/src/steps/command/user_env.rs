@@ -3,7 +3,8 @@
 use floe_runtime::{DEFAULT_EXEC_USER, Driver, TaskSpec};
 use nix::unistd::{Uid, User};
 
-/// Adds those that the job does not set. A user ID without an entry in the user database gets none. Blocks on that database.
+/// Adds the variables that the job does not set itself. Adds none for a user ID without an entry in the user database. Blocks on the user
+/// lookup.
 pub(super) fn add_variables(spec: &mut TaskSpec) {
     let found = match spec.user.as_deref().and_then(|user| user.split(':').next()) {
         Some(name) => name.parse().map_or_else(|_| User::from_name(name), |uid| User::from_uid(Uid::from_raw(uid))),

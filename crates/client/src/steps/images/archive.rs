@@ -39,7 +39,7 @@ impl StagedArchive {
 
 impl Drop for StagedArchive {
     fn drop(&mut self) {
-        // The next agent start removes what remains.
+        // Ignore errors: the next agent start removes any leftovers.
         drop(fs::remove_file(&self.0));
     }
 }

@@ -110,7 +110,7 @@ impl Config {
                 self.mounts.extend(blocks(value).map(|fields| mounts::mount(fields, env)).collect::<Result<Vec<_>, _>>()?)
             }
             "devices" => self.devices = blocks(value).map(|fields| mounts::device(fields, env)).collect::<Result<_, _>>()?,
-            // Other engines treat zero or less as unlimited. Here every task has a limit.
+            // Keep the default limit for zero or less. Other container engines treat that as unlimited, but here every task has a limit.
             "pids_limit" => self.pids = value.as_u64().filter(|n| *n > 0),
             "memory_hard_limit" => self.memory_hard_limit_mb = value.as_u64().filter(|mb| *mb > 0),
             "group_add" => self.groups = strings()?,
@@ -207,7 +207,7 @@ impl Config {
             groups: self.groups.clone(),
             volumes: image_config.volumes.iter().map(|volume| Path::new("/").join(volume)).collect(),
             privileged: self.privileged,
-            // The `/init` of s6-overlay refuses to run unless it is PID 1.
+            // Run `/init` as PID 1 by default, because s6-overlay refuses to run otherwise.
             is_init: self.init.map_or_else(|| spec.command == "/init", |init| !init),
         });
         super::engine_mounts::apply(spec, &draft.task, &draft.env, &host.paths.named_volumes(alloc.namespace.as_str()))?;

@@ -1,4 +1,4 @@
-//! Mounts of image tasks that are more than a bind: named volumes, shared propagation, and mounts in `/dev`.
+//! Docker-style mounts of image tasks that need more than a plain bind mount: named volumes, shared propagation, and mounts in `/dev`.
 
 use floe_model::{
     Task, Value,
@@ -9,7 +9,7 @@ use floe_runtime::{Bind, TaskSpec};
 use floe_tasks::env::TaskEnv;
 use std::path::{Path, PathBuf};
 
-/// Completes the task's mounts. `volumes_dir` holds the named volumes of the job's namespace.
+/// Adds these mounts to the task's spec. `volumes_dir` holds the named volumes of the job's namespace.
 pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir: &Path) -> Result<(), String> {
     for text in strings(task, "volumes").into_iter().map(|text| env.interpolate(text)) {
         let mount = BindMount::parse(&text)?;
@@ -52,7 +52,7 @@ fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: b
     Ok(())
 }
 
-/// Binds of host devices become devices, and a tmpfs at `/dev/shm` sets its size.
+/// Converts bind mounts of host devices into device nodes, and a tmpfs at `/dev/shm` into the shared memory size.
 fn mounts_in_dev(spec: &mut TaskSpec, env: &TaskEnv) -> Result<(), String> {
     let has_all_devices = spec.is_privileged();
     let is_device =

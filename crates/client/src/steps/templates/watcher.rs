@@ -1,9 +1,10 @@
-//! Templates that read cluster data: a start waits for their dependencies, and they are re-rendered when those change.
+//! Watches the cluster data that templates read: a task's start waits for that data, and the templates are re-rendered when it changes.
 //!
-//! Each running task has one watcher. After a change it waits for the values to settle (`wait`), for a random part of the `splay`, and, if
-//! the change can stop the task, for a rolling change slot ([`rolling`]). It then writes the changed files and sends the runner the actions
-//! to take. Missing data, errors and unreachable sources leave the last good file in place and are reported once. Digests are persisted
-//! only after the change is applied, so an agent that crashes in between applies it again.
+//! Each running task has one watcher. After a change it waits for the values to stop changing (`wait`), for a random part of the `splay`,
+//! and, if the change can stop the task, for a rolling change slot: the servers' permission to disrupt this allocation ([`rolling`]). It
+//! then writes the changed files and sends the runner the actions to take. Missing data, errors and unreachable sources leave the last good
+//! file in place and are reported once. Digests are persisted only after the change is applied, so an agent that crashes in between applies
+//! it again.
 
 use crate::{
     db::{Change, Db},
@@ -43,7 +44,7 @@ pub(super) type Rendered = Arc<Mutex<BTreeMap<String, RenderRecord>>>;
 pub(super) struct Watcher {
     pub(super) db: Db,
     pub(super) link: Link,
-    /// Where the task's next watcher finds its record.
+    /// The digests of all tasks, shared so that the task's next watcher can continue from this one's record.
     pub(super) rendered: Rendered,
     pub(super) alloc: AllocId,
     pub(super) task: String,
@@ -117,7 +118,8 @@ impl Watcher {
         send(&self.events, Event::Templates(self.task.clone(), event)).await;
     }
 
-    /// Saves the digests. The write is synchronous if the templates have dependencies, because the digests then decide about restarts.
+    /// Saves the digests. If the templates have dependencies, waits for the write, because the digests then determine whether the task is
+    /// restarted.
     async fn save(&self) {
         let change = vec![Change::Rendered(self.alloc.clone(), self.task.clone(), self.record.clone())];
         if !self.subscription.has_dependencies() {
@@ -175,8 +177,8 @@ impl Watcher {
         }
     }
 
-    /// Runs the scripts that are also due after the first render. That they ran is saved in the record, so neither a restart that keeps the
-    /// files nor a restarted agent runs them again.
+    /// Runs the scripts that are configured to also run after the first render. The record notes that they ran, so neither a task restart
+    /// that keeps the files nor a restarted agent runs them again.
     async fn run_first_scripts(&mut self) {
         let candidates = self.renderer.templates.iter().filter_map(|t| Some((script_ran_key(t), t.script_at_start()?)));
         let (keys, scripts): (Vec<_>, Vec<_>) = candidates.filter(|(key, _)| !self.record.contains_key(key)).unzip();
@@ -232,7 +234,7 @@ impl Watcher {
                 warnings.insert(dependency.to_string(), unchanged(format!("{dependency}: {reason}")));
             }
         }
-        // One key for all servers, so that trying another server is not a new warning.
+        // Use one key for all servers, so that trying another server does not produce a new warning.
         warnings.extend(self.subscription.server_outage().map(|reason| ("servers".to_owned(), unchanged(reason))));
         warnings
     }
@@ -270,10 +272,11 @@ impl Watcher {
             let reads_services = pass.reads.iter().any(|read| matches!(read, Dependency::Service(_) | Dependency::Services));
             self.notify(TemplateEvent::Changed { restart, reads_services, signals, scripts, reason, done: done.clone().drop_guard() })
                 .await;
-            // Until then further changes wait, and a restarted agent runs the scripts again.
+            // Wait until the change is applied. This holds back further changes, and an agent that restarts before then runs the scripts
+            // again.
             done.cancelled().await;
         }
-        // After a restart, the new start saves the digests. Until then the change does not count as applied.
+        // If the task restarts, its next start saves the digests. Until then the change does not count as applied.
         if !restart {
             self.save().await;
         }

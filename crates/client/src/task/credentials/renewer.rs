@@ -25,14 +25,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{mpsc, watch};
 
 const RECORD: &str = "tokens.json";
-/// The pause after a failure; it doubles up to [`MAX_RETRY`].
+/// The initial delay after a failure. It doubles up to [`MAX_BACKOFF`].
 const FIRST_RETRY: Nanos = Nanos(250_000_000);
 const MAX_RETRY: Nanos = Nanos::from_secs(15);
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Saved {
-    /// By name.
+    /// Workload identity tokens, by identity name.
     identities: BTreeMap<String, Token>,
     vault: vault::Saved,
 }
@@ -40,7 +40,7 @@ struct Saved {
 /// The current tokens.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Tokens {
-    /// By name.
+    /// Workload identity tokens, by identity name.
     pub(super) identities: StringMap,
     pub(super) vault: Option<String>,
 }
@@ -54,9 +54,9 @@ pub(super) struct Renewer {
     events: mpsc::Sender<Event>,
     session: Option<Session>,
     saved: Saved,
-    /// The contents of the record file.
+    /// The state as last written to the record file.
     stored: Saved,
-    /// The contents of the token files.
+    /// The tokens as last written to their files, by path.
     written: StringMap,
     /// Whether the current run of failures has been reported in the task's events.
     has_reported: bool,
@@ -118,7 +118,7 @@ impl Renewer {
         loop {
             match self.renew_tokens().await {
                 Err(Failure::Unavailable(reason)) if !self.has_valid_tokens() => {
-                    // The first failure may just be a leader election.
+                    // Report only from the second failure on, because the first may just be a leader election.
                     if backoff > FIRST_RETRY {
                         self.report(format!("Waiting for a token: {reason}")).await;
                     }
@@ -172,7 +172,7 @@ impl Renewer {
                 Ok(()) = demand.changed(), if self.session.is_some() => {}
                 else => std::future::pending().await,
             }
-            // A request that was dropped and made again has lost its response.
+            // Treat a request that was dropped and made again as new, because it has lost its response.
             let requests = self.values.vault_requests(&self.reader);
             let is_new = |request: &VaultRequest| !served.contains_key(request) || self.usable(request).is_some();
             if requests.iter().any(|(request, has_response)| !has_response && is_new(request)) {
@@ -219,7 +219,8 @@ impl Renewer {
         self.saved.vault.response(request).filter(|cached| !cached.lease.is_expired(clock::now()))
     }
 
-    /// Makes the requests that are due, and gives the templates their responses. Returns whether all have a current one.
+    /// Sends the Vault requests that are due, and delivers the responses to the templates. Returns whether every request has a current
+    /// response.
     async fn serve(&mut self, requests: &BTreeMap<VaultRequest, bool>) -> bool {
         let found = |response: serde_json::Value| Found::Vault(Arc::new(response));
         let (mut results, mut outage, mut has_all) = (Vec::new(), None, true);
@@ -228,7 +229,7 @@ impl Renewer {
             let Some(session) = &mut self.session else { break };
             let result = match (&cached, &outage) {
                 (Some((response, false)), _) => Ok(response.clone()),
-                // One timeout per round is enough.
+                // Skip the remaining requests after an outage, so that a round waits for at most one timeout.
                 (_, Some(outage)) => Err(Failure::clone(outage)),
                 (_, None) => session.refresh(&mut self.saved.vault, request).await.map(|response| response.map_or(Found::Absent, found)),
             };
@@ -240,7 +241,7 @@ impl Renewer {
             results.push((request, result));
         }
         self.saved.vault.prune(requests.keys());
-        // Saved first: a new secret may restart the task, which must then get the same one.
+        // Save before delivering: a new secret may restart the task, which must then get the same secret again.
         has_all &= self.store().await.is_ok();
         results.into_iter().for_each(|(request, result)| self.values.deliver(&self.reader, request, result));
         has_all

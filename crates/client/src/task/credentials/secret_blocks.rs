@@ -1,4 +1,4 @@
-//! `secret` blocks: read once before each start, for `${secret.NAME.KEY}`.
+//! Resolves a task's `secret` blocks before each start, providing the values for `${secret.NAME.KEY}`.
 
 use crate::events::{Event, send};
 use floe_inputs::values::{MissingReason, Subscription};

@@ -11,11 +11,11 @@ use floe_node::files::Attributes;
 use floe_tasks::env::Injected;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The record of what the running process was started with.
+/// The record file with the variables and secrets that the running process was started with.
 const INJECTED: &str = "injected.json";
 const MAX_RECORD_BYTES: usize = 16 << 20;
 pub(super) const VAULT_TOKEN_FILE: &str = "secrets/vault_token";
-/// For a token whose reader is not known. The directory around it keeps other users out.
+/// The attributes of a token file when the user that reads it is unknown. It is world-readable, but its directory keeps other users out.
 const TOKEN_FILE: Attributes = Attributes { mode: 0o644, uid: None, gid: None };
 const RECORD_FILE: Attributes = Attributes { mode: 0o600, uid: None, gid: None };
 
@@ -34,7 +34,7 @@ fn user_id(host: &Host, task: &Task) -> Option<u32> {
     if IMAGE_DRIVERS.contains(&task.driver.as_str()) {
         return task.user.split(':').next()?.parse().ok();
     }
-    // An unknown user fails the task's start, with the reason.
+    // Ignore an unknown user here: the task's start fails later and reports the reason.
     floe_runtime::resolve_ids(Some(&task.user)).ok().map(|(uid, _)| uid)
 }
 
@@ -49,7 +49,7 @@ impl Storage {
         Ok(Storage { dirs: Dirs { root: paths.root, task_dir, task_view: resolved.task_view.clone() }, permit, identity_file })
     }
 
-    /// Does file I/O, unless a later process of the task has taken over.
+    /// Runs file I/O on a blocking thread. Fails if the write permit was revoked, for example because the task has been started again.
     async fn io<T: Send + 'static>(&self, work: impl FnOnce(&Dirs) -> Result<T, String> + Send + 'static) -> Result<T, LaunchError> {
         let Storage { dirs, permit, .. } = self.clone();
         let retryable = |message| LaunchError { message, fatal: false };
@@ -57,7 +57,7 @@ impl Storage {
         done.map_err(|error| retryable(format!("access the task's credentials: {error}")))?
     }
 
-    /// A missing or unreadable record is empty, so the tokens are obtained again.
+    /// Loads a record. A missing or unreadable record yields the default value, so the tokens are obtained again.
     pub(super) async fn load<T: DeserializeOwned + Default + Send + 'static>(&self, record: &'static str) -> Result<T, LaunchError> {
         self.io(move |dirs| {
             let text = dirs.read(&format!("{CREDENTIALS}/{record}"), MAX_RECORD_BYTES).ok().flatten();
@@ -74,7 +74,7 @@ impl Storage {
         .await
     }
 
-    /// Writes tokens by their paths in the task's directory.
+    /// Writes token files. `files` maps paths in the task's directory to tokens.
     pub(super) async fn write_tokens(&self, files: StringMap) -> Result<(), LaunchError> {
         let identity_file = self.identity_file;
         let attributes = move |path: &str| if path == VAULT_TOKEN_FILE { TOKEN_FILE } else { identity_file };
