@@ -3,7 +3,7 @@
 use floe_model::{Namespace, Value, wire};
 
 wire! {
-    /// One line of the stream: the events of one Raft entry, a gap, or, if empty, a heartbeat.
+    /// One line of the stream: the events of one Raft entry, a range of missed events, or a heartbeat (an empty frame).
     pub struct EventFrame {
         "Index" index: u64,
         "Events" events: Vec<Event>,

@@ -54,8 +54,9 @@ pub const REQUESTED_NAME_ATTRIBUTE: &str = "unique.floe.requested_name";
 pub const INGRESS_WARNINGS_TAG: &str = "ingress_warnings";
 /// The member tag with a server's clock, in nanoseconds since 1970.
 pub const CLOCK_TAG: &str = "clock";
-/// The member tag with the time of the newest scheduled snapshot in the destination that is furthest behind, in nanoseconds since 1970. It is 0 if
-/// there is none or the server is not the leader, and absent if the server schedules no snapshots.
+/// The member tag with the time of the last scheduled snapshot, in nanoseconds since 1970. With several snapshot destinations, it is the
+/// time for the one that is furthest behind. The value is 0 if there is no snapshot or the server is not the leader; the tag is absent if
+/// the server schedules no snapshots.
 pub const SNAPSHOT_TAG: &str = "last_snapshot";
 
 /// Maximum request body size in bytes.

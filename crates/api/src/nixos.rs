@@ -1,4 +1,4 @@
-//! The NixOS generation of this machine, as nodes and servers report it.
+//! Node and server attributes that describe this machine's NixOS generation.
 
 use floe_model::StringMap;
 use std::{
@@ -6,13 +6,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The prefix of all these attributes.
+/// The common prefix of the NixOS attributes.
 pub const PREFIX: &str = "os.nixos.";
 /// The number of the running generation. Absent if the running system is not in the system profile, as after `nixos-rebuild test`.
 pub const GENERATION: &str = "os.nixos.generation";
 /// The NixOS version of the running system.
 pub const VERSION: &str = "os.nixos.version";
-/// `true` if the running system, or the one that boots next, has another kernel, initrd or set of kernel modules than the booted one.
+/// `true` if the kernel, initrd or kernel modules of the running system, or of the next boot's system, differ from the booted ones.
 pub const REBOOT_REQUIRED: &str = "os.nixos.reboot_required";
 /// The store path of the running system.
 pub const SYSTEM: &str = "os.nixos.system";
@@ -21,7 +21,7 @@ pub const BOOT_PARTS: [&str; 3] = ["kernel", "initrd", "kernel-modules"];
 
 const PROFILES: &str = "nix/var/nix/profiles";
 
-/// The systems of a NixOS machine.
+/// The store paths of a NixOS machine's running, booted and default (next boot) systems.
 #[derive(Clone, Debug)]
 pub struct Systems {
     current: PathBuf,
@@ -51,7 +51,7 @@ impl Systems {
         values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }
 
-    /// Whether the running system was activated after the boot, and is the newest generation: a deployment, and not a rollback.
+    /// Whether the running system was activated after boot and is the newest generation, which indicates an upgrade rather than a rollback.
     pub fn is_newly_switched(&self) -> bool {
         let newest = self.generations().max();
         self.booted.as_ref() != Some(&self.current) && newest.is_some_and(|number| self.is_running(number))

@@ -85,10 +85,10 @@ pub enum TaskAction {
     Signal(String),
 }
 
-/// How long a restart request waits for the old processes to exit. It is below the timeout of a forwarded request.
+/// How long a restart request waits for the old processes to exit. Must stay below the timeout for forwarded requests.
 pub const RESTART_WAIT: std::time::Duration = std::time::Duration::from_secs(5 * 60);
 
-/// See [`NodeApi::act`].
+/// A request to restart or signal tasks; see [`NodeApi::act`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActRequest {
     /// The allocation.
@@ -213,7 +213,7 @@ pub trait NodeApi: Send + Sync + 'static {
     fn health(&self) -> PartHealth;
     /// The node's metrics.
     fn samples(&self) -> Vec<Sample>;
-    /// Measures the host, and the tasks of the namespaces that `is_visible` accepts.
+    /// Samples resource usage metrics for the host, and for tasks in the namespaces that `is_visible` accepts.
     fn usage_samples(&self, _is_visible: &dyn Fn(&floe_model::Namespace) -> bool) -> BoxFuture<'static, Vec<Sample>> {
         Box::pin(std::future::ready(Vec::new()))
     }
@@ -223,7 +223,8 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Streams a terminal allocation's ephemeral disk as an archive.
     fn disk(&self, alloc: AllocId) -> BoxFuture<'static, Result<BoxStream<'static, std::io::Result<Bytes>>, DiskError>>;
 
-    /// Connects to a `connect` service of an allocation, and returns what it sends. `caller` is `None` only without TLS, on loopback.
+    /// Connects to a `connect` service of an allocation and returns the service's output stream. `caller` is the connecting node; it is
+    /// `None` only for loopback connections without TLS.
     fn connect(
         &self,
         _caller: Option<NodeId>,
@@ -268,10 +269,10 @@ pub trait NodeApi: Send + Sync + 'static {
         input: BoxStream<'static, ExecInput>,
     ) -> BoxFuture<'static, Result<BoxStream<'static, ExecOutput>, NodeError>>;
 
-    /// Creates a host volume, or registers the directory that it names, and makes it available to tasks. Idempotent.
+    /// Creates a host volume, or registers an existing directory as one, and makes it available to tasks. Idempotent.
     fn make_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<MadeHostVolume, NodeError>>;
 
-    /// Deletes a host volume, keeping the directory of a registered one. A missing volume is not an error.
+    /// Deletes a host volume. The directory is kept if the volume was registered rather than created. A missing volume is not an error.
     fn remove_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<(), NodeError>>;
 
     /// Calls a CSI plugin that runs on the node.

@@ -12,7 +12,7 @@ pub const MAX_QUERY_BYTES: usize = 8 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
     params: BTreeMap<String, String>,
-    /// Later values of the parameters that are given more than once.
+    /// The second and later values of repeated parameters.
     repeated: Vec<(String, String)>,
 }
 

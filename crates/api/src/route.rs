@@ -1,4 +1,5 @@
-//! The routes of the HTTP API. Each is declared once, in [`endpoint`]; routing, permission checks and the references follow from that.
+//! The routes of the HTTP API. Each is declared once, in [`endpoint`]. Routing, permission checks and the API reference are derived from
+//! that table.
 
 #[macro_use]
 mod macros;
@@ -30,7 +31,7 @@ pub enum Method {
 }
 
 impl Method {
-    /// The name in a request line.
+    /// The method name, as written in an HTTP request line.
     pub fn as_str(self) -> &'static str {
         match self {
             Method::Get => "GET",

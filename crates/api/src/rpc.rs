@@ -70,7 +70,7 @@ pub const AUTHORITY_KEY: &str = "/rpc/v1/authority-key";
 pub const SERVER: &str = "/rpc/v1/server";
 /// Raft calls between servers. The kind of call is appended to the path.
 pub const RAFT: &str = "/rpc/v1/raft/";
-/// Raft calls over one long-lived stream, each named by its kind.
+/// Raft calls sent over one long-lived stream. Each call carries its kind.
 pub const RAFT_CALLS: &str = "/rpc/v1/raft/calls";
 /// The ID of the server that a call is meant for, because its address may have been reassigned to another server.
 pub const TARGET_HEADER: &str = "x-floe-target";
@@ -81,19 +81,20 @@ pub const FORWARDED_HEADER: &str = "x-floe-forwarded";
 pub const REGISTER: &str = "/rpc/v1/node/register";
 /// A node sends a heartbeat.
 pub const HEARTBEAT: &str = "/rpc/v1/node/heartbeat";
-/// A node's agent stops, leaves its tasks running, and asks for the restart grace.
+/// A node reports that its agent is stopping while its tasks keep running. The leader then allows extra time for the next heartbeat.
 pub const RESTARTING: &str = "/rpc/v1/node/restarting";
 /// A node reports the status of its allocations.
 pub const REPORT: &str = "/rpc/v1/node/report";
 /// A node watches the allocations assigned to it.
 pub const DESIRED: &str = "/rpc/v1/node/desired";
 
-/// A node requests a slot for one of its allocations to apply a change that affects the whole group.
+/// A node requests an update slot. Slots limit how many allocations of a task group apply a shared change, such as a new template value, at
+/// the same time.
 pub const TURN: &str = "/rpc/v1/node/turn";
 /// Interval in milliseconds at which a node polls for a slot, or reports the health of the allocation that holds one.
 pub const TURN_EVERY_MS: u64 = 2_000;
 
-/// A request for a slot; see [`TURN`].
+/// A request for an update slot; see [`TURN`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AskTurn {
@@ -101,21 +102,21 @@ pub struct AskTurn {
     pub node_id: NodeId,
     /// An allocation on that node.
     pub alloc: AllocId,
-    /// `None` while waiting for a slot. Once the allocation applies the change, whether it is currently healthy.
+    /// `None` while the allocation waits for a slot. While it holds one, whether it is currently healthy.
     pub is_well: Option<bool>,
 }
 
-/// The response to a slot request; see [`TURN`].
+/// The response to an update slot request; see [`TURN`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Turn {
     /// Whether the allocation holds a slot.
     pub is_given: bool,
-    /// The reason for the wait; empty if the wait is only brief.
+    /// Why the allocation must wait; empty if the wait is expected to be brief.
     pub why: String,
 }
 
-/// A node fetches the ephemeral disk of the predecessor of one of its allocations.
+/// A node fetches the ephemeral disk of a previous allocation, for the replacement allocation that it runs.
 pub const DISK: &str = "/rpc/v1/node/disk";
 /// A server fetches an allocation's ephemeral disk from its node. The allocation ID is appended to the path.
 pub const DISK_HERE: &str = "/rpc/v1/node/disk-of/";
@@ -126,7 +127,7 @@ pub const VOLUME: &str = "/rpc/v1/node/volume";
 /// A volume request; see [`VOLUME`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum AskVolume {
-    /// Create the volume, or register the directory that it names.
+    /// Create the volume, or register an existing directory as the volume.
     Make(HostVolume),
     /// Delete the volume.
     Remove(HostVolume),
@@ -148,17 +149,17 @@ pub enum VolumeAnswer {
 /// Interval between a server's keepalives on a stream, in milliseconds.
 pub const KEEPALIVE_MS: u64 = 5_000;
 
-/// See [`DISK`].
+/// A request for a previous allocation's ephemeral disk; see [`DISK`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FetchDisk {
     /// The calling node.
     pub node_id: NodeId,
-    /// An allocation on that node, whose predecessor's disk is requested.
+    /// The replacement allocation on that node.
     pub alloc: AllocId,
 }
 
-/// See [`JOIN`].
+/// A request to join the cluster; see [`JOIN`].
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Join {
@@ -172,7 +173,7 @@ pub struct Join {
     pub version: u32,
 }
 
-/// See [`JOIN`].
+/// The credentials of a new member; see [`JOIN`].
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Joined {
@@ -206,7 +207,7 @@ pub enum Standing {
     Waiting {
         /// The expected number of servers, including this one.
         expect: u16,
-        /// The ID of the server that it supports as the initial server; empty if there is none yet.
+        /// The ID of the server that it voted for as the initial server; empty if it has not voted yet.
         supports: String,
     },
     /// The server is in a cluster and admits the peer.
@@ -226,7 +227,7 @@ pub enum Standing {
     },
 }
 
-/// See [`RENEW`].
+/// A certificate renewal request; see [`RENEW`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Renew {
@@ -234,7 +235,7 @@ pub struct Renew {
     pub request: Vec<u8>,
 }
 
-/// See [`RENEW`].
+/// A renewed certificate; see [`RENEW`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Renewed {
@@ -272,7 +273,7 @@ pub struct AskAuthorityKey {
     pub certificate: Vec<u8>,
 }
 
-/// See [`AUTHORITY_KEY`].
+/// A CA's private key; see [`AUTHORITY_KEY`].
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuthorityKey {
@@ -294,7 +295,7 @@ pub struct HereIsServer {
     pub cluster: String,
 }
 
-/// See [`SERVER`].
+/// The response to a server's announcement; see [`SERVER`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Servers {
@@ -306,7 +307,7 @@ pub struct Servers {
     pub is_member: bool,
 }
 
-/// See [`REGISTER`].
+/// A node registration; see [`REGISTER`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RegisterNode {
@@ -314,7 +315,7 @@ pub struct RegisterNode {
     pub node: Node,
 }
 
-/// How long a server considers a node alive.
+/// The response to a registration or heartbeat: how long the server considers the node alive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Lease {
@@ -326,7 +327,7 @@ pub struct Lease {
     pub servers: Vec<String>,
 }
 
-/// See [`HEARTBEAT`].
+/// A node heartbeat; see [`HEARTBEAT`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Heartbeat {
@@ -334,7 +335,7 @@ pub struct Heartbeat {
     pub node_id: NodeId,
 }
 
-/// See [`REPORT`].
+/// A node's allocation status report; see [`REPORT`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -347,7 +348,7 @@ pub struct Report {
 /// Maximum number of allocations in one report.
 pub const MAX_REPORTED: usize = 256;
 
-/// See [`DESIRED`].
+/// A request to watch a node's assigned allocations; see [`DESIRED`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WatchDesired {
@@ -363,7 +364,7 @@ pub struct WatchDesired {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Desired {
-    /// The index.
+    /// The state index that this update reflects.
     pub index: u64,
     /// All of the node's allocations in the server state, with the index at which the servers last changed each. The node may
     /// garbage-collect any that is not listed.

@@ -28,7 +28,7 @@ wire! {
         "Truncations" truncations: BTreeMap<String, bool>,
     }
 
-    /// A name, and the IDs that lead to its object.
+    /// A matching name. `Scope` lists the IDs needed to locate the matched object.
     pub struct FuzzyMatch {
         "ID" id: String,
         #[serde(skip_serializing_if = "Vec::is_empty")]

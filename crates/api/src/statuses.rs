@@ -51,7 +51,7 @@ wire! {
         "FollowupEvalID" followup_eval_id: EvalId,
     }
 
-    /// An allocation's part in a deployment.
+    /// An allocation's deployment status.
     pub struct AllocHealth {
         "Canary" canary: bool,
         "Healthy" healthy: Option<bool>,

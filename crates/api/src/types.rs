@@ -341,15 +341,15 @@ wire! {
         "State" state: String,
         /// In nanoseconds since 1970.
         "CreateTime" create_time: i64,
-        /// When it becomes active, in nanoseconds since 1970; zero unless it is prepublished.
+        /// When the key becomes active, in nanoseconds since 1970; zero unless it is prepublished.
         "PublishTime" publish_time: i64,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
-        /// The key-encryption keys that can unwrap it.
+        /// The key-encryption keys that can unwrap this key.
         "WrappedBy" wrapped_by: Vec<String>,
-        /// The number of objects encrypted with it.
+        /// The number of objects encrypted with this key.
         "Sealed" sealed: u64,
-        /// Why the responding server cannot unwrap it; empty if it can.
+        /// Why the responding server cannot unwrap this key; empty if it can.
         "Closed" closed: String,
     }
 
@@ -452,7 +452,7 @@ wire! {
         "NotBefore" not_before: Timestamp,
         "NotAfter" not_after: Timestamp,
         "Signs" signs: bool,
-        /// Its certificate, in PEM.
+        /// The CA certificate, in PEM.
         "Certificate" certificate: String,
     }
 
@@ -606,7 +606,7 @@ mod duration_text {
         to.collect_str(duration)
     }
 
-    /// Goes through `Value` so that the OpenAPI document does not declare an integer.
+    /// Deserializes through `Value`, so that the generated OpenAPI document does not declare the field as an integer.
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Nanos, D::Error> {
         Nanos::deserialize(serde_json::Value::deserialize(from)?).map_err(Error::custom)
     }

@@ -4,10 +4,10 @@ use crate::Heartbeats;
 use floe_model::{Nanos, Node, NodeId, NodeStatus, Timestamp};
 use floe_state::{State, command::NodeStatusUpdate, disconnect::downtime};
 
-/// The node event for a missed heartbeat.
+/// The node event message for a missed heartbeat.
 const MISSED: &str = "Node heartbeat missed";
 
-/// The new status of each node whose heartbeat deadline and restart grace have passed.
+/// Returns a status update for each node whose heartbeat deadline and restart grace period have passed.
 pub fn missed(heartbeats: &mut Heartbeats, view: &State, now: Timestamp) -> Vec<NodeStatusUpdate> {
     let mut updates = Vec::new();
     for id in heartbeats.tick(now) {
@@ -15,14 +15,14 @@ pub fn missed(heartbeats: &mut Heartbeats, view: &State, now: Timestamp) -> Vec<
         if node.restarting && heartbeats.grant_restart_grace(&id, now) {
             continue;
         }
-        // The write may fail, so the node is watched until the state shows it.
+        // Keep watching the node until the state shows its new status, because the write may fail.
         heartbeats.watch(&id, now);
         updates.push(NodeStatusUpdate { status: view.status_after(&id, Nanos::ZERO), id, message: MISSED.to_owned() });
     }
     updates
 }
 
-/// The disconnected nodes on which a `lost_after` has passed, with the status that they get. `now` is wall-clock time.
+/// Returns the disconnected nodes on which a group's `disconnect.lost_after` has expired, with their new status. `now` is wall-clock time.
 pub fn expired(view: &State, now: Timestamp) -> Vec<(NodeId, NodeStatus)> {
     let due = |node: &Node| {
         let absence = downtime(node, now);
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
     use floe_state::{Command, Entry, Stamp};
 
-    /// The seconds at which a new leader reports node `n`, if no report is ever written.
+    /// The first two times, in seconds, at which a new leader reports a missed heartbeat of node `n`, if the update is never committed.
     fn reported_at(restarting: bool) -> Vec<i64> {
         let at = |seconds| Timestamp(1).plus(Nanos::from_secs(seconds));
         let mut state = State::default();

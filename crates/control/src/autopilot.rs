@@ -14,9 +14,9 @@
 use floe_model::{Nanos, Timestamp};
 use std::collections::BTreeMap;
 
-/// How long a server may be unreachable before it counts as dead. Nomad takes only seconds. As in Nomad, a removed server that returns
-/// announces itself and rejoins under its ID, as a learner. But each removal shrinks the quorum, so this exceeds the time that any repair
-/// or upgrade should take.
+/// How long a server may be unreachable before it counts as dead. Nomad waits only seconds. As in Nomad, a removed server that returns
+/// announces itself and rejoins as a learner with the same ID. But each removal shrinks the quorum, so this timeout is longer than any
+/// repair or upgrade should take.
 pub const DEAD_AFTER: Nanos = Nanos::from_secs(24 * 60 * 60);
 
 /// Autopilot settings.

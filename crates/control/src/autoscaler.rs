@@ -22,7 +22,7 @@ use floe_model::{
 use floe_state::State;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Sample history of the autoscaled task groups.
+/// The task group autoscaler. It holds the sample history of each autoscaled group.
 #[derive(Debug, Default)]
 pub struct Autoscaler {
     histories: BTreeMap<(JobKey, String), SampleHistory>,
@@ -113,7 +113,7 @@ impl Autoscaler {
     /// Evaluates a group's policy. `measured` has the results of its checks, in order.
     pub fn evaluate(&mut self, view: &State, due: &DuePolicy, measured: &[CheckResult], now: Timestamp) -> Decision {
         let key = due.job.key();
-        // A concurrent job update may have changed the count.
+        // Skip the evaluation if the job was updated in the meantime, because its count may have changed.
         let job = view.job(&key).filter(|job| job.job_modify_index == due.job.job_modify_index);
         let history = self.histories.get_mut(&(key.clone(), due.group.clone()));
         let (Some(group), Some(history)) = (job.and_then(|job| job.group(&due.group)), history) else { return Decision::Keep };
@@ -137,8 +137,8 @@ impl Autoscaler {
     }
 }
 
-/// Whether the group has running allocations to measure, if a usage check needs them. A group at zero is evaluated anyway, so that the
-/// error is reported.
+/// Whether the policy can be evaluated: a usage check needs running allocations to measure. A group with a count of zero is evaluated
+/// anyway, so that the check's error is reported.
 fn is_measurable(view: &State, job: &Job, group: &TaskGroup, policy: &Policy) -> bool {
     let needs_usage = policy.checks.iter().any(|check| matches!(check.query, Query::Usage(..)));
     let is_running = |a: &Arc<Allocation>| a.task_group == group.name && a.client_status == AllocClientStatus::Running && !a.is_terminal();
@@ -151,11 +151,11 @@ fn is_paused(view: &State, key: &JobKey, group: &TaskGroup, policy: &Policy, now
     in_cooldown || view.deployments_of_job(key).any(|deployment| deployment.is_active())
 }
 
-/// The count that a policy's checks agree on.
+/// The desired count that results from all of a policy's checks.
 struct Vote {
     count: i64,
     reason: String,
-    /// The errors of checks.
+    /// The errors of the failed checks.
     errors: Vec<String>,
 }
 
@@ -164,7 +164,7 @@ impl SampleHistory {
         SampleHistory { last_evaluated: now, count: 0, since: now, samples: BTreeMap::new(), failure_streak: 0 }
     }
 
-    /// Adds the samples in `measured`, which are in the order of the checks and were taken at `count`.
+    /// Records the check results in `measured`, which are in check order and were taken at `count`, and returns the recommended count.
     fn vote(&mut self, policy: &Policy, count: i64, measured: &[CheckResult], now: Timestamp) -> Vote {
         if self.count != count || self.since > now {
             (self.count, self.since, self.samples) = (count, now, BTreeMap::new());
@@ -175,7 +175,7 @@ impl SampleHistory {
             let mut desired = if check.query == Query::None { desired_count(&check.strategy, count, &[0.0]) } else { None };
             if let Some(value) = measured.value {
                 let samples = self.record(check, value, now);
-                // Until the window is full, the missing samples might have required a higher count.
+                // Do not scale in until the window is full, because the missing samples might have required a higher count.
                 let is_full = now.since(self.since) >= Nanos(check.window.0 - policy.interval.0);
                 desired = desired_count(&check.strategy, count, &samples)
                     .filter(|desired| *desired > count || is_full || !check.strategy.follows_target());
@@ -221,7 +221,7 @@ impl DesiredCounts {
         }
     }
 
-    /// The highest desired count. A check without a preference desires the current count.
+    /// Returns the highest desired count and its reason. A check without a preference counts as desiring the current count.
     fn highest(self, current: i64) -> (i64, String) {
         let counts = self.0.into_values().map(|desired| desired.unwrap_or((current, String::new())));
         counts.max_by_key(|(count, _)| *count).unwrap_or((current, String::new()))

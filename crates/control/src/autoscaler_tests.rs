@@ -167,7 +167,7 @@ fn usage_checks_wait_for_running_allocations() {
     let alloc = Allocation { node_id: "n".into(), client_status: AllocClientStatus::Running, ..alloc };
     f.run(Command::Plan(Box::new(floe_state::Plan { job, placements: vec![alloc], ..floe_state::Plan::default() })));
     assert_eq!(f.count(100.0), Some(2));
-    // A group at zero has no allocations to wait for, and the operator should learn why it stays there.
+    // A group at zero is due although nothing runs, so that the operator sees why it does not scale out.
     f.scale(0);
     assert_eq!(f.scaler.due(&f.state, f.now.plus(Nanos::from_secs(60))).len(), 1);
 }

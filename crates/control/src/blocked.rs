@@ -43,7 +43,7 @@ impl Blocked {
         None
     }
 
-    /// Stops tracking an evaluation that ended some other way.
+    /// Stops tracking an evaluation that ended without being unblocked.
     pub fn untrack(&mut self, id: &EvalId) {
         if let Some(eval) = self.evals.remove(id) {
             self.by_job.remove(&(eval.job_key(), eval.node_id.clone()));
@@ -83,8 +83,8 @@ impl Blocked {
     }
 }
 
-/// `eval` with its new snapshot index, if `plan` only blocks it again for the same reasons. Such a plan need not be committed: a new leader
-/// retries every blocked evaluation anyway.
+/// Returns `eval` with its new snapshot index if `plan` only blocks it again for the same reasons. Such a plan need not be committed,
+/// because a new leader retries every blocked evaluation anyway.
 pub fn still_blocked(eval: &Evaluation, plan: &Plan) -> Option<Evaluation> {
     let [updated] = plan.on_commit.as_slice() else { return None };
     if eval.status != EvalStatus::Blocked || !plan.is_empty() || !plan.evals.is_empty() {

@@ -1,4 +1,4 @@
-//! Multi-server bootstrap: decides which server each one supports as the initial server, and when that server bootstraps the cluster.
+//! Multi-server bootstrap. Each server votes for ("supports") one initial server, which bootstraps the cluster once it has every vote.
 //!
 //! | state | observation | action |
 //! |---|---|---|

@@ -4,7 +4,7 @@
 use super::*;
 use proptest::prelude::*;
 
-/// The step that server 1 of three takes, given whom it supports and the poll results of addresses b and c.
+/// Returns the next step of server 1 of three, given the server that it supports and the poll results for addresses b and c.
 fn step(supports: Option<u32>, b: PeerStatus<u32>, c: PeerStatus<u32>) -> Step<u32> {
     let own = WaitingServer { id: 1, expect: 3, supports };
     own.step(&[("a", PeerStatus::Waiting(own.clone())), ("b", b), ("c", c)].map(|(address, polled)| (address.to_owned(), polled)).into())
@@ -166,7 +166,7 @@ impl Simulation {
         }
     }
 
-    /// Starts all servers and delivers every message.
+    /// Starts all servers and runs five polling rounds without message loss.
     fn settle(&mut self) {
         let all = 0..self.machines.len();
         all.clone().for_each(|i| self.run(&Event::Start(i)));

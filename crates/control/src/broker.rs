@@ -59,7 +59,7 @@ pub enum Abandoned {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     negated_priority: i64,
-    /// A burst of dispatches yields to other jobs of its priority.
+    /// Sorts dispatched child jobs last within a priority, so that a burst of dispatches does not delay other jobs.
     is_dispatched: bool,
     create_index: u64,
     id: EvalId,
@@ -144,7 +144,7 @@ impl Broker {
         }
     }
 
-    /// Drops a waiting evaluation whose time has changed, so that it can be enqueued again.
+    /// Drops a waiting evaluation whose `wait_until` has changed, so that it can be enqueued again.
     pub fn remove_if_rescheduled(&mut self, eval: &Evaluation) {
         let before = self.tracked.get(&eval.id).map(|tracked| tracked.eval.wait_until).filter(|before| *before != eval.wait_until);
         if before.is_some_and(|before| self.waiting.contains(&(before, eval.id.clone()))) {
@@ -239,7 +239,7 @@ impl Broker {
         }
     }
 
-    /// Removes an evaluation that ended some other way, such as being canceled by a user.
+    /// Removes an evaluation that ended outside the broker, for example because a user canceled it.
     pub fn remove(&mut self, id: &EvalId) {
         let Some(tracked) = self.tracked.remove(id) else { return };
         let key = tracked.eval.job_key();

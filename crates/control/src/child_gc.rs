@@ -5,9 +5,9 @@ use floe_model::{JobKey, JobStatus, Nanos, Timestamp};
 use floe_state::{Command, State};
 use std::collections::BTreeMap;
 
-/// The newest finished children of a job, which are kept as long as any other batch job.
+/// The number of most recently finished children per parent that this module never collects. They expire like any other batch job.
 pub const RECENT_CHILDREN: usize = 10;
-/// How many finished children of a job survive a collection, however young.
+/// Maximum number of finished children kept per parent, regardless of their age.
 pub const MAX_FINISHED_CHILDREN: usize = 10_000;
 
 /// Commands that remove finished children with their evaluations and allocations.

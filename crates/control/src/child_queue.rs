@@ -1,6 +1,7 @@
-//! Queues of identical child jobs that wait for capacity.
+//! Queues of child jobs that have identical placement requirements and are waiting for capacity.
 //!
-//! If the oldest does not fit, none does. Only its evaluation is retried, so a change of capacity costs one evaluation per queue.
+//! If the oldest child in a queue does not fit, none does. Only that child's evaluation is retried, so a capacity change costs one
+//! evaluation per queue.
 
 use floe_model::{EvalId, EvalStatus, Evaluation, JobType};
 use floe_state::{Digest, State};
@@ -12,17 +13,18 @@ use std::{
 /// A digest of the job fields that affect a child's placement.
 type PlacementKey = (u64, u64);
 
-/// Blocked evaluations of children, by shape and age.
+/// Blocked evaluations of child jobs: one queue per [`PlacementKey`], oldest first.
 #[derive(Debug, Default)]
 pub struct ChildQueues {
     queues: BTreeMap<PlacementKey, BTreeSet<(u64, EvalId)>>,
     members: BTreeMap<EvalId, (PlacementKey, u64)>,
-    /// The members that were handed to the leader.
+    /// The queued evaluations that have already been returned to the leader for scheduling.
     released: BTreeSet<EvalId>,
 }
 
 impl ChildQueues {
-    /// Records that an evaluation changed. Returns the open evaluations to act on: this one unless it has to wait, and its successor if it left a queue.
+    /// Records that an evaluation changed, and returns the non-terminal evaluations that the leader should process: this one, unless it
+    /// must wait in a queue, and the new head of any queue that it left.
     pub fn update(&mut self, state: &State, id: &EvalId) -> Vec<Arc<Evaluation>> {
         let was_released = self.released.remove(id);
         let left = self.leave(id);
@@ -43,7 +45,7 @@ impl ChildQueues {
         ready
     }
 
-    /// How many evaluations wait behind another.
+    /// The number of evaluations that are queued behind another one.
     pub fn waiting(&self) -> usize {
         self.members.len().saturating_sub(self.released.len())
     }
@@ -64,7 +66,7 @@ impl ChildQueues {
     }
 }
 
-/// `None` unless the evaluation is blocked and belongs to a batch child without allocations.
+/// Returns the evaluation's queue key, or `None` unless it is blocked and belongs to a batch child job without allocations.
 fn placement_key(state: &State, eval: &Evaluation) -> Option<PlacementKey> {
     if eval.status != EvalStatus::Blocked || eval.job_type != JobType::Batch {
         return None;

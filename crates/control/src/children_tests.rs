@@ -1,4 +1,4 @@
-//! Schedules, launches, queues and garbage collection of child jobs.
+//! Tests of child job schedules, launches, queues and garbage collection.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use crate::{child_gc, child_queue::ChildQueues, cron::Schedule, periodic::Launcher};

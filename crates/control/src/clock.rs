@@ -1,4 +1,4 @@
-//! Detects steps of the leader's wall clock, and decides when stored timers must move.
+//! Detects steps (jumps) of the leader's wall clock, and decides when the timers stored in the state must be adjusted.
 
 use floe_model::{Nanos, Timestamp};
 use floe_state::{
@@ -6,7 +6,7 @@ use floe_state::{
     clock::{CLOCK_STEPS, TOLERANCE},
 };
 
-/// How long no deadline is enforced after a step forward, so that the adjustment can be committed first.
+/// How long deadline enforcement pauses after a forward clock step, so that the timer adjustment can be committed first.
 const SETTLE_TIME: Nanos = Nanos::from_secs(5);
 /// How often the state is scanned for timers set by another leader's clock, or during a step too brief to be detected.
 const SCAN_INTERVAL: Nanos = Nanos::from_secs(60);
@@ -14,23 +14,23 @@ const SCAN_INTERVAL: Nanos = Nanos::from_secs(60);
 /// Compares the wall clock with the monotonic clock. A new instance scans the state on its first tick.
 #[derive(Debug, Default)]
 pub struct ClockWatch {
-    /// The wall and the monotonic time of the last tick.
+    /// The wall-clock and monotonic times of the last tick.
     last: Option<(Timestamp, Nanos)>,
     next_scan: Nanos,
     settled_at: Nanos,
 }
 
-/// Why timers must move.
+/// Why the stored timers must be adjusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockChange {
     /// This server's clock stepped by this much; negative for a step back.
     Stepped(Nanos),
-    /// The state has timers that start in the future.
+    /// This server's clock is behind: the state has timers that start in the future.
     Behind,
 }
 
 impl ClockChange {
-    /// The command that adjusts the timers; `None` while older servers remain.
+    /// Returns the command that adjusts the timers, or `None` if the cluster version does not support it yet.
     pub fn command(self, view: &State) -> Option<Command> {
         let forward = match self {
             ClockChange::Stepped(by) => by.max(Nanos::ZERO),
@@ -41,7 +41,7 @@ impl ClockChange {
 }
 
 impl ClockWatch {
-    /// `elapsed` is monotonic time, including stalls.
+    /// Checks whether the timers need adjusting. `elapsed` is monotonic time, including periods in which the process was stalled.
     pub fn tick(&mut self, view: &State, now: Timestamp, elapsed: Nanos) -> Option<ClockChange> {
         let expected = self.last.replace((now, elapsed)).map_or(now, |(wall, then)| wall.plus(Nanos(elapsed.0.saturating_sub(then.0))));
         let step = now.since(expected);
@@ -58,7 +58,7 @@ impl ClockWatch {
         view.has_future_timers(now).then_some(ClockChange::Behind)
     }
 
-    /// Schedules a scan for the next tick, because the state was replaced.
+    /// Schedules a scan for the next tick. Call it after the state has been replaced.
     pub fn request_scan(&mut self) {
         self.next_scan = Nanos::ZERO;
     }

@@ -1,4 +1,4 @@
-//! Cron schedules in a time zone. The zone database is built in, so servers do not depend on their host's.
+//! Cron schedules in a time zone. The time zone database is built in, so servers do not depend on the host's copy.
 
 use croner::{
     CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday,
@@ -10,9 +10,9 @@ use jiff::{
     tz::{AmbiguousOffset, TimeZone},
 };
 
-/// How many cron expressions a job may have.
+/// Maximum number of cron expressions per job.
 pub const MAX_CRONS: usize = 100;
-/// The longest cron expression.
+/// Maximum length of a cron expression in bytes.
 pub const MAX_CRON_BYTES: usize = 1_024;
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
@@ -27,7 +27,7 @@ impl Schedule {
     /// Parses a `periodic` block.
     ///
     /// # Errors
-    /// Names an unknown time zone, or an expression that is invalid or matches no date.
+    /// If the time zone is unknown, there are too many expressions, or an expression is invalid or matches no date.
     pub fn parse(config: &PeriodicConfig) -> Result<Self, String> {
         if config.specs.len() > MAX_CRONS {
             return Err(format!("crons has more than {MAX_CRONS} expressions"));
@@ -65,7 +65,7 @@ fn parse_cron(text: &str) -> Result<Cron, String> {
     if text.len() > MAX_CRON_BYTES {
         return Err(format!("a cron expression is longer than {MAX_CRON_BYTES} bytes"));
     }
-    // In Nomad a sixth field is the year; croner would take the first for seconds.
+    // Prepend a seconds field to six-field expressions. In Nomad the sixth field is the year, but croner would read the first as seconds.
     let pattern = if text.split_whitespace().count() == 6 { format!("0 {text}") } else { text.to_owned() };
     let parser = CronParser::builder().sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
     let cron = parser.parse(&pattern).map_err(|error| format!("invalid cron {text:?}: {error}"))?;

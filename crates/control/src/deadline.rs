@@ -30,7 +30,8 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
         .collect()
 }
 
-/// Healthy canaries may wait for their promotion indefinitely.
+/// Whether the progress deadline still applies to the group. It does not while healthy canaries wait for promotion, which they may do
+/// indefinitely.
 fn must_progress(view: &State, group: &floe_model::deployment::DeploymentState) -> bool {
     if group.needs_promotion() { !view.is_promotable(group) } else { group.healthy_allocs < group.desired_total }
 }

@@ -40,7 +40,7 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
     for (key, group) in &services {
         moves.extend(next_migrations(view, key, group, now));
     }
-    // Allocations that are already marked wait for the scheduler, unless it has no evaluation left for them.
+    // Skip allocations that are already marked for migration, unless the scheduler has no evaluation left to migrate them.
     moves.retain(|id| view.alloc(id).is_some_and(|a| !is_marked(a) || !has_migration_eval(view, a, now)));
     let mut commands = Vec::new();
     if !moves.is_empty() {
@@ -75,7 +75,7 @@ fn next_migrations(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Ve
         view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !is_marked(a)).collect();
     let serving =
         live.iter().filter(|a| !a.is_canary() && is_serving(a, healthy_deadline, now)).map(|a| &a.name).collect::<BTreeSet<_>>().len();
-    // A lower count does not apply until its version's canaries are promoted.
+    // Use the existing count if it is higher, because a lowered count only applies once the new version's canaries are promoted.
     let existing = view.allocs_of_job(key).filter(|a| a.task_group == name && !a.is_terminal() && !a.is_canary());
     let desired = desired_count(group).max(existing.map(|a| &a.name).collect::<BTreeSet<_>>().len());
     let mut budget = serving.saturating_sub(desired.saturating_sub(parallel));
@@ -97,8 +97,8 @@ fn desired_count(group: &TaskGroup) -> usize {
     usize::try_from(group.count()).unwrap_or(usize::MAX)
 }
 
-/// Whether an allocation is known to be healthy. Older clients report health only during a deployment, so otherwise it counts once it has
-/// run past `healthy_deadline`.
+/// Whether an allocation counts as healthy. Older clients report health only during a deployment, so a running allocation outside a
+/// deployment also counts once it is older than `healthy_deadline`, unless it was reported unhealthy.
 fn is_serving(alloc: &Allocation, healthy_deadline: Nanos, now: Timestamp) -> bool {
     let is_old = alloc.deployment_id.is_empty() && Timestamp(alloc.create_time).plus(healthy_deadline) <= now;
     let is_known = alloc.client_status != AllocClientStatus::Unknown;

@@ -1,9 +1,9 @@
-//! Floating IP failover: decides which server holds the address.
+//! Floating IP failover: decides which of the provider's servers holds the address.
 //!
 //! | holder | address |
 //! |---|---|
 //! | healthy | stays, even if a former holder has returned |
-//! | impaired or draining | moves after [`GRACE`], but not within [`HOLD`] of the last move |
+//! | impaired or draining | moves after [`GRACE`], but not within [`MOVE_COOLDOWN`] of the last move |
 //! | down, or absent | moves immediately |
 //! | a server that the configuration does not list | stays: an operator or another cluster has claimed it |
 //!
@@ -20,7 +20,7 @@ use std::{
     mem,
 };
 
-/// How long the holder may be impaired. An agent restart impairs it briefly.
+/// How long the holder may be impaired before the address moves. This tolerates the brief outage of an agent restart.
 pub const GRACE: Nanos = Nanos::from_secs(3);
 /// The shortest time between two moves, unless the holder is down.
 pub const HOLD: Nanos = Nanos::from_secs(60);
@@ -45,7 +45,7 @@ impl Health {
     /// The health of a registered node.
     pub fn of(node: &Node) -> Self {
         let serves = node.attributes.contains_key(INGRESS_PORT) && !node.attributes.contains_key(INGRESS_PROBLEM);
-        // A drain may finish within the grace time, and leaves the node ineligible.
+        // Check eligibility instead of the drain flag: a drain may finish within the grace period, but it leaves the node ineligible.
         let is_drained = node.scheduling_eligibility == SchedulingEligibility::Ineligible;
         match node.status {
             NodeStatus::Ready if serves && is_drained => Self::Draining,
@@ -56,8 +56,8 @@ impl Health {
     }
 }
 
-/// Marks servers as impaired if their proxy does not respond to the leader, which shows long before a heartbeat times out. This applies
-/// only while another serving node responds; otherwise the cause may be a firewall, or the leader's own network.
+/// Marks servers as impaired if their proxy does not respond to the leader, which detects a failure long before a heartbeat times out. This
+/// applies only while another serving node responds; otherwise the cause may be a firewall, or the leader's own network.
 pub fn impair_unresponsive(servers: &mut [(ServerId, Health)], unresponsive: &BTreeSet<ServerId>) {
     if servers.iter().any(|(id, health)| *health >= Health::Draining && !unresponsive.contains(id)) {
         for (_, health) in servers.iter_mut().filter(|(id, _)| unresponsive.contains(id)) {
@@ -66,23 +66,23 @@ pub fn impair_unresponsive(servers: &mut [(ServerId, Health)], unresponsive: &BT
     }
 }
 
-/// What to do with the address.
+/// The failover decision for the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// Keep the current holder.
     Keep,
-    /// Assign it to this server.
+    /// Assign the address to this server.
     Assign(ServerId),
     /// The address should move, but no node can take it.
     NoCandidate,
-    /// This unlisted server holds it.
+    /// The address is held by this server, which the configuration does not list.
     Foreign(ServerId),
 }
 
 /// In-memory failover state. A new leader starts with an empty one.
 #[derive(Debug, Default)]
 pub struct Failover {
-    /// Each server's health, and since when it has been healthy or not.
+    /// Each server's health, and when it last changed between healthy and not healthy.
     servers: BTreeMap<ServerId, (Health, Timestamp)>,
     /// When an assignment to a server last failed.
     failures: BTreeMap<ServerId, Timestamp>,
@@ -99,7 +99,7 @@ impl Failover {
         }
     }
 
-    /// Decides about an address that the provider has assigned to `holder`.
+    /// Decides whether to move the address, which the provider currently assigns to `holder`.
     pub fn decide(&self, holder: Option<ServerId>, now: Timestamp) -> Decision {
         let health = match holder.map(|id| (id, self.servers.get(&id))) {
             Some((id, None)) => return Decision::Foreign(id),
@@ -144,7 +144,7 @@ mod tests {
         Timestamp(0).plus(Nanos::from_secs(seconds))
     }
 
-    /// Observes the servers 1, 2, ... and decides.
+    /// Records the health of the servers, numbered from 1, and returns the decision.
     fn step(failover: &mut Failover, seconds: i64, servers: &[Health], holder: Option<ServerId>) -> Decision {
         failover.observe((1..).zip(servers.iter().copied()), at(seconds));
         failover.decide(holder, at(seconds))

@@ -76,7 +76,8 @@ pub fn collect(view: &State, now: Timestamp, keep: Thresholds) -> Vec<Command> {
     commands
 }
 
-/// Whether it is the failed, latest deployment of its job's current version. Without it the scheduler would resume the broken update.
+/// Whether `deployment` has failed and is the latest deployment of its job's current version. Such a deployment must be kept, or the
+/// scheduler would resume the broken update.
 fn halts_rollout(view: &State, deployment: &Deployment) -> bool {
     let key = deployment.job_key();
     let version = (deployment.job_version, deployment.job_create_index);
@@ -102,7 +103,7 @@ fn evals_and_allocs(view: &State, now: Timestamp, keep: Thresholds) -> (Vec<Eval
             continue;
         }
         let eval_allocs: Vec<_> = view.allocs_of_job(&eval.job_key()).filter(|a| a.eval_id == eval.id).collect();
-        // A returning node stops any allocation that the servers have deleted.
+        // Keep allocations that a returning node could resume, because the node stops any allocation that the servers have deleted.
         if eval_allocs.iter().any(|a| now < Timestamp(a.modify_time).plus(keep.nodes) && view.would_adopt(a)) {
             continue;
         }

@@ -68,7 +68,7 @@ impl Heartbeats {
 
     /// Gives a node the failover TTL, so that it has time to find a new leader.
     pub fn watch(&mut self, node: &NodeId, now: Timestamp) {
-        // A node sends its next heartbeat up to one base TTL after the last.
+        // Never set the deadline below the base TTL plus the grace period, because a node may wait that TTL between heartbeats.
         self.set(node, now.plus(FAILOVER_TTL.max(self.timing.min_ttl.saturating_add(self.timing.grace))));
     }
 

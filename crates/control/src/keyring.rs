@@ -53,7 +53,7 @@ pub enum Step {
     Create(Activation),
     /// Activate a prepublished key.
     Publish(KeyId),
-    /// Add the wraps that a key lacks.
+    /// Wrap a root key with the configured KEKs that do not wrap it yet.
     Rewrap(KeyId),
     /// Encrypt the private key of the CA with this certificate.
     EncryptCa(Vec<u8>),
@@ -90,7 +90,7 @@ pub fn steps(state: &State, local: &LocalKeys<'_>, now: Timestamp, config: Confi
     steps
 }
 
-/// The keys that sign workload identities now or later, and have no signing key yet.
+/// The active and prepublished root keys that have no signing key for workload identities yet.
 pub fn without_signing_key(state: &State) -> impl Iterator<Item = &KeyId> {
     let is_supported = state.cluster_version() >= floe_model::identity::SINCE_VERSION;
     let signs = |state: KeyState| matches!(state, KeyState::Active | KeyState::Prepublished { .. });
@@ -101,7 +101,8 @@ fn publish_time(key: &WrappedKey) -> Option<Timestamp> {
     if let KeyState::Prepublished { publish } = key.state { Some(publish) } else { None }
 }
 
-/// Whether the leader can and should add a wrap. Servers with other KEKs add their own, and wraps are never removed, so this converges.
+/// Whether the leader can and should wrap `key` with another KEK. Servers with other KEKs add their own wraps, and wraps are never removed,
+/// so this converges.
 fn lacks_wrap(state: &State, key: &WrappedKey, local: &LocalKeys<'_>) -> bool {
     let missing = local.keks.iter().filter(|kek| !key.is_wrapped_by(kek)).count();
     let is_in_use = key.state != KeyState::Inactive || state.count_encrypted_with(&key.id) > 0;

@@ -10,21 +10,21 @@
 //! | [`blocked::Blocked`] | blocked evaluations, capacity changes | evaluations to retry |
 //! | [`heartbeat::Heartbeats`] | heartbeats, time | nodes that missed their deadline |
 //! | [`absence`] | heartbeat deadlines, state, time | nodes that are disconnected or down |
-//! | [`stall::StallAwareClock`] | monotonic time | elapsed time, excluding the leader's own stalls |
-//! | [`clock::ClockWatch`] | state, wall and monotonic time | clock steps, by which timers are shifted |
+//! | [`stall::StallAwareClock`] | monotonic time | elapsed time, excluding periods in which the leader process was stalled |
+//! | [`clock::ClockWatch`] | state, wall and monotonic time | wall-clock jumps that require adjusting stored timers |
 //! | [`deadline::expired`] | state, time | deployments past their progress deadline |
 //! | [`drain::steps`] | state, time | allocations to migrate next, and completed drains |
-//! | [`rolling::UpdateSlots`] | allocations waiting to apply a change, time | which of them get a slot |
+//! | [`rolling::UpdateSlots`] | allocations waiting to apply a change, time | the allocations that may apply it now |
 //! | [`autoscaler::Autoscaler`] | state, check results, time | policies to evaluate, new group counts |
-//! | [`floating_ip::Failover`] | ingress node health, the holder, time | the next holder of the floating IP |
+//! | [`floating_ip::Failover`] | ingress node health, the floating IP's current holder, time | its next holder |
 //! | [`periodic::Launcher`] | periodic jobs, time | the launches that are due |
-//! | [`child_queue::ChildQueues`] | blocked evaluations of child jobs | the one to retry for each parent |
+//! | [`child_queue::ChildQueues`] | blocked evaluations of child jobs | the oldest evaluation of each queue, to retry |
 //! | [`garbage::collect`] | state, time | terminal objects old enough to delete |
 //! | [`autopilot::Autopilot`] | server statistics, time | server health, promotions, dead server removals |
 //! | [`rotation::pending`] | state, the servers | agents that have not completed the current CA rotation step |
 //! | [`keyring::steps`] | state, the leader's usable keys, time | root keys to create, publish, wrap or remove; data to re-encrypt |
-//! | [`bootstrap::WaitingServer`] | peer responses before a cluster exists | which initial server to support, and when to bootstrap |
-//! | [`snapshots::Schedule`] | backup names, time | when the next is due, and which to prune |
+//! | [`bootstrap::WaitingServer`] | peer responses before a cluster exists | which initial server to vote for, and when to bootstrap |
+//! | [`snapshots::Schedule`] | backup names, time | when the next backup is due, and which backups to prune |
 #![forbid(unsafe_code)]
 
 pub mod absence;

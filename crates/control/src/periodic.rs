@@ -1,6 +1,6 @@
 //! Decides when periodic jobs are due.
 //!
-//! The state records the last launch and ignores a repeated one, so a leader proposes a launch until it sees it applied.
+//! The state records each job's last launch and ignores duplicates, so the leader can keep proposing a launch until it is applied.
 
 use crate::cron::Schedule;
 use floe_model::{Job, JobKey, Nanos, Timestamp};
@@ -10,12 +10,12 @@ use floe_state::{
 };
 use std::collections::BTreeMap;
 
-/// The wait before a launch that was not applied is proposed again.
+/// Delay before proposing a launch again if it was not applied.
 const RETRY_DELAY: Nanos = Nanos::from_secs(5);
-/// How many launches one tick proposes, which leaves capacity for the leader's other commands.
+/// Maximum number of launches proposed per tick, to leave capacity for the leader's other commands.
 const LAUNCHES_PER_TICK: usize = 64;
 
-/// When a job is next launched, by the clock `now`; `None` if it has no active schedule.
+/// The job's next launch time as of `now`, or `None` if it has no active schedule.
 pub fn next_launch(view: &State, job: &Job, now: Timestamp) -> Option<Timestamp> {
     let next = crate::cron::next_launch(job, now.max(view.launched_until(job)))?;
     if view.rewound_from(&job.key()) == Some(next) { crate::cron::next_launch(job, next) } else { Some(next) }
@@ -26,7 +26,7 @@ struct Tracked {
     schedule: Schedule,
     next: Timestamp,
     job_modify_index: u64,
-    /// By the monotonic clock.
+    /// When the launch may be proposed again, in monotonic time.
     retry_at: Option<Timestamp>,
 }
 
@@ -59,7 +59,7 @@ impl Launcher {
         };
     }
 
-    /// The launches to propose, the most overdue first. Of several missed times, only the latest is launched.
+    /// Returns the launches to propose, most overdue first. If a job missed several scheduled times, only the latest is launched.
     pub fn due(&mut self, now: Timestamp, monotonic: Timestamp) -> Vec<Command> {
         let mut due: Vec<_> =
             self.jobs.iter_mut().filter(|(_, job)| job.next <= now && job.retry_at.is_none_or(|at| at <= monotonic)).collect();

@@ -15,7 +15,8 @@ use std::{
     sync::Arc,
 };
 
-/// How long a holder may go without reporting before its slot expires. If it has failed, the state shows that.
+/// How long a slot holder may go without reporting before its slot expires. A holder that has failed still counts as unavailable, because
+/// the state shows the failure.
 pub const SLOT_TIMEOUT: Nanos = Nanos::from_secs(20);
 /// How long a new leader collects reports before it grants a slot.
 pub const FAILOVER_WAIT: Nanos = Nanos::from_secs(6);
@@ -104,7 +105,7 @@ fn is_unavailable(alloc: &Allocation, requester: &Allocation, update: &UpdateStr
     }
     match alloc.client_status {
         AllocClientStatus::Complete => false,
-        // It counts until it is replaced, unless it belongs to an earlier job version.
+        // A failed or lost allocation is unavailable until it is replaced, unless it belongs to an earlier job version.
         AllocClientStatus::Failed | AllocClientStatus::Lost => {
             alloc.next_allocation.is_empty() && alloc.job_version() >= requester.job_version()
         }
@@ -113,7 +114,7 @@ fn is_unavailable(alloc: &Allocation, requester: &Allocation, update: &UpdateStr
         AllocClientStatus::Running => {
             let created = Timestamp(alloc.create_time);
             let is_new = now < created.plus(update.healthy_deadline.unwrap_or_default()) && !is_future(created, now);
-            // This holds even while its agent is down and cannot report on its slot.
+            // A restarting task keeps the allocation unavailable even while its agent is down and cannot renew the slot.
             let is_restarting = alloc.task_states.values().any(|task| task.state == TaskPhase::Pending && task.restarts > 0);
             is_restarting || is_new && !alloc.is_healthy() && !alloc.is_unhealthy()
         }

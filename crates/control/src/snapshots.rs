@@ -71,14 +71,15 @@ impl Schedule {
         backups
     }
 
-    /// When the next backup is due. A backup more than an interval in the future predates a backward clock step, and is ignored.
+    /// When the next backup is due. Backups dated more than an interval in the future were taken before the clock was set back, and are
+    /// ignored.
     pub fn due(&self, backups: &[Backup], now: Timestamp) -> Timestamp {
         let last = backups.iter().map(|k| k.created).filter(|created| !self.is_in_future(*created, now)).max();
         last.map_or(now, |last| last.plus(self.interval))
     }
 
-    /// The backups to delete: all but the newest [`Schedule::retain`]. Backups that predate a backward clock step are deleted first, or new
-    /// ones would never be among the newest.
+    /// The backups to delete: all but the newest [`Schedule::retain`]. Future-dated backups, taken before the clock was set back, are
+    /// deleted first; otherwise new backups would never count as the newest.
     pub fn to_prune(&self, backups: &[Backup], now: Timestamp) -> Vec<Backup> {
         let mut order = backups.to_vec();
         order.sort_by_key(|k| (!self.is_in_future(k.created, now), k.created));

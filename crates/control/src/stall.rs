@@ -1,13 +1,13 @@
-//! A clock that pauses while the leader is stalled, for deadlines that wait for a message.
+//! A clock that pauses while the leader process is stalled, so that deadlines for incoming messages do not expire because of the stall.
 //!
-//! The leader reads it several times a second. A longer gap between two readings means that the process was stopped, swapped out or
-//! starved, and that messages may be waiting in its sockets.
+//! The leader reads it several times a second. A longer gap between two readings means that the process was stopped, swapped out or starved
+//! of CPU, and that messages may be waiting in its sockets.
 
 use floe_model::{DeploymentId, Nanos, Timestamp, deployment::DeploymentStatus};
 use floe_state::{Command, State};
 use std::collections::BTreeMap;
 
-/// A longer gap between two readings is a stall.
+/// A gap between two readings that is longer than this counts as a stall.
 pub const STALL_THRESHOLD: Nanos = Nanos::from_secs(1);
 
 /// Monotonic time that excludes stalls.
@@ -41,14 +41,15 @@ impl StallAwareClock {
     }
 }
 
-/// Extra time for deployments that could not progress without a leader. Their deadlines are wall-clock times in the state.
+/// Grace periods for deployments that could not progress while there was no leader. Their progress deadlines are stored as wall-clock
+/// times, which keep running during an outage.
 #[derive(Debug, Default)]
 pub struct ProgressGrace {
     until: BTreeMap<DeploymentId, Timestamp>,
 }
 
 impl ProgressGrace {
-    /// Gives each running deployment `span` from `now`, but no more than its progress deadline.
+    /// Grants each running deployment a grace period of `span` from `now`, capped at its longest `progress_deadline`.
     pub fn grant(&mut self, view: &State, span: Nanos, now: Timestamp) {
         self.until.retain(|_, until| *until > now);
         for deployment in view.deployments().filter(|d| d.status == DeploymentStatus::Running) {
@@ -58,7 +59,7 @@ impl ProgressGrace {
         }
     }
 
-    /// Whether `command` fails a deployment for a lack of progress during its grace.
+    /// Whether `command` must be held back, because it fails a deployment for lack of progress during that deployment's grace period.
     pub fn defers(&self, command: &Command, now: Timestamp) -> bool {
         let Command::UpdateDeployment { id, description, .. } = command else { return false };
         description == crate::deadline::NO_PROGRESS && self.until.get(id).is_some_and(|until| now < *until)

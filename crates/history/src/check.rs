@@ -184,7 +184,8 @@ impl BitSet {
     }
 }
 
-/// Which operations are being tried. Completed ones come first, because most of the others never took effect.
+/// The class of operations that the search is currently trying. Completed operations come first, because most operations without a response
+/// never took effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
     Completed,

@@ -1,4 +1,4 @@
-//! Child jobs, namespaces and node pools.
+//! Job dispatch, periodic launches, namespaces and node pools.
 
 use super::{ApiClient, ApiError, Body, RESPONSE_TIMEOUT, decode, escape};
 use crate::types::{JobDispatchRequest, JobDispatchResponse};
@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde::de::IgnoredAny;
 
 impl ApiClient {
-    /// A client for another namespace. An empty name keeps this client's.
+    /// Returns a client for the namespace `name`. An empty name keeps the current namespace.
     #[must_use]
     pub fn in_namespace(&self, name: &str) -> Self {
         if name.is_empty() {
@@ -17,19 +17,20 @@ impl ApiClient {
         }
     }
 
-    /// The namespace of requests, if one is set.
+    /// The namespace sent with requests, if one is set.
     pub fn namespace(&self) -> Option<&str> {
         self.narrowed.get().or(self.namespace.as_ref()).map(String::as_str)
     }
 
-    /// Replaces the wildcard namespace for later requests, once a search has found the object that they concern.
+    /// Replaces the wildcard namespace (`*`) with `name` for all later requests. Call it once a search across namespaces has found the
+    /// target object.
     pub fn narrow_namespace(&self, name: &str) {
         if self.namespace() == Some("*") {
             self.narrowed.get_or_init(|| name.to_owned());
         }
     }
 
-    /// Makes servers of any other region refuse the requests.
+    /// Sets the region sent with requests. Servers of any other region reject them.
     #[must_use]
     pub fn in_region(self, region: Option<String>) -> Self {
         Self { region, ..self }

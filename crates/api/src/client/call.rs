@@ -1,4 +1,4 @@
-//! Typed calls of any route in the table.
+//! Typed calls to any route in the route table.
 
 use super::{Answer, ApiClient, ApiError, Body, RESPONSE_TIMEOUT, decode};
 use crate::{
@@ -75,7 +75,7 @@ impl ApiClient {
             return self.write(http_method(spec.method), path, query, body).await;
         }
         let wait = parameter("index").map(|_| parameter("wait").and_then(|wait| Nanos::parse(wait).ok()).unwrap_or(MAX_WAIT).to_std());
-        // A CSI plugin has two minutes for each call, and a request may make several.
+        // Allow slow routes extra time: each CSI plugin call may take two minutes, and a request may make several.
         let wait = wait.or_else(|| spec.options.slow.then_some(std::time::Duration::from_secs(5 * 60)));
         self.send(http_method(spec.method), path, query, body, Some(RESPONSE_TIMEOUT + wait.unwrap_or_default())).await
     }

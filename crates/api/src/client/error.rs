@@ -46,7 +46,7 @@ impl ApiError {
         }
     }
 
-    /// Whether this is a transport or server error, which says nothing about the request itself.
+    /// Whether this is a transport or server error, which does not show whether the request itself is valid.
     pub(super) fn is_inconclusive(&self) -> bool {
         matches!(self, ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. })
     }

@@ -82,7 +82,7 @@ impl<'v> Evaluation<'_, 'v> {
         let resolved = self.resolve(selector);
         self.spend(1 + scan_cost(resolved), selector)?;
         match (test, resolved) {
-            // A list shows an absent block, such as `Periodic`, as false.
+            // List responses encode an absent block, such as `Periodic`, as `false`, so `false` counts as nil.
             (Test::IsNil, resolved) => Ok(matches!(resolved, Resolved::Nothing | Resolved::Value(Value::Bool(false)))),
             (Test::IsEmpty, Resolved::Nothing) => Ok(true),
             (_, Resolved::Nothing) => Ok(false),

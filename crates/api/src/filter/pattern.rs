@@ -6,7 +6,7 @@
 use super::MAX_PATTERN_BYTES;
 use regex::{Regex, RegexBuilder};
 
-/// Bytes of compiled pattern that cost one step per byte of text (measured: at most about 60 ns per step).
+/// Matching one byte of text costs one step per this many bytes of compiled pattern. A step was measured at no more than about 60 ns.
 const STEP_BYTES: usize = 512;
 
 /// A compiled pattern.

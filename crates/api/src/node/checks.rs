@@ -3,18 +3,18 @@
 use floe_model::{service::CheckStatus, wire};
 use std::collections::BTreeMap;
 
-/// By check ID.
+/// Check results by check ID.
 pub type AllocChecks = BTreeMap<String, AllocCheck>;
 
 wire! {
-    /// One check.
+    /// The latest result of one check.
     pub struct AllocCheck {
         "ID" id: String,
         /// `readiness` if deployments ignore the check, otherwise `healthiness`.
         "Mode" mode: String,
         /// The latest result: `success`, `failure` or `pending`.
         "Status" status: String,
-        /// floe extension: the status after thresholds, as in the service catalog.
+        /// floe extension: the status after applying the check's success and failure thresholds, as shown in the service catalog.
         "Health" health: Option<CheckStatus>,
         /// The HTTP status; zero for other checks.
         "StatusCode" status_code: u16,

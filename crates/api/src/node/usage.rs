@@ -123,7 +123,7 @@ wire! {
         "SentLines" sent_lines: u64,
         /// Lines that the destination rejected permanently.
         "RefusedLines" refused_lines: u64,
-        /// Bytes that were removed before they were read.
+        /// Log bytes that were deleted before the forwarder read them.
         "LostBytes" lost_bytes: u64,
         /// Bytes not yet read.
         "BehindBytes" behind_bytes: u64,

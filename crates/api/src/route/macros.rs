@@ -1,6 +1,6 @@
 //! The macros that expand the route table.
 
-/// Expands to its second argument, to repeat that once per path parameter.
+/// Expands to its second argument. The first argument only drives repetition, so the output appears once per path parameter.
 macro_rules! per {
     ($parameter:ident, $($output:tt)*) => { $($output)* };
 }
@@ -38,7 +38,7 @@ macro_rules! endpoint {
     };
 }
 
-/// Declares one section of the table: its endpoint types, and a macro named `$module` that hands its routes to `collect!`.
+/// Declares one section of the route table: its endpoint types, and a macro named `$module` that passes its routes to `collect!`.
 macro_rules! routes {
     ($module:ident $section:literal; $(
         $(#[doc = $doc:literal])+
@@ -65,7 +65,7 @@ macro_rules! routes {
     };
 }
 
-/// Visits every section, then declares everything that spans them.
+/// Collects the routes of every section, then passes them all to `declare!`.
 macro_rules! collect {
     ([$next:ident $($remaining:ident)*] [$($collected:tt)*] $($new:tt)*) => {
         pub use self::$next::*;
@@ -90,7 +90,7 @@ macro_rules! declare {
         }
 
         impl Route {
-            /// Its entry in the route table.
+            /// The route's entry in the route table.
             pub fn spec(&self) -> &'static RouteSpec {
                 match self {
                     $(Self::$name { .. } => $name::SPEC,)*

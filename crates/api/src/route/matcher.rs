@@ -1,20 +1,20 @@
 //! Finds the route of a request.
 //!
-//! The most specific path wins, whatever the method: the one with the most literal segments, then the one whose literals come first.
-//! A job whose ID ends in an action's name is therefore reached by escaping the slash before it.
+//! The most specific path wins, whatever the method: the one with the most literal segments, then the one whose literals come first. To
+//! address a job whose ID ends in an action's name, such as `a/plan`, the caller must therefore escape the slash.
 
 use super::{Method, Route, RouteError, endpoint::ENTRIES, spec::Constructor};
 use percent_encoding::percent_decode_str;
 use std::{cmp::Reverse, collections::BTreeMap, sync::LazyLock};
 
-/// Nomad routes that would otherwise be taken for another route. A table entry with the same method and path overrides one.
+/// Unsupported Nomad routes that would otherwise match a different route. A table entry with the same method and path takes precedence.
 const UNSUPPORTED: &[(Method, &str)] =
     &[(Method::Put, "/v1/volumes"), (Method::Put, "/v1/agent/servers"), (Method::Put, "/v1/operator/autopilot/configuration")];
 
-/// First segments under which an unknown path is reported as unsupported, because Nomad has more routes there.
+/// First path segments under which Nomad has more routes than floe. An unknown path under one of them is reported as unsupported.
 const NOMAD_PREFIXES: &str = "acl event namespace namespaces operator plugin plugins quota quotas quota-usages recommendation \
                               recommendations scaling search sentinel system validate volume volumes";
-/// As [`NOMAD_PREFIXES`], but only with further segments.
+/// As [`NOMAD_PREFIXES`], but applies only to paths with more than one segment.
 const NOMAD_PARENTS: &str = "agent allocation client deployment evaluations jobs node service";
 
 struct Pattern {
@@ -45,7 +45,7 @@ impl Pattern {
         Self { method, segments, rank: (Reverse(literals), kinds), constructor }
     }
 
-    /// The segments of each parameter, if the path matches.
+    /// Returns the path segments captured by each parameter, or `None` if the path does not match.
     fn capture<'p>(&self, mut path: &'p [&'p str]) -> Option<Vec<&'p [&'p str]>> {
         let surplus = path.len().checked_sub(self.segments.len())?;
         let mut parameters = Vec::new();
@@ -61,7 +61,7 @@ impl Pattern {
     }
 }
 
-/// The segments after `/v1`. A path outside it starts with an empty segment.
+/// Splits a path into the segments after `/v1`. For a path outside `/v1`, the first segment is empty.
 fn split(path: &str) -> Vec<&str> {
     let rest = path.strip_prefix("/v1/").filter(|rest| !rest.starts_with('/')).unwrap_or(path);
     rest.strip_suffix('/').unwrap_or(rest).split('/').collect()
@@ -83,7 +83,7 @@ static PATTERNS: LazyLock<BTreeMap<&str, Vec<Pattern>>> = LazyLock::new(|| {
 });
 
 pub(super) fn find(method: Method, path: &str) -> Result<Route, RouteError> {
-    // A policy may be named "self", and only GET has a route of that name.
+    // Escape the name so that writes reach a policy named "self" instead of the GET-only `/v1/acl/policy/self` route.
     let path = if method != Method::Get && path == "/v1/acl/policy/self" { "/v1/acl/policy/%73elf" } else { path };
     let segments = split(path);
     let head = *segments.first().filter(|_| path.starts_with('/')).ok_or(RouteError::NotFound)?;
@@ -91,7 +91,7 @@ pub(super) fn find(method: Method, path: &str) -> Result<Route, RouteError> {
     let mut matches = candidates.filter_map(|pattern| Some((pattern, pattern.capture(&segments)?))).peekable();
     let Some(&(best, _)) = matches.peek() else {
         let is_in = |list: &str| list.split(' ').any(|known| known == head);
-        // A client that sends an empty ID asks for an object that does not exist.
+        // If the path lacks only its ID, report "not found" rather than "not supported".
         let lacks_id = path.ends_with('/') && find(method, &format!("{path}-")).is_ok();
         let is_known = !lacks_id && (is_in(NOMAD_PREFIXES) || segments.len() > 1 && is_in(NOMAD_PARENTS));
         return Err(if is_known { RouteError::NotSupportedYet } else { RouteError::NotFound });

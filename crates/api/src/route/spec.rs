@@ -1,4 +1,4 @@
-//! What the route table declares about a route.
+//! Route specifications: the properties that the route table declares for each route.
 
 use super::{Method, Route};
 use floe_model::acl::{Area, Capability, Level, VariableCapability};
@@ -6,9 +6,9 @@ use floe_model::acl::{Area, Capability, Level, VariableCapability};
 /// The permission that a route requires. The first path parameter identifies the object.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Permission {
-    /// None. The token is not even looked up.
+    /// No permission is required, and the token is not looked up.
     Public,
-    /// The token must be valid, and the handler checks the rest.
+    /// The token must be valid; the handler does any further permission checks.
     Handler,
     /// A capability in the namespace that the query names.
     Namespace(Capability),
@@ -18,25 +18,25 @@ pub enum Permission {
     Eval(Capability),
     /// A capability in the namespace of a deployment.
     Deployment(Capability),
-    /// Access to objects outside namespaces.
+    /// Access to objects that belong to no namespace, such as nodes.
     Area(Area, Level),
     /// A capability on a variable.
     Variable(VariableCapability),
-    /// A loopback connection or an agent's certificate.
+    /// Requires a loopback connection or an agent's certificate.
     LocalOrMember,
     /// A management token.
     Management,
 }
 
 impl Permission {
-    /// Whether it guards cluster administration or secrets, which never pass through a client agent.
+    /// Whether the permission guards cluster administration or secrets. Such requests are never forwarded through a client agent.
     pub const fn is_privileged(self) -> bool {
         matches!(self, Self::Management | Self::Area(Area::Operator, _) | Self::Variable(_))
     }
 }
 
 impl std::fmt::Display for Permission {
-    /// As Markdown, for the API reference.
+    /// Formats the permission as Markdown, for the API reference.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Public => f.write_str("none"),
@@ -52,7 +52,7 @@ impl std::fmt::Display for Permission {
     }
 }
 
-/// Which agent responds, and so where a request is forwarded.
+/// The agent that serves a route, which determines where a request is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServedBy {
     /// Any server. Clients forward the request.
@@ -65,37 +65,37 @@ pub enum ServedBy {
     Owner,
 }
 
-/// In place of a body type: bytes that are not JSON.
+/// Marker type for a request or response body that is not JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Raw;
 
-/// In place of a response type: a stream of JSON values, one per line.
+/// Marker type for a response that streams JSON values, one per line.
 #[derive(Clone, Copy, Debug)]
 pub struct Lines<T>(std::marker::PhantomData<T>);
 
 /// One entry of the route table.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteSpec {
-    /// The name of its endpoint type.
+    /// The name of the endpoint type.
     pub name: &'static str,
-    /// Its section in the API reference.
+    /// The section in the API reference.
     pub section: &'static str,
-    /// Its description, as Markdown.
+    /// The description, as Markdown.
     pub summary: &'static str,
-    /// Its method.
+    /// The HTTP method.
     pub method: Method,
-    /// Its path. `{name}` matches one segment, and `{name*}` one or more.
+    /// The path pattern. `{name}` matches one segment, and `{name*}` one or more.
     pub path: &'static str,
-    /// The permission that it requires.
+    /// The required permission.
     pub permission: Permission,
     /// Which agent responds.
     pub served_by: ServedBy,
-    /// Everything else.
+    /// Optional properties.
     pub options: Options,
 }
 
 impl RouteSpec {
-    /// Whether servers refuse the request from a client agent, whatever its token.
+    /// Whether servers reject the request when a client agent forwards it, regardless of its token.
     pub fn is_restricted(&self) -> bool {
         self.options.restricted || self.permission.is_privileged()
     }
@@ -155,7 +155,7 @@ impl Options {
     pub(super) const fn idempotent(self) -> Self {
         Self { idempotent: true, ..self }
     }
-    /// Servers refuse the route from client agents. A privileged permission implies this.
+    /// Servers reject the request when a client agent forwards it. A privileged permission implies this.
     pub(super) const fn restricted(self) -> Self {
         Self { restricted: true, ..self }
     }
@@ -183,7 +183,7 @@ pub trait Endpoint {
     type Request;
     /// The response body.
     type Response;
-    /// Its entry in the route table.
+    /// The endpoint's entry in the route table.
     const SPEC: &'static RouteSpec;
     /// The escaped path.
     fn path(&self) -> String;

@@ -1,4 +1,4 @@
-//! CSI between agents: nodes claim volumes at a server, and servers call plugins through nodes.
+//! CSI RPCs: nodes claim volumes from a server, and servers call plugins through nodes.
 
 use floe_model::{
     AllocId, NodeId, StringMap,
@@ -6,30 +6,30 @@ use floe_model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A node claims or releases a volume: [`AskCsi`], answered by [`CsiAnswer`].
+/// A node claims or releases a volume. The request is [`AskCsi`] and the response is [`CsiAnswer`].
 pub const CSI: &str = "/rpc/v1/node/csi";
 
-/// See [`CSI`].
+/// A node's claim request; see [`CSI`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AskCsi {
-    /// The caller.
+    /// The calling node.
     pub node_id: NodeId,
     /// The request.
     pub request: ClaimRequest,
 }
 
-/// See [`CSI`].
+/// An operation on a node's volume claims; see [`CSI`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ClaimRequest {
-    /// Claims the volume that an allocation requests under this label. It is repeated until granted.
+    /// Claims the volume of the allocation's `volume` block with this label. The node repeats the request until it is granted.
     Claim(AllocId, String),
-    /// The volume is unmounted for this allocation.
+    /// Releases the allocation's claim, once the volume is unmounted.
     Release(AllocId, CsiKey),
     /// Lists the node's claims.
     List,
 }
 
-/// See [`CSI`].
+/// The response to a claim request; see [`CSI`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CsiAnswer {
     /// The volume with its secrets, and its attachment to the node.
@@ -40,7 +40,7 @@ pub enum CsiAnswer {
     Claims(Vec<CsiClaim>),
 }
 
-/// What a node needs to know to release a claim.
+/// A volume claim, with the data that a node needs to release it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CsiClaim {
@@ -48,7 +48,7 @@ pub struct CsiClaim {
     pub alloc: AllocId,
     /// The volume.
     pub key: CsiKey,
-    /// Its plugin.
+    /// The ID of the volume's plugin.
     pub plugin_id: String,
     /// The provider's ID of the volume.
     pub external_id: String,
@@ -57,7 +57,7 @@ pub struct CsiClaim {
 }
 
 impl CsiClaim {
-    /// An allocation's claim on an attachment.
+    /// Builds an allocation's claim on a volume attachment.
     pub fn of(volume: &CsiVolume, attachment: &CsiAttachment, alloc: &AllocId) -> Self {
         Self {
             alloc: alloc.clone(),
@@ -69,7 +69,7 @@ impl CsiClaim {
     }
 }
 
-/// A call of the plugin that `volume` names, with the volume's secrets.
+/// A call to the CSI plugin of `volume`, made with the volume's secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CsiCall {
     /// The volume.
@@ -78,7 +78,7 @@ pub struct CsiCall {
     pub operation: CsiOperation,
 }
 
-/// See [`CsiCall`]. All but `ExpandOnNode` go to a controller.
+/// The operation of a [`CsiCall`]. All except `ExpandOnNode` go to a controller plugin.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is a call of the CSI specification")]
 pub enum CsiOperation {
@@ -94,7 +94,7 @@ pub enum CsiOperation {
     ListSnapshots { per_page: i32, next_token: String },
 }
 
-/// The fields of a plugin's response that the operation has.
+/// A plugin's response. Only the fields that apply to the operation are set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(missing_docs, reason = "each is a field of the CSI specification")]
@@ -108,18 +108,18 @@ pub struct CsiReply {
     pub next_token: String,
 }
 
-/// A failed call of a plugin.
+/// A failed plugin call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct CsiError {
-    /// The call and the cause.
+    /// The error message, which names the call and the cause.
     pub message: String,
-    /// The call may have had an effect.
+    /// Whether the call may have taken effect despite the error.
     pub in_doubt: bool,
 }
 
 impl CsiError {
-    /// A failure without effect.
+    /// Creates an error for a call that had no effect.
     pub fn refused(message: impl Into<String>) -> Self {
         Self { message: message.into(), in_doubt: false }
     }

@@ -1,14 +1,14 @@
-//! Workload identities between a node and the servers.
+//! RPCs that sign and verify workload identities.
 
 use floe_model::{AllocId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A node requests a token for one of its tasks.
 pub const SIGN_IDENTITY: &str = "/rpc/v1/node/sign-identity";
-/// A client checks the token of a task API request.
+/// A client agent asks a server to authenticate the token of a task API request.
 pub const AUTHENTICATE: &str = "/rpc/v1/node/authenticate";
 
-/// See [`SIGN_IDENTITY`]. The claims come from the servers' copy of the job.
+/// A request to sign a workload identity; see [`SIGN_IDENTITY`]. The JWT claims come from the servers' copy of the job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SignIdentity {
@@ -22,7 +22,7 @@ pub struct SignIdentity {
     pub name: String,
 }
 
-/// See [`SIGN_IDENTITY`]. It has no `Debug`, so that it cannot be logged.
+/// A signed workload identity; see [`SIGN_IDENTITY`]. It does not implement `Debug`, so that it cannot be logged.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct SignedIdentity {
     /// The JWT.

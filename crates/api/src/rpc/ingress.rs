@@ -1,28 +1,28 @@
-//! How ingress nodes share certificates.
+//! The RPC with which ingress nodes share TLS certificates.
 
 use floe_model::{NodeId, wire};
 
-/// An ingress node stores the certificates that it obtained, and gets those that changed.
+/// An ingress node uploads the certificates that it obtained, and fetches certificates that have changed.
 pub const INGRESS: &str = "/rpc/v1/node/ingress";
 
 wire! {
-    /// See [`INGRESS`].
+    /// A certificate sync request; see [`INGRESS`].
     pub struct SyncIngress {
         "node_id" node_id: NodeId,
-        /// Each host name that the node serves, with the [`IngressCertificate::version`] that it has, or zero.
+        /// Each host name that the node serves, with the [`IngressCertificate::version`] of the node's copy, or zero if it has none.
         "known" known: Vec<(String, u64)>,
         "obtained" obtained: Vec<IngressCertificate>,
     }
 
     /// The response to [`SyncIngress`].
     pub struct IngressState {
-        /// The one node that orders certificates. Empty while no proxy runs.
+        /// The only node that orders certificates. Empty while no proxy is running.
         "issuer" issuer: NodeId,
-        /// Its HTTP port, as `IP:PORT`, to which the others forward ACME challenges.
+        /// The issuer's HTTP address, as `IP:PORT`. The other ingress nodes forward ACME challenges to it.
         "issuer_address" issuer_address: String,
-        /// Those that differ from what the node has. One that was deleted has version zero.
+        /// The certificates that differ from the node's copies. A deleted certificate has version zero.
         "changed" changed: Vec<IngressCertificate>,
-        /// Why a certificate could not be stored or read.
+        /// Why the node was rejected, or why a certificate could not be stored or read.
         "problem" problem: String,
     }
 
@@ -33,7 +33,7 @@ wire! {
         "key" key: String,
         /// The ACME directory that issued it. Empty if an operator stored it.
         "directory" directory: String,
-        /// The index of its variable. In [`SyncIngress::obtained`], that of the one that it replaces.
+        /// The modify index of the variable that stores the certificate. In [`SyncIngress::obtained`], the version being replaced.
         "version" version: u64,
     }
 }

@@ -7,20 +7,20 @@ use floe_model::{AllocId, Namespace, NodeId, ServiceRegistration, StringMap};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A node fetches values, or waits for changes to those it already has.
+/// A node fetches template values, or waits for changes to the values that it already has.
 pub const VALUES: &str = "/rpc/v1/node/values";
 /// Maximum number of values in one request.
 pub const MAX_WANTS: usize = 4_096;
 /// Maximum time that a server waits for a change, in milliseconds.
 pub const MAX_WAIT_MS: u64 = 30_000;
 
-/// The [`Want::kind`] of a variable, by `PATH` or `PATH@NAMESPACE`.
+/// The [`Want::kind`] that reads a variable. The name is `PATH` or `PATH@NAMESPACE`.
 pub const VARIABLE: &str = "variable";
-/// The [`Want::kind`] of the variables that the task may list, by `PREFIX` or `PREFIX@NAMESPACE`.
+/// The [`Want::kind`] that lists the variables visible to the task. The name is `PREFIX` or `PREFIX@NAMESPACE`.
 pub const VARIABLES: &str = "variables";
-/// The [`Want::kind`] of the instances of a service, by its name.
+/// The [`Want::kind`] that lists a service's instances. The name is the service name.
 pub const SERVICE: &str = "service";
-/// The [`Want::kind`] of the names of all services; it has no name.
+/// The [`Want::kind`] that lists all service names. It takes no name.
 pub const SERVICES: &str = "services";
 
 /// A request for values; see [`VALUES`].
@@ -46,7 +46,7 @@ pub struct Want {
     pub alloc: AllocId,
     /// The task, which must have permission to read a requested variable.
     pub task: String,
-    /// [`VARIABLE`], [`SERVICE`] or [`SERVICES`].
+    /// [`VARIABLE`], [`VARIABLES`], [`SERVICE`] or [`SERVICES`].
     pub kind: String,
     /// The path of a variable, or the name of a service.
     pub name: String,
@@ -54,7 +54,7 @@ pub struct Want {
     pub known: u64,
 }
 
-/// See [`VALUES`].
+/// The response to [`AskValues`]; see [`VALUES`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Values {
@@ -106,9 +106,9 @@ impl fmt::Debug for Value {
 pub struct VariableValue {
     /// The namespace.
     pub namespace: Namespace,
-    /// The index of its creation.
+    /// The create index.
     pub create_index: u64,
-    /// The index of its last change.
+    /// The modify index.
     pub modify_index: u64,
     /// The key-value pairs.
     pub items: StringMap,

@@ -13,7 +13,7 @@ wire! {
         "Description" description: String,
         /// In HCL or JSON.
         "Rules" rules: String,
-        /// The tasks that it is attached to: `Namespace`, and optionally `JobID`, `Group` and `Task`.
+        /// The workloads that the policy is attached to: `Namespace`, and optionally `JobID`, `Group` and `Task`.
         #[serde(skip_serializing_if = "Option::is_none")]
         "JobACL" job_acl: Option<floe_model::Value>,
         "CreateIndex" create_index: u64,

@@ -1,4 +1,4 @@
-//! An allocation as the API shows it.
+//! The API representation of an allocation.
 
 use floe_model::{
     Allocation,
@@ -14,15 +14,15 @@ pub struct AllocationDetails {
     /// The stored allocation.
     #[serde(flatten)]
     pub allocation: Allocation,
-    /// The sum of the other two.
+    /// The total of the task and shared resources.
     pub resources: Resources,
-    /// By task.
+    /// Resources by task name.
     pub task_resources: BTreeMap<String, Resources>,
     /// The group's disk and networks.
     pub shared_resources: Resources,
 }
 
-/// Nomad's CLI dereferences every amount, so none may be null.
+/// Returns resources with every amount set to zero. Nomad's CLI dereferences every amount, so none may be null.
 fn zero() -> Resources {
     Resources { cpu: Some(0), cores: Some(0), memory_mb: Some(0), memory_max_mb: Some(0), disk_mb: Some(0), ..Resources::default() }
 }

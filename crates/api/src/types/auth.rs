@@ -4,13 +4,13 @@ use super::AclToken;
 use floe_model::{Timestamp, wire};
 
 wire! {
-    /// A role of a token. Requests may give either field.
+    /// A reference from a token to a role. Requests may set either field.
     pub struct AclRoleLink {
         "ID" id: String,
         "Name" name: String,
     }
 
-    /// What anyone may know about an auth method.
+    /// An auth method in a list. It has only the fields that unauthenticated callers may see.
     pub struct AuthMethodListStub {
         "Name" name: String,
         "Type" kind: String,
@@ -29,14 +29,14 @@ wire! {
     pub struct OidcRequest {
         "AuthMethodName" auth_method: String,
         "RedirectURI" redirect_uri: String,
-        /// A random secret of the client, the same in both requests.
+        /// A random secret chosen by the client. It must be the same in both requests.
         "ClientNonce" client_nonce: String,
         "State" state: String,
         "Code" code: String,
         "Iss" issuer: String,
     }
 
-    /// Where the user logs in.
+    /// The OIDC provider's login URL.
     pub struct OidcAuthUrl {
         "AuthURL" url: String,
     }
@@ -61,7 +61,7 @@ wire! {
         "OneTimeSecretID" secret: String,
     }
 
-    /// The ACL token behind a one-time token, with its secret.
+    /// The ACL token that a one-time token was exchanged for, including its secret.
     pub struct OneTimeTokenExchangeResponse {
         "Token" token: AclToken,
         "Index" index: u64,

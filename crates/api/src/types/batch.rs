@@ -14,7 +14,7 @@ wire! {
         "Priority" priority: i64,
     }
 
-    /// The child that a dispatch or a forced launch created.
+    /// The child job that a dispatch or a forced periodic launch created.
     pub struct JobDispatchResponse {
         "DispatchedJobID" dispatched_job_id: JobId,
         /// Empty if the child is periodic, or existed already.
@@ -26,7 +26,7 @@ wire! {
 
     /// The schedule of a periodic job.
     pub struct PeriodicStatus {
-        /// By the server's clock; null if no launch is scheduled.
+        /// The next launch time according to the server's clock; null if no launch is scheduled.
         "NextLaunch" next_launch: Option<floe_model::Timestamp>,
     }
 
@@ -44,7 +44,7 @@ wire! {
 }
 
 impl JobDispatchRequest {
-    /// A request with this payload.
+    /// Creates a request with the given payload.
     pub fn with_payload(payload: &[u8]) -> Self {
         use base64::Engine;
         Self { payload: Some(base64::engine::general_purpose::STANDARD.encode(payload)), ..Self::default() }

@@ -1,4 +1,5 @@
-//! Service instances as Consul's HTTP API describes them: what floe serves in place of Consul, and what it reads from a real one.
+//! Service instances in the format of Consul's HTTP API. floe uses these types both to serve its Consul-compatible catalog and to read from
+//! a real Consul.
 
 use floe_model::{
     ServiceRegistration, StringMap,
@@ -40,7 +41,7 @@ wire! {
         "Weights" weights: ServiceWeights,
     }
 
-    /// A check. floe has one for each instance, with the worst status of the job's checks.
+    /// A health check. floe reports one per instance, with the worst status among the checks that the job defines for it.
     pub struct ConsulCheck {
         "Node" node: String,
         "CheckID" check_id: String,

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 wire! {
-    /// One volume to create or register, or the result.
+    /// A request with one volume to create or register, or the response to it.
     pub struct CsiVolumes {
         "Volumes" volumes: Vec<CsiVolume>,
         "Warnings" warnings: String,
     }
 
-    /// One snapshot to create, or a page of snapshots.
+    /// A request with one snapshot to create, or a response with a page of snapshots.
     pub struct CsiSnapshots {
         "Snapshots" snapshots: Vec<CsiSnapshot>,
         "NextToken" next_token: String,
@@ -25,7 +25,7 @@ wire! {
     /// A volume's status, derived from its plugin and its claims.
     pub struct CsiVolumeStatus {
         "Schedulable" schedulable: bool,
-        /// The modes in use; empty while it has no claim.
+        /// The access and attachment modes in use; empty while the volume has no claims.
         "AccessMode" access_mode: String,
         "AttachmentMode" attachment_mode: String,
         "CurrentReaders" readers: usize,
@@ -39,7 +39,7 @@ wire! {
         "NodesExpected" nodes_expected: usize,
     }
 
-    /// The running tasks of a plugin.
+    /// A CSI plugin with its running controller and node instances.
     pub struct CsiPlugin {
         "ID" id: String,
         "Provider" provider: String,
@@ -61,7 +61,7 @@ pub struct CsiVolumeDetails {
     /// The volume.
     #[serde(flatten)]
     pub volume: CsiVolume,
-    /// Its status.
+    /// The volume's status.
     #[serde(flatten)]
     pub status: CsiVolumeStatus,
 }

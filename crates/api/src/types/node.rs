@@ -1,10 +1,11 @@
-//! A node as the API shows it.
+//! The API representation of a node.
 
 use floe_model::Node;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// A node with the fields that Nomad has beside the stored ones. They are derived, and ignored when it is read.
+/// A node, plus the fields that Nomad's API has but floe does not store. They are derived during serialization and ignored during
+/// deserialization.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(transparent)]
 pub struct NodeDetails(pub Node);

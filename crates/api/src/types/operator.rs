@@ -35,7 +35,7 @@ wire! {
         "DeadServerTimeout" dead_server_timeout: TextDuration,
     }
 
-    /// A part of an agent's log. A heartbeat has no data.
+    /// A chunk of an agent's log. A frame without data is a heartbeat.
     pub struct MonitorFrame {
         /// In base64.
         #[serde(skip_serializing_if = "String::is_empty")]

@@ -43,7 +43,7 @@ wire! {
     /// The changes that the scheduler would make.
     pub struct PlanAnnotations {
         "DesiredTGUpdates" desired_tg_updates: BTreeMap<String, DesiredUpdates>,
-        /// The allocations that would be evicted, as far as the caller may read them.
+        /// The allocations that would be preempted, limited to the ones that the caller may read.
         "PreemptedAllocs" preempted_allocs: Vec<AllocationListStub>,
     }
 }

@@ -23,7 +23,7 @@ wire! {
         "UnhealthyAllocationIDs" unhealthy: Vec<AllocId>,
     }
 
-    /// A deployment was changed.
+    /// The response to a deployment update.
     pub struct DeploymentUpdateResponse {
         "EvalID" eval_id: EvalId,
         "EvalCreateIndex" eval_create_index: u64,
@@ -57,7 +57,7 @@ wire! {
         "Description" description: String,
     }
 
-    /// A job version's tag or stability was changed.
+    /// The response to changing a job version's tag or stability.
     pub struct JobVersionUpdateResponse {
         "JobModifyIndex" job_modify_index: u64,
         "Index" index: u64,

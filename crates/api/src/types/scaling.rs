@@ -10,7 +10,7 @@ wire! {
     /// Changes a group's count, or only records a scaling event.
     pub struct JobScaleRequest {
         "Count" count: Option<i64>,
-        /// The group, as [`TARGET_GROUP`].
+        /// The target. Its [`TARGET_GROUP`] key holds the group name.
         "Target" target: StringMap,
         "Message" message: String,
         "Error" error: bool,

@@ -1,4 +1,5 @@
-//! Drives the lifecycle of a pool's machines by comparing the replicated record with the nodes and with the target's server list.
+//! Drives the lifecycle of a node pool's machines. It compares the pool's replicated record with the registered nodes and with the server
+//! list of the scaling target. The target is the provider that creates the machines; in this file, a "server" is one of its instances.
 //!
 //! ```text
 //! booting --joins--> ready --scale-in, long down--> draining --drained--> deleting --not listed--> removed
@@ -15,10 +16,10 @@ use floe_state::{
     machines::{MachineAction, MachineChange},
 };
 
-/// How long a create request without a response may still take effect. It exceeds the targets' deadlines.
+/// How long a create request that got no response may still take effect. It is longer than the request timeout of any target.
 pub const CREATE_GRACE: Nanos = Nanos::from_mins(3);
 
-/// The servers that the target has for a pool.
+/// The target's list of a pool's servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
     /// When the list request started.
@@ -30,9 +31,9 @@ pub struct Listing {
 /// A server with a pool's label.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listed {
-    /// The target's ID.
+    /// The server's ID at the target.
     pub id: String,
-    /// The machine name that it is labelled with.
+    /// The machine name in the server's labels.
     pub machine: String,
     /// Whether its other labels show that it belongs to another cluster.
     pub is_foreign: bool,
@@ -43,9 +44,9 @@ pub struct Listed {
 pub enum Step {
     /// Propose this change.
     Change(MachineChange),
-    /// Record a condition, unless the previous round had the same `topic`.
+    /// Record a scaling event for a condition, unless the previous round already reported the same `key`.
     Report {
-        /// Identifies the condition; unlike the message, it has no measurements.
+        /// The deduplication key. Unlike the message, it contains no measurements.
         topic: String,
         /// The event message.
         message: String,
@@ -79,7 +80,7 @@ pub struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    /// The machine's server. A copy of its labels on another server does not match.
+    /// Finds the machine's server in the listing. Another server that carries a copy of its labels does not match.
     pub(super) fn server(&self, name: &str, machine: &Machine) -> Option<&'a Listed> {
         let has_id = |server: &Listed| machine.server_id.as_ref().is_none_or(|id| id.is_empty() || *id == server.id);
         self.listing.servers.iter().find(|server| server.machine == name && has_id(server))
@@ -103,7 +104,7 @@ impl<'a> Round<'a> {
         self.change(name, action, format!("draining: {reason}"), false)
     }
 
-    /// The next step of every machine, and of every server without one.
+    /// Returns the next step for every machine, and for every listed server that has no machine record.
     pub(super) fn lifecycle(&self) -> Vec<Step> {
         let unrecorded =
             self.unrecorded().map(|server| match self.record.deleted.iter().any(|known| *known == server.id || *known == server.machine) {
@@ -156,7 +157,7 @@ impl<'a> Round<'a> {
         let reason = match timed_out {
             true if machine.node_id.is_empty() => format!("it did not use its join token within {timeout}"),
             true => format!("it used its join token, but registered no node within {timeout}"),
-            // A list may lag behind a create request.
+            // Wait for the grace period, because the target's server list may lag behind a create request.
             false if is_absent && self.listing.at > machine.created.plus(CREATE_GRACE) => "the target does not list its server".to_owned(),
             false => return None,
         };

@@ -15,11 +15,11 @@ use floe_model::{
 use floe_state::{State, machines::MachineAction};
 use std::{cmp::Reverse, sync::Arc};
 
-/// How many machines of a pool are created, or drained, in one round.
+/// Maximum number of a pool's machines that are created, or drained, in one round.
 pub const MAX_STEP: usize = 10;
 /// Maximum number of busy nodes considered for removal in one round.
 const MAX_CANDIDATES: usize = 20;
-/// The longest pause after machines failed to join.
+/// Maximum scale-out backoff after machines failed to join.
 const MAX_JOIN_PAUSE: Nanos = Nanos::from_hours(1);
 
 /// The schedulable nodes of a pool.
@@ -27,7 +27,7 @@ pub fn usable<'a>(view: &'a State, pool: &'a str) -> impl Iterator<Item = &'a Ar
     view.nodes().filter(move |node| node.node_pool == pool && node.is_schedulable())
 }
 
-/// The value of a metric. `extra` is how many more nodes the blocked placements need.
+/// Computes a pool metric. `extra` is the number of additional nodes that blocked placements need.
 pub fn measure(view: &State, pool: &str, metric: PoolMetric, extra: usize) -> f64 {
     let nodes = || usable(view, pool);
     let (used, capacity) =
@@ -38,7 +38,7 @@ pub fn measure(view: &State, pool: &str, metric: PoolMetric, extra: usize) -> f6
         PoolMetric::NodesNeeded if extra > 0 => (nodes().count() + extra) as f64,
         PoolMetric::NodesNeeded => {
             let managed = |node: &Node| view.pool_scaling(pool).is_some_and(|row| row.machines.values().any(|m| m.node_id == node.id));
-            // An idle static node cannot be removed, and must not stand in for a busy machine.
+            // Count static nodes even when idle. They cannot be removed, and leaving them out would make a busy machine look like surplus.
             nodes().filter(|node| has_work(view, node, true) || !managed(node)).count() as f64
         }
     }
@@ -57,7 +57,7 @@ fn has_work(view: &State, node: &Node, ignore_system: bool) -> bool {
     live.any(|alloc| !(ignore_system && alloc.job.as_ref().is_some_and(|job| job.job_type.is_system())))
 }
 
-/// The samples of one pool's checks. A new leader starts without any.
+/// The autoscaler of one node pool. It holds the samples of the pool's checks; a new leader starts without any.
 #[derive(Debug)]
 pub struct PoolScaler(SampleHistory);
 
@@ -67,8 +67,8 @@ impl PoolScaler {
         Self(SampleHistory::new(now))
     }
 
-    /// Plans this round's steps. `active` is the policy without the checks outside their schedules, and `measured` has the results of its
-    /// checks. `fits_without` returns whether the allocations of the given nodes fit on the other nodes.
+    /// Plans this round's steps. `active` is the policy with only the checks whose schedules apply now, and `measured` has the results of
+    /// those checks. `fits_without` returns whether the allocations of the given nodes fit on the other nodes.
     pub fn plan(
         &mut self,
         round: Round<'_>,
@@ -77,7 +77,7 @@ impl PoolScaler {
         fits_without: &dyn Fn(&[NodeId]) -> bool,
     ) -> Vec<Step> {
         let mut steps = round.lifecycle();
-        // A change alters the counts, so sizing waits for the next round.
+        // Defer resizing to the next round if a machine changes state, because that alters the counts.
         if round.policy.dry_run || !steps.iter().any(|step| matches!(step, Step::Change(_))) {
             steps.extend(self.resize(round, active, measured, fits_without));
         }

@@ -19,14 +19,14 @@ fn is_open(window: &Window, now: Timestamp) -> Result<bool, String> {
     })
 }
 
-/// The first invalid cron expression or time zone of a policy.
+/// Returns an error message for the policy's first invalid cron expression or time zone, if any.
 pub fn problem(policy: &Policy) -> Option<String> {
     let checks = policy.checks.iter().map(|check| (format!("check {:?} -> ", check.name), &check.schedule));
     let mut windows = std::iter::once((String::new(), &policy.schedule)).chain(checks);
     windows.find_map(|(prefix, window)| is_open(window.as_ref()?, Timestamp(1)).err().map(|error| format!("{prefix}schedule: {error}")))
 }
 
-/// `policy` with only the checks that have effect at `now`.
+/// Returns `policy` with only the checks whose schedules are active at `now`.
 pub fn in_effect(mut policy: Policy, now: Timestamp) -> Policy {
     let applies = |window: &Option<Window>| window.as_ref().is_none_or(|window| is_open(window, now) == Ok(true));
     let is_on = applies(&policy.schedule);

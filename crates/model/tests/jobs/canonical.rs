@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const GROUP: &str = "/TaskGroups/0";
 const TASK: &str = "/TaskGroups/0/Tasks/0";
 
-/// Applies `given` to an ordinary job, canonicalizes it, and returns the value at the JSON pointer `at`.
+/// Sets the `given` values in the basic test job, canonicalizes it, and returns the value at the JSON pointer `at`.
 fn canonical_value(job_type: JobType, given: &[(&str, Value)], at: &str) -> Value {
     let mut job = generate::ordinary(job_type);
     for (pointer, value) in given {
@@ -86,7 +86,7 @@ fn inner_blocks_override_and_inherit() {
     let given = [("/Update", json!({"MaxParallel": 3, "Canary": 2})), ("/TaskGroups/0/Update", json!({"Canary": 0}))];
     let update = canonical_value(JobType::Service, &given, "/TaskGroups/0/Update");
     assert_eq!((&update["MaxParallel"], &update["Canary"], &update["Stagger"]), (&json!(3), &json!(0), &json!(30_000_000_000i64)));
-    // A job type without updates keeps the block, so that `validate` can reject it.
+    // For a job type that does not support `update`, the block is kept so that `validate` can reject it.
     assert_eq!(canonical_value(JobType::Batch, &given, "/TaskGroups/0/Update")["MaxParallel"], 3);
 
     let given = [("/TaskGroups/0/RestartPolicy", json!({"Attempts": 9})), ("/TaskGroups/0/Tasks/0/RestartPolicy", json!({"Delay": "1s"}))];

@@ -119,7 +119,7 @@ fn server_fields_are_not_a_change_but_stop_is() {
         "Status",
         "StatusDescription",
         "SubmitTime",
-        // The server sets fields of the scaling policies.
+        // Differs because the server sets some fields of the groups' scaling policies.
         "TaskGroups",
         "Version",
         "VersionTag",
@@ -139,7 +139,7 @@ proptest! {
         canonicalize(&mut job);
         canonicalize(&mut other);
         prop_assert!(!spec_changed(&job, &job));
-        // With duplicate names only the first is compared, so skip those jobs.
+        // Skip jobs with duplicate group or task names, because only the first of each name is compared.
         let are_unique = |names: Vec<&str>| names.iter().collect::<std::collections::BTreeSet<_>>().len() == names.len();
         for group in &job.task_groups {
             _ = needs_replacement(&job, &other, &group.name);

@@ -1,4 +1,4 @@
-//! Declared jobs: ownership and reconciliation steps.
+//! Tests of declared jobs, which are managed from job files by a named owner: ownership marks and reconciliation steps.
 
 use crate::generate::changed;
 use floe_model::{

@@ -1,4 +1,4 @@
-//! Job diffs, in the form that clients read.
+//! Job diffs, in the format that API clients receive.
 
 use crate::generate::{self, canonical, changed, full, ordinary, set};
 use floe_model::{

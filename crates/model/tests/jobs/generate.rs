@@ -1,4 +1,4 @@
-//! Test jobs: an ordinary one, one with every field set, and arbitrary ones.
+//! Test jobs: a basic job, a job with every field set, and randomly generated jobs.
 
 use floe_model::{Job, JobType, canonical::canonicalize, wire};
 use proptest::{prelude::*, sample::Index};
@@ -9,7 +9,7 @@ pub(crate) fn full() -> Value {
     serde_json::from_str(include_str!("fixtures/full.json")).unwrap()
 }
 
-/// An ordinary job: valid and supported.
+/// A basic job that is valid and uses only supported fields.
 pub(crate) fn ordinary(job_type: JobType) -> Value {
     json!({"ID": "web", "Type": job_type.as_str(), "TaskGroups": [{
         "Name": "front",
@@ -63,7 +63,7 @@ pub(crate) fn set(job: &mut Value, pointer: &str, value: Value) {
     *current = value;
 }
 
-/// An ordinary service job with these changes, canonicalized.
+/// The basic service job with these changes applied, canonicalized.
 pub(crate) fn changed(changes: &[(&str, Value)]) -> Job {
     let mut job = ordinary(JobType::Service);
     changes.iter().for_each(|(pointer, value)| set(&mut job, pointer, value.clone()));
@@ -81,13 +81,13 @@ struct Edit {
 enum Change {
     /// Empty a list or an object, or set a scalar to `null`.
     Clear,
-    /// Duplicate a list's items, or replace a scalar with the value of its type.
+    /// Duplicate a list's items, or replace a scalar with the given value of the same type.
     Vary(bool, i64, String),
     /// Replace any value with this text.
     Text(String),
 }
 
-/// Strings that trigger specific rules.
+/// Strings that trigger specific validation or canonicalization rules.
 const SPECIAL_STRINGS: &[&str] = &[
     "",
     "..",
@@ -161,7 +161,7 @@ fn apply(value: &mut Value, n: &mut usize, change: &Change) {
     }
 }
 
-/// An arbitrary job: the full document or an ordinary one, with up to 24 edits.
+/// An arbitrary job: the full job or a basic one, with up to 24 edits.
 pub(crate) fn job() -> impl Strategy<Value = Job> {
     let kind = proptest::sample::select(vec![
         None,

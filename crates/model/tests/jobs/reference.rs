@@ -1,7 +1,9 @@
-//! Generates `docs/reference/jobs.md`: types by decoding, defaults by `canonical`, support by `support`, descriptions from `reference.txt`.
+//! Generates `docs/reference/jobs.md`. Field types are discovered by decoding, defaults come from `canonical`, support status from
+//! `support`, and descriptions from `reference.txt`.
 //!
-//! A section of that file is `## BLOCK JSON-POINTER`, one line of introduction, and one `name | JSON name | meaning | default` per field. The default is
-//! given only where it cannot be computed; an unsupported field has no meaning. A test in floe-jobspec checks the names against the parser.
+//! Each section of `reference.txt` has a `## BLOCK JSON-POINTER` heading, one line of introduction, and one `name | JSON name | meaning |
+//! default` line per field. The default is given only where it cannot be computed, and unsupported fields omit the meaning. A test in
+//! floe-jobspec checks the names against the parser.
 
 use crate::generate::{self, canonical, set};
 use floe_model::{Job, JobType, Nanos, canonical::canonicalize, change::clear_server_fields, support::unsupported, wire};
@@ -52,7 +54,7 @@ const PROBES: &[(&str, &str)] = &[
     ("secret.provider", r#""nomad""#),
 ];
 
-/// An ordinary job with one field set. It is a service job, because that type allows the most fields.
+/// The basic test job with one field set. It is a service job, because that type allows the most fields.
 fn job_with(pointer: &str, value: Value) -> Result<Job, String> {
     let mut json = generate::ordinary(JobType::Service);
     set(&mut json, pointer, value);
@@ -135,7 +137,7 @@ fn default(pointer: &str, kind: &str) -> String {
 fn refusal(job: &Job) -> Option<String> {
     let lines = unsupported(job);
     let line = lines.first()?;
-    // Block names may contain colons.
+    // Strip the path first, because block names may contain colons.
     let field = line.rsplit_once(" -> ").map_or(line.trim_start_matches("not supported yet: "), |(_, field)| field);
     Some(field.split_once(": ").map(|(_, reason)| reason.to_owned()).unwrap_or_default())
 }
@@ -144,7 +146,7 @@ fn refusal(job: &Job) -> Option<String> {
 fn probe(name: &str, pointer: &str, kind: &str, sample: &Value) -> Option<String> {
     let value = match (kind, PROBES.iter().find(|(n, _)| *n == name)) {
         (_, Some((_, json))) => serde_json::from_str(json).unwrap(),
-        // Blocks in the ordinary job are known to be supported.
+        // Blocks in the basic test job are known to be supported.
         ("block" | "blocks", _) if generate::ordinary(JobType::Service).pointer(pointer).is_some() => return None,
         ("block", _) => json!({}),
         ("blocks", _) => json!([{}]),

@@ -9,7 +9,7 @@ fn refusals(changes: &[(&str, Value)]) -> Vec<String> {
     unsupported(&changed(changes)).into_iter().map(|l| l.strip_prefix("not supported yet: ").unwrap().to_owned()).collect()
 }
 
-/// A JSON pointer, its value, and the expected location and start of the single error line.
+/// A test case: a JSON pointer, the value to set there, and the expected location and start of the single error line.
 type Refused<'a> = (&'a str, Value, &'a str, &'a str);
 
 fn refuses_each(table: &[Refused<'_>]) {
@@ -17,7 +17,7 @@ fn refuses_each(table: &[Refused<'_>]) {
         let lines = refusals(&[(pointer, value.clone())]);
         let [line] = lines.as_slice() else { panic!("{pointer}: {lines:#?}") };
         let rest = line.strip_prefix(location).unwrap_or_else(|| panic!("{pointer}: {line}"));
-        // A reason must follow if the expected text ends with a colon; otherwise nothing may follow.
+        // If the expected text ends with a colon, a reason must follow it; otherwise the line must end there.
         let named = if want.ends_with(": ") { rest.len() > want.len() && rest.starts_with(want) } else { rest == *want };
         assert!(named, "{pointer}: {line}");
     }

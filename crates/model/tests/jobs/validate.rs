@@ -16,7 +16,7 @@ fn problems(job: &Job) -> Vec<String> {
     validate(job).err().map(|e| e.0).unwrap_or_default()
 }
 
-/// Each row is one change to an ordinary job and the single error that it causes.
+/// Asserts that each change to the basic test job causes exactly the given error.
 fn expect(rows: &[(&str, Value, &str)]) {
     for (pointer, value, want) in rows {
         let found = problems(&changed(&[(pointer, value.clone())]));

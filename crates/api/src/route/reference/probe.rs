@@ -1,4 +1,5 @@
-//! A deserializer that follows a path into a type, and fails with the shape that the type expects there.
+//! A deserializer that discovers a type's structure. It follows a path of fields and elements into the type, then returns the expected
+//! shape at that position as its error.
 
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor, value::StrDeserializer};
 use std::any::type_name;
@@ -18,7 +19,7 @@ pub(super) enum Shape {
     Enum(Vec<String>),
     Optional,
     List,
-    /// These three carry the Rust type's name.
+    /// `Map`, `Struct` and `Any` carry the Rust type's name.
     Map(&'static str),
     Struct(&'static str, &'static [&'static str]),
     Any(&'static str),
@@ -56,7 +57,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Shape> {
         Err(Shape::Any(type_name::<V::Value>()))
     }
-    /// A string enum lists its values when it rejects one.
+    /// Detects string enums by passing an invalid value and parsing the valid values from the error message.
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Shape> {
         if let Err(Shape::Rejected(message)) = visitor.visit_str::<Shape>("?")
             && let Some((_, values)) = message.split_once("expected one of: ")

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// A body type of the route table.
 pub(crate) trait Body {
-    /// Its OpenAPI `content` object.
+    /// Returns the type's OpenAPI `content` object.
     fn content(schemas: &mut Schemas) -> Value;
 }
 
@@ -46,7 +46,7 @@ struct Root {
 }
 
 impl Root {
-    /// How the struct at `path` is written after it is read from `{}`.
+    /// Returns the default JSON of the struct at `path`, by deserializing it from `{}` and serializing it again.
     fn defaults(&self, path: &[Step]) -> Value {
         let minimal = path.iter().rev().fold(json!({}), |inner, step| match *step {
             Step::Key(key) => json!({key: inner}),
@@ -62,7 +62,7 @@ impl Root {
 }
 
 impl Schemas {
-    /// Adds the fields that `NodeDetails` writes beside those of a node.
+    /// Adds the extra fields that `NodeDetails` serializes to the node schemas.
     pub(super) fn add_node_details(&mut self) {
         self.by_name.get_mut("Node").unwrap()["properties"]["SecretID"] = json!({"type": "string"});
         let resources = &mut self.by_name.get_mut("NodeResources").unwrap()["properties"];
@@ -91,7 +91,7 @@ impl Schemas {
         }
     }
 
-    /// Types that give a deserializer no hints: those that accept several forms, and those with flattened fields.
+    /// Returns the hand-written schema of a type that cannot be traced, because it accepts several forms or has flattened fields.
     fn untraceable(&mut self, name: &str) -> Value {
         match name.rsplit("::").next().unwrap() {
             "Value" => json!({}),
@@ -114,7 +114,7 @@ impl Schemas {
         }
     }
 
-    /// Adds a struct's schema and returns its name. A field has a `default` exactly if responses always include it.
+    /// Adds a struct's schema and returns its name. A field has a `default` if and only if responses always include it.
     fn declare(&mut self, root: &Root, path: &[Step], rust_name: &'static str, fields: &[&'static str]) -> String {
         if let Some(name) = self.names.get(rust_name) {
             return name.clone();

@@ -8,7 +8,7 @@ routes! {
         () => Raw, [query("task type follow:bool origin offset:int plain:bool")], logs::read(id).await;
 }
 
-// These share the variant `Route::ClientFiles` and its handler.
+// The following endpoints share the variant `Route::ClientFiles` and its handler.
 
 endpoint! {
     "Logs and files"

@@ -60,7 +60,7 @@ fn every_bound_holds_at_the_limit_and_one_past_it() {
 
 #[test]
 fn hostile_patterns_are_refused_quickly() {
-    // Each would compile to gigabytes.
+    // Each pattern would compile to gigabytes.
     let hostile = json!({"LTarget": "a", "RTarget": "((a{1000}){1000}){1000}", "Operand": "regexp"});
     let found = problems(&changed(&[("/Constraints", Value::Array(vec![hostile; MAX_PATTERNS]))]));
     assert_eq!(found.len(), MAX_PATTERNS);

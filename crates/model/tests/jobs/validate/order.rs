@@ -5,8 +5,8 @@ use crate::generate::{self, canonical, set};
 use floe_model::JobType;
 use serde_json::{Value, json};
 
-/// Validates an ordinary job with `others` added as tasks after `server`. Each row of `fields` sets a field of a task by index; `server` is
-/// 0.
+/// Validates the basic test job with the tasks in `others` added after its `server` task. Each entry of `fields` sets a field of the task
+/// at the given index; `server` has index 0.
 fn group_problems(job_type: JobType, others: &[&str], fields: &[(usize, &str, Value)]) -> Vec<String> {
     let mut job = generate::ordinary(job_type);
     let server = job["TaskGroups"][0]["Tasks"][0].clone();
