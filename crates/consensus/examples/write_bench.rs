@@ -49,8 +49,8 @@ fn print_row(label: &str, mut latencies: Vec<Duration>, elapsed: Duration, syncs
     println!("| {label} | {rate:.0} | {:.2} | {:.2} | {syncs} | {per_sync:.1} |", percentile_ms(50), percentile_ms(99));
 }
 
-/// Baseline of sequential synced writes. Appending changes the file length, which the file system must also persist; redb writes into
-/// preallocated space.
+/// Measures the baseline: sequential synced writes, `step` bytes apart. Appending changes the file length, which the file system must also
+/// persist. A `step` of zero overwrites instead, like redb, which writes into preallocated space.
 fn bench_raw(dir: &Path, label: &str, step: u64) {
     let file = File::create(dir.join("raw")).unwrap();
     file.write_all_at(&vec![0; 1 << 20], 0).unwrap();
@@ -69,7 +69,7 @@ fn bench_raw(dir: &Path, label: &str, step: u64) {
     print_row(label, latencies, started.elapsed(), syncs);
 }
 
-/// Measures the CPU use and syncs of an idle server. Each thread has its own `schedstat` file.
+/// Measures the CPU use and syncs of an idle server. CPU time is summed over the `schedstat` files of all threads.
 async fn bench_idle(server: &Consensus) {
     let cpu_ns = || {
         let threads = std::fs::read_dir("/proc/self/task").unwrap();

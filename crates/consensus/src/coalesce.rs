@@ -55,7 +55,7 @@ impl<T: Clone + Send + Sync + 'static> Coalescer<T> {
         let started = Arc::clone(&is_started);
         let future = async move {
             if let Some(previous) = previous {
-                // Start now, whether or not the previous request has completed.
+                // Wait briefly for the previous request, then start even if it is still in flight.
                 let _ = timeout(MAX_DELAY, previous).await;
             }
             started.store(true, Ordering::SeqCst);
@@ -76,7 +76,7 @@ mod tests {
 
     const SLOW: Duration = Duration::from_millis(1);
 
-    /// A request that returns its sequence number after a delay.
+    /// Builds a request that returns its sequence number after a delay.
     fn counted(counter: &Arc<AtomicU32>, delay: Duration) -> impl FnOnce() -> BoxFuture<'static, u32> + Send + 'static {
         let counter = Arc::clone(counter);
         move || {

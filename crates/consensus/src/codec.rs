@@ -1,4 +1,4 @@
-//! Encoding of log entries, votes and snapshot metadata. Pure.
+//! Encoding of log entries, votes and snapshot metadata. Performs no I/O.
 //!
 //! An entry is one kind byte followed by MessagePack with field names, so that later builds can add fields. The store has already verified
 //! the integrity of the bytes, so anything that fails to decode was written by a newer build.
@@ -69,7 +69,8 @@ pub(crate) fn is_command(payload: &[u8]) -> bool {
     payload.first() == Some(&COMMAND)
 }
 
-/// Builds the record payload, an encoded [`floe_state::Entry`], around an already encoded command.
+/// Builds a record payload, an encoded [`floe_state::Entry`], from the leader's timestamp and random seed (`stamp`) and an already encoded
+/// command.
 pub(crate) fn command_record(stamp: Stamp, command: &[u8]) -> Result<Bytes, EncodeError> {
     let fail = |source| EncodeError { what: "log entry", source };
     let mut payload = Vec::with_capacity(command.len() + RECORD_OVERHEAD);

@@ -64,9 +64,9 @@ pub struct Config {
     pub log_entries_kept: u64,
     /// Snapshot bytes per RPC; [`SNAPSHOT_CHUNK_BYTES`] except in tests. At least one.
     pub snapshot_chunk_bytes: usize,
-    /// Entries between state comparisons; [`CHECK_ENTRIES`] except in tests. Must be the same on all servers.
+    /// Entries between state digest comparisons; [`CHECK_ENTRIES`] except in tests. Must be the same on all servers.
     pub check_entries: u64,
-    /// Highest supported command version; [`CLUSTER_VERSION`] unless a test simulates an older server.
+    /// Highest cluster version that this server supports; [`CLUSTER_VERSION`] unless a test simulates an older server.
     pub known_version: u32,
     /// Applies an entry to the state; [`State::apply`] unless a test simulates a faulty server.
     pub apply: Apply,
@@ -134,12 +134,13 @@ impl Config {
             heartbeat_interval: ms(timings.heartbeat),
             election_timeout_min: ms(timings.election_min),
             election_timeout_max: ms(timings.election_max),
-            // A leader that can send but not receive would suppress elections forever. Without a quorum it therefore pauses long enough for
-            // the others to hold one.
+            // A leader that can send but not receive would suppress elections forever. After losing its quorum, a leader therefore pauses
+            // its heartbeats long enough for the other servers to hold an election.
             quorum_loss_probe_interval: Some(ms(timings.contact_timeout())),
             enable_pre_vote: Some(true),
-            // A crashed leader may have replicated entries that never reached its own disk. If it resumed in the same term, it would create
-            // different entries with the same log IDs. A new election costs only one more vote write.
+            // Make a restarted leader win a new election. Before a crash it may have replicated entries that never reached its own disk. If
+            // it resumed in the same term, it would create different entries with the same log IDs. The election costs only one more vote
+            // write.
             enable_leader_restore: Some(false),
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
             max_in_snapshot_log_to_keep: self.log_entries_kept,

@@ -1,13 +1,13 @@
-//! Detects state divergence between servers. Pure.
+//! Detects state divergence between servers. Performs no I/O.
 //!
 //! Every [`CHECK_ENTRIES`] entries, each voter reports its state digest at that entry through the log. All servers therefore see the same
-//! reports, and the leader's has no special weight. The state held by a majority of voters is authoritative:
+//! reports, and the leader's report has no special weight. The state held by a majority of voters is authoritative:
 //!
 //! | reports for one entry | result |
 //! |---|---|
 //! | a majority has the same digest | every server with a different digest stops, even the leader |
-//! | no digest can reach a majority any more | the correct state is unknown. Each server stops on applying the report, the leader first, until the rest lack a quorum and cannot commit. This is always the case for two servers that differ |
-//! | digests differ, but outstanding reports may still decide | an error is logged and the servers keep running |
+//! | no digest can reach a majority any more | the correct state is unknown. Each server stops on applying the report, the leader first, until the rest lack a quorum and cannot commit. This is always the case in a two-server cluster whose digests differ |
+//! | digests differ, but outstanding reports may still form a majority | an error is logged and the servers keep running |
 //!
 //! A server that installed a snapshot after that entry has nothing to compare and waits for the next report. Reports with a different
 //! digest version are ignored, because that build may encode rows differently. The check therefore never stops a server during an upgrade.
@@ -127,7 +127,7 @@ impl DigestCheck {
     }
 }
 
-/// Fails if the server with digest `own` must stop.
+/// Compares this server's digest, `own`, with the voters' reports. Returns an error if this server must stop.
 fn verify(own: &DigestReport, reports: &Reports, voters: &BTreeSet<ServerId>) -> Result<(), Divergence> {
     let comparable = || reports.iter().filter(|(id, r)| voters.contains(*id) && r.form == own.form).map(|(_, r)| r);
     let mut counts: BTreeMap<Digest, usize> = BTreeMap::new();
@@ -183,7 +183,7 @@ mod tests {
         names.iter().map(|n| id(n)).collect()
     }
 
-    /// A state at index 10 in which `agent` is refused.
+    /// A state at index 10 in which the ID `agent` is revoked. Different IDs yield different digests.
     fn state(agent: &str) -> State {
         let mut state = State::default();
         let command = Command::RefuseAgent { id: agent.to_owned() };
@@ -191,7 +191,7 @@ mod tests {
         state
     }
 
-    /// A checker that applied the state for `agent`, and its report.
+    /// A checker for server `name` that has applied `state(agent)`, and its report.
     fn server(name: &str, agent: &str) -> (DigestCheck, DigestReport) {
         let mut check = DigestCheck::new(id(name), 10);
         let report = check.on_apply(&state(agent)).expect("due");

@@ -1,4 +1,5 @@
-//! Commands in serialized form. A command is encoded once by its proposer and decoded once on each server when it is applied. Pure.
+//! Commands in serialized form. A command is encoded once by its proposer and decoded once on each server when it is applied. Performs no
+//! I/O.
 //!
 //! The log and the RPCs carry the proposer's bytes unchanged and treat them as an opaque command.
 
@@ -8,7 +9,7 @@ use floe_state::{Command, Entry, Stamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An unstamped command together with its encoding.
+/// A command together with its encoding, before the leader adds a timestamp and random seed.
 #[derive(Clone, Debug)]
 pub(crate) struct PreparedCommand {
     pub(crate) command: Command,
@@ -27,7 +28,7 @@ impl PreparedCommand {
     }
 }
 
-/// A stamped, encoded command: the payload of its log record.
+/// An encoded command with the leader's timestamp and random seed: the payload of its log record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Bytes")]
 pub(crate) struct EncodedCommand(Bytes);

@@ -83,7 +83,7 @@ pub enum OpenError {
     /// The configuration is invalid.
     #[error("open server: the configuration is not usable: {0}")]
     Config(String),
-    /// The server had to stop during recovery.
+    /// The server had to stop during startup.
     #[error("open server: {0}")]
     Stopped(StopReason),
     /// A sole voter did not become leader in time.
@@ -114,7 +114,7 @@ pub enum ProposeError {
         /// The unreachable servers and the suggested action.
         advice: String,
     },
-    /// The command was a leader's decision, but this server is not the leader. It had no effect.
+    /// The command may only be proposed by the leader, and this server is not the leader. It had no effect.
     #[error("propose {command}: this server lost leadership, so its proposal was discarded")]
     NotLeading {
         /// The command's name.

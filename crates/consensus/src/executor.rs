@@ -27,7 +27,7 @@ pub trait Executor {
     fn spawn(&self, task: BoxFuture<'static, ()>);
     /// Runs blocking work, immediately or when the simulation schedules it. The work is dropped if the server crashes first.
     fn block(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
-    /// Decides whether to drop a piece of expendable work.
+    /// Whether to drop the next [`blocking_expendable`] work item, to simulate a panic in its thread.
     fn drops_work(&self) -> bool;
     /// A random number.
     fn random(&self) -> u64;
@@ -106,7 +106,7 @@ where
 {
     let Some(executor) = simulated() else { return Task(Running::Tokio(tokio::spawn(future))) };
     let (sender, receiver) = oneshot::channel();
-    // The handle may have been dropped.
+    // Ignore a send error: the task's handle may have been dropped.
     executor.spawn(Box::pin(async move { drop(sender.send(future.await)) }));
     Task(Running::Simulated(receiver))
 }
@@ -143,7 +143,7 @@ pub fn blocking_expendable<T: Send + 'static>(
     async { done.await?.ok_or(TaskError { is_panic: true }) }
 }
 
-/// A random number for uses outside the replicated state.
+/// A random number that is not part of the replicated state, for example for election timeouts.
 pub(crate) fn random() -> u64 {
     match simulated() {
         Some(executor) => executor.random(),

@@ -1,12 +1,12 @@
-//! Detects that the leader's process has exited before its lease expires.
+//! Detects that the leader's process has exited, without waiting for its lease to expire.
 //!
-//! A follower that has not heard from the leader for 1.5 heartbeats probes it. The leader is absent if nothing listens at its address, or
-//! if the server there reports that it is not the leader of that term. The lease then protects nothing, and waiting for it to expire only
-//! costs time. A machine that is powered off or partitioned does not respond at all, which is inconclusive, so the lease and the election
-//! timeout apply as usual.
+//! A follower that has not heard from the leader for 1.5 heartbeat intervals suspects it and sends a probe. The leader counts as absent if
+//! nothing listens at its address, or if the server there reports that it is not the leader of that term. Waiting for the lease of an
+//! absent leader to expire would only delay the election. A machine that is powered off or partitioned does not respond at all, which is
+//! inconclusive, so the lease and the election timeout apply as usual.
 //!
 //! A follower that finds the leader absent asks the other voters whether they agree and would vote for it. With a majority it starts an
-//! election that ignores leases, as in a leadership transfer. A follower that alone cannot reach the leader therefore has no effect.
+//! election that ignores leases, as in a leadership transfer. A single follower that cannot reach the leader therefore cannot depose it.
 //! Followers try in ID order, half a heartbeat apart, so that two rarely campaign at once.
 
 use crate::{
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 /// Time without a heartbeat after which the leader is probed, in half heartbeat intervals.
 const OVERDUE_HALF_BEATS: u32 = 3;
 
-/// An overdue leader, identified by its vote.
+/// A leader that missed heartbeats, identified by its vote.
 struct OverdueLeader {
     vote: Vote,
     leader: Server,
@@ -49,7 +49,7 @@ async fn monitor(server: &Consensus) {
     let mut absent: Option<(Vote, usize)> = None;
     let mut metrics = server.raft().server_metrics();
     loop {
-        // A leader has no leader to watch.
+        // Pause while this server is the leader.
         while metrics.borrow_watched().state.is_leader() {
             if metrics.changed().await.is_err() {
                 return;
@@ -62,7 +62,7 @@ async fn monitor(server: &Consensus) {
             continue;
         }
         let rounds = previous.filter(|(vote, _)| *vote == overdue.vote).map_or(0, |(_, rounds)| rounds.saturating_add(1));
-        // Round-robin over all followers, including this server.
+        // Followers take turns, one per round. Campaign only in this server's round.
         if rounds % (overdue.others.len() + 1) == overdue.rank {
             campaign(server, &overdue).await;
         }
@@ -82,17 +82,18 @@ async fn campaign(server: &Consensus, overdue: &OverdueLeader) {
     }
     tracing::info!(leader = %overdue.leader.id, agree, voters, "the leader's process has exited; starting an election");
     let request = TransferRequest::new(overdue.vote.clone(), server.id().clone(), None);
-    // Fails only if the Raft core has stopped. Has no effect if this server follows another leader by now.
+    // The call fails only if the Raft core has stopped, and has no effect if this server follows another leader by now.
     let _stopped = server.raft().handle_transfer_leader(request).await;
 }
 
-/// Handles [`Rpc::Candidacy`]. Returns true if this server also finds the leader absent and the caller's log is recent enough for its vote.
+/// Handles [`Rpc::Candidacy`]. Returns true if this server also finds the leader absent and the caller's log is at least as up to date as
+/// its own.
 pub(crate) async fn handle_candidacy(server: &Consensus, request: &Candidacy) -> bool {
     let Some(overdue) = overdue_leader(server).filter(|f| f.vote == request.absent) else { return false };
     request.last.as_ref().map(position) >= server.log_end() && is_absent(server, &overdue).await
 }
 
-/// Returns the current leader if this server is a voter that follows it and its heartbeat is overdue.
+/// Returns the current leader if this server is a voter that follows it and has not received its heartbeat in time.
 fn overdue_leader(server: &Consensus) -> Option<OverdueLeader> {
     let timings = server.timings();
     let since_contact = server.peers().since_leader_contact()?;
@@ -114,7 +115,8 @@ fn overdue_leader(server: &Consensus) -> Option<OverdueLeader> {
     Some(OverdueLeader { vote, leader, voters, rank, others })
 }
 
-/// Probes the leader for at most half a heartbeat. A live leader responds sooner, and so does a machine on which the process has exited.
+/// Probes the leader and returns whether it has exited or no longer leads that term. Waits at most half a heartbeat: a live leader responds
+/// sooner, and a machine on which the process has exited refuses the connection sooner.
 async fn is_absent(server: &Consensus, overdue: &OverdueLeader) -> bool {
     let term = overdue.vote.leader_id.term;
     match server.peers().call::<_, Option<u64>>(&overdue.leader, Rpc::Leads, &(), server.timings().heartbeat / 2).await {

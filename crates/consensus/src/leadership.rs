@@ -1,6 +1,7 @@
 //! Leadership tracking. An elected server counts as leader only after it has applied all entries of earlier terms, so code that runs on the
-//! leader can trust its view. It stops counting as leader after the maximum election timeout without a quorum, even though openraft still
-//! reports it as leader, because another may have been elected. A follower reports a leader only while it hears from it.
+//! leader can trust the local state. It stops counting as leader after the maximum election timeout without a quorum, even though openraft
+//! still reports it as leader, because another server may have been elected. A follower reports a leader only while it receives that
+//! leader's heartbeats.
 
 use crate::{
     Consensus, Server, ServerId, StopReason, Timings,
@@ -44,7 +45,7 @@ struct Tracker {
     elected: Option<(u64, tokio::time::Instant)>,
 }
 
-/// Publishes leadership changes until openraft stops. Also keeps the address book in sync with the membership.
+/// Publishes leadership changes until openraft stops. Also keeps the peer addresses in sync with the membership.
 pub(crate) async fn track(server: Consensus, sender: watch::Sender<Leadership>) {
     let (raft, stop) = (server.raft().clone(), server.stop().clone());
     let tick = server.timings().heartbeat;
@@ -55,9 +56,10 @@ pub(crate) async fn track(server: Consensus, sender: watch::Sender<Leadership>) 
         let current = metrics.borrow_watched().clone();
         let next = tracker.update(&current);
         let must_confirm = current.state.is_leader() && !next.is_leader;
-        // openraft reports a new leader slightly before the contact with it is recorded.
+        // A follower without a leader also wakes on leader contact, because openraft reports a new leader slightly before the contact is
+        // recorded.
         let awaits_contact = !current.state.is_leader() && next.leader.is_none();
-        // Without other servers nothing depends on time, so the timers are suspended until the membership changes.
+        // Suspend the timers until the membership changes, because a single-server cluster needs no heartbeats or elections.
         let is_idle = next.is_leader && is_sole_member(&current);
         raft.runtime_config().tick(!is_idle);
         sender.send_if_modified(|published| {
@@ -119,9 +121,9 @@ impl Tracker {
     }
 }
 
-/// Whether a leader that has had no quorum for `unheard` should stop sending, so that the others can elect a new one. A leader that can
-/// send but not receive would otherwise be followed forever. openraft withholds heartbeats in alternating periods long enough for an
-/// election. It does not withhold entries, so they are muted here on the same schedule.
+/// Whether a leader that has had no quorum for `without_quorum` should pause replication, so that the other servers can elect a new leader.
+/// A leader that can send but not receive would otherwise be followed forever. openraft pauses heartbeats in alternating periods that are
+/// long enough for an election, but keeps sending entries. This function pauses the entries on the same schedule.
 fn should_mute(unheard: Duration, timings: &Timings) -> bool {
     let Some(excess) = unheard.checked_sub(timings.election_max) else { return false };
     (excess.as_nanos() / timings.contact_timeout().as_nanos().max(1)).is_multiple_of(2)

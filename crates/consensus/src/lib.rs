@@ -1,9 +1,10 @@
 //! Raft consensus: proposals, reads and leadership. This is the only crate that depends on openraft, and only `raft_types` spells out its
-//! types.
+//! types. A *view* is a read-only copy of the state that this server has applied so far.
 //!
 //! ```text
-//! propose(Command) -> leader: stamp -> openraft -> log (append, one fdatasync per batch) -> quorum -> apply -> views, events -> result
-//!                  \-> other server: forward to the leader -> wait until applied locally -> result
+//! propose(Command) on the leader:     add timestamp and random seed -> openraft -> log (append, one fdatasync per batch)
+//!                                     -> quorum -> apply -> publish view and events -> result
+//! propose(Command) on another server: forward to the leader -> wait until applied locally -> result
 //! ```
 //!
 //! | module | contents |
@@ -13,8 +14,8 @@
 //! | [`config`], [`timings`] | [`Config`], limits, and timing validation |
 //! | [`error`] | errors returned to callers |
 //! | [`executor`] | task spawning and blocking work, on tokio or in a simulation |
-//! | [`stamp`] | [`Clock`] and [`Entropy`], which a simulation replaces |
-//! | [`divergence`] | detection of state divergence between servers |
+//! | [`stamp`] | each entry's timestamp and random seed, from a [`Clock`] and an [`Entropy`] source that a simulation replaces |
+//! | [`divergence`] | detection of state divergence between servers, by comparing state digests |
 //! | [`publish`] | views and events for watchers |
 //! | [`leadership`] | leadership tracking |
 //! | `leader_probe` | early detection of an exited leader process |
@@ -26,12 +27,14 @@
 //! | `log`, `machine`, `codec` | openraft adapters for the log and state machine, and their encoding |
 //! | `encoded_command` | commands in serialized form |
 //!
+//! Background tasks:
+//!
 //! | task | input | output |
 //! |---|---|---|
 //! | openraft's core, ticker, state machine worker, and one task per peer | proposals, RPCs, log callbacks, time | appends, applies, RPCs |
-//! | `leadership::track` | openraft's metrics, time | [`Leadership`]; the address book; muting without a quorum; detects that openraft stopped |
-//! | `leader_probe::watch` | time; probes of an overdue leader | an election before the leader's lease expires |
-//! | `consensus::maintenance` | leadership and membership; pending digests | the cluster version; this server's address in the membership; digest reports |
+//! | `leadership::track` | openraft's metrics, time | publishes [`Leadership`]; updates peer addresses; pauses replication after quorum loss; detects that openraft stopped |
+//! | `leader_probe::watch` | time; probes of a leader that missed heartbeats | starts an election before the leader's lease expires |
+//! | `consensus::maintenance` | leadership, membership, unreported state digests | raises the cluster version; updates this server's address in the membership; proposes digest reports |
 //! | `raft-log-writer` (a thread, in `floe-store`) | appends | fdatasyncs, callbacks |
 //!
 //! Invariants:
@@ -95,5 +98,5 @@ pub use watchers::Subscription;
 #[doc(hidden)]
 pub use floe_store::injected;
 
-/// Whether this build supports injected bugs. Only floe-sim's build may.
+/// Whether this build can enable the deliberate bugs that test the simulation's checks. Must be false in every build but floe-sim's.
 pub const INJECTED_BUGS: bool = floe_store::injected::ARE_BUILT_IN;

@@ -22,7 +22,7 @@ const READ_ENTRIES: u64 = 256;
 /// Entries per read when replicating. Small enough to fit in memory even if every entry has the maximum size.
 const SEND_ENTRIES: u64 = 32;
 
-/// Clones share the log.
+/// openraft's handle to the log store. Clones share the log.
 #[derive(Clone)]
 pub(crate) struct Log {
     store: LogStore,
@@ -52,7 +52,8 @@ impl Log {
         read.map_err(io::Error::other)?.map_err(|e| self.stop.fail(&e))
     }
 
-    /// Callback for writes that are not awaited. Write ordering keeps them safe, and a failure stops the server.
+    /// Callback that stops the server if a write fails. Used for writes that need not be awaited, because the store performs all writes in
+    /// order.
     fn stop_on_error(&self) -> WriteCallback {
         let stop = self.stop.clone();
         Box::new(move |result| {
@@ -66,7 +67,7 @@ impl Log {
 /// Returns a write callback and a receiver for its result.
 pub(crate) fn callback_channel() -> (WriteCallback, oneshot::Receiver<Result<(), floe_store::LogError>>) {
     let (sender, receiver) = oneshot::channel();
-    // The receiver may have been dropped.
+    // Ignore a send error: the receiver may have been dropped.
     (Box::new(move |result| drop(sender.send(result))), receiver)
 }
 
@@ -163,7 +164,8 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        // The commit index is written with the same or a later batch of entries, but a truncated log may end before it.
+        // Ignore a commit index beyond the end of the log. It is written with the same or a later batch of entries, but a truncated log may
+        // end before it.
         let last = self.store.bounds().last;
         if injected::is_on(Bug::WholeLogIsCommitted) {
             return Ok(last.map(log_id));

@@ -1,7 +1,8 @@
 //! openraft's state machine over the cluster state: applies entries in order and builds snapshots from a clone.
 //!
-//! The state is in memory and owned by openraft's worker; readers get O(1) clones. Proposers get their results only after the view includes
-//! them. An entry that panics leaves a state that must not be exposed, so the machine is marked broken and applies nothing more.
+//! The state is in memory and owned by openraft's worker; readers get O(1) clones, called views. Proposers get their results only after the
+//! published view includes their entries. A panic while applying an entry leaves a state that must not be exposed, so the machine is marked
+//! broken and applies nothing more.
 
 use crate::{
     Divergence, OpenError, StopReason, TooOld, codec,
@@ -79,7 +80,7 @@ type CurrentSnapshot = Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>;
 /// The Raft state machine.
 pub(crate) struct Machine {
     pub(crate) apply: Apply,
-    /// The highest command version that may be applied.
+    /// The highest cluster version that this server supports.
     pub(crate) known_version: u32,
     check: DigestCheck,
     /// This server's digest report, kept until it appears in the log.
@@ -173,7 +174,7 @@ impl Machine {
                 (Outcome::Done, None)
             }
             Payload::Membership(membership) => {
-                // Streams end when this server is removed.
+                // Wake all watchers, so that streams can end if this server was removed.
                 changes.push(Change::Everything);
                 self.applied.state.skip(index);
                 self.applied.membership = StoredMembership::new(Some(entry.log_id), membership);
@@ -256,7 +257,7 @@ impl Machine {
 /// Runs work that may take seconds, such as decoding a whole backup, without stalling this thread's other tasks, which include heartbeats.
 fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
-        // There is no other worker thread to take over.
+        // A single-threaded runtime has no other worker to take over the tasks, so run the work directly.
         RuntimeFlavor::CurrentThread => work(),
         _ => tokio::task::block_in_place(work),
     }
@@ -366,7 +367,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let saved = executor::blocking(save).await.map_err(io::Error::other)?;
         let snapshot = saved.map_err(|e| self.stop.fail(&e))?;
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        // A newer snapshot may have been installed from the leader in the meantime.
+        // Keep the current snapshot if a newer one was installed from the leader in the meantime.
         if current.as_ref().is_none_or(|(existing, _)| existing.last_log_id <= meta.last_log_id) {
             *current = Some((meta.clone(), snapshot.clone()));
         }

@@ -1,4 +1,4 @@
-//! Runs startup-critical work in parallel on all cores.
+//! Runs work on several cores, to speed up snapshot decoding.
 
 use floe_state::encode::WorkItem;
 use std::{
@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-/// With more threads the work would be bound by memory rather than CPU.
+/// Thread limit. With more threads the work would be bound by memory rather than CPU.
 const MAX_THREADS: usize = 8;
 
 /// Runs all work items and returns when they are done. The calling thread takes part, so the work finishes even if no thread can be

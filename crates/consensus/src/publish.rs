@@ -22,7 +22,7 @@ pub struct Event {
 /// The next event cannot be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
-    /// The subscriber was too slow and missed events. It must take a new view and resume from there.
+    /// The subscriber was too slow and missed events. It must read the current state and resume from there.
     #[error("read events: {missed} were missed; read the current state and resume from there")]
     Lagged {
         /// Number of missed events.
@@ -33,7 +33,7 @@ pub enum EventError {
     Closed,
 }
 
-/// An event subscription. A view taken after subscribing may already include upcoming events; skip those up to the view's log index.
+/// An event subscription. A state read after subscribing may already include upcoming events; skip events up to that state's log index.
 pub struct Events {
     receiver: broadcast::Receiver<Arc<Event>>,
 }
@@ -76,13 +76,13 @@ pub(crate) fn channel(state: State) -> (Publisher, Published) {
 }
 
 impl Publisher {
-    /// Publishes the state before its events, so that a subscriber always finds an event's effects in the view.
+    /// Publishes the state before its events, so that a subscriber always finds an event's effects in the published state.
     pub(crate) fn publish(&self, state: State, changes: Vec<Change>, events: Vec<Event>) {
         let topics = Topic::changed(changes, &self.views.borrow(), &state);
         self.views.send_replace(state);
         self.watchers.wake(topics);
         for event in events {
-            // There may be no subscribers.
+            // Ignore a send error: there may be no subscribers.
             let _ = self.events.send(Arc::new(event));
         }
     }

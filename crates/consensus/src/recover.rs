@@ -5,9 +5,12 @@
 //! whose last entry has the highest term, then the highest index. It contains every committed entry that any survivor has, because the
 //! leader of that term had all entries committed before it.
 //!
-//! One transaction then appends a membership with only this server, in a term higher than any it has seen; refusals for the members that
-//! must not return; and a new cluster ID. Servers of the old cluster that come back cannot exchange RPCs with the new one. On its next
-//! start the server snapshots all of this and purges the entries, so that no other server ever replays the old memberships.
+//! One transaction then writes:
+//! - a membership with only this server, in a term higher than any it has seen;
+//! - commands that revoke the IDs of the members that must not return;
+//! - a new cluster ID, so that servers of the old cluster that come back cannot exchange RPCs with the new one.
+//!
+//! On its next start the server takes a snapshot and purges the entries, so that no other server ever replays the old memberships.
 
 use crate::{
     ClusterId, Member, OpenError, ServerAddress, ServerId, codec,
@@ -99,7 +102,7 @@ impl LogSummary {
                 let entry = codec::decode_entry(&record).map_err(|e| unreadable(&e))?;
                 match entry.payload {
                     Payload::Membership(found) => membership = StoredMembership::new(Some(entry.log_id), found),
-                    // Never recover from a log that this build cannot decode.
+                    // Decode each command only as a check: never recover from a log that this build cannot decode.
                     Payload::Normal(encoded) => drop(encoded.decode(record.index()).map_err(|e| unreadable(&e))?),
                     Payload::Blank => {}
                 }
@@ -145,7 +148,7 @@ impl LogSummary {
         let batch = self.recovery_batch(survivors, stamp)?;
         let (done, receiver) = callback_channel();
         store.switch_cluster(batch, done).await?;
-        // The writer exits without reporting a result only on power loss.
+        // Treat a missing result as success. The log writer exits without reporting one only on power loss.
         receiver.await.unwrap_or(Ok(()))?;
         Ok(())
     }

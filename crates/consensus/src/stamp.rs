@@ -1,4 +1,5 @@
-//! The timestamp and random seed that the leader adds to each entry. Both sources are traits so that a simulation can control them.
+//! The stamp: a timestamp and random seed that the leader adds to each entry. Both sources are traits so that a simulation can control
+//! them.
 
 use floe_model::Timestamp;
 use floe_state::Stamp;
@@ -47,7 +48,7 @@ impl Entropy for OsEntropy {
     }
 }
 
-/// How far the clock may fall behind the last stamp before stamps follow it back.
+/// Largest backward clock step, in nanoseconds, across which timestamps stay monotonic.
 const MAX_CLOCK_LAG_NS: i64 = 1_000_000_000;
 
 /// Creates stamps. Timestamps stay monotonic across small clock adjustments but follow a large backward step, since the clock may have been

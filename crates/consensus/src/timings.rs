@@ -16,7 +16,7 @@ pub struct Timings {
     pub deadline: Duration,
     /// The part of `deadline` that may be spent waiting for a leader. Must be longer than an election.
     pub leader_wait: Duration,
-    /// Time allowed for a sole server to apply its log at startup.
+    /// Time allowed for a single-server cluster to apply its log at startup.
     pub recovery: Duration,
 }
 

@@ -33,7 +33,7 @@ impl Watchers {
     }
 }
 
-/// A subscription to some topics. Subscribe before reading the state, so that no change falls between the two.
+/// A subscription to some topics. Subscribe before reading the state, so that no change is missed in between.
 pub struct Subscription {
     watchers: Weak<Watchers>,
     id: u64,

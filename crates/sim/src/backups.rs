@@ -1,6 +1,6 @@
 //! Takes backups and later restores them in chunks through the log, under load and faults.
 //!
-//! In the client history, a restore writes the backup's value to every key at once.
+//! For the linearizability check, a restore counts as writing the backup's value to every key at once.
 
 use crate::{clients::read_value, executor::Owner, plan::Fault, world::World};
 use floe_consensus::Consensus;
@@ -77,7 +77,7 @@ impl World {
             return false;
         };
         let done = self.restore_backup(&name, owner, server, backup).await;
-        // Let the observer process the entry at the end of this instant.
+        // Advance the clock, so that the observer processes the restore entry first.
         sleep(Duration::from_millis(1)).await;
         self.observer.borrow().check_restores(self);
         done

@@ -1,7 +1,7 @@
-//! Simulated clients. Each sends one operation at a time to a random server and records the response.
+//! Simulated clients. Each sends one operation at a time to a random server and records the response for a linearizability check.
 //!
-//! A node acts as a register: registering it writes its name, and a read returns that name. Jobs and variables are registers too and also
-//! support compare-and-swap. Variables can be deleted as well. Every written value is unique.
+//! Each key is modeled as a read/write register, stored as a node, a job or a variable. Registering a node writes its name, and a read
+//! returns that name. Jobs and variables also support compare-and-swap, and variables can be deleted. Every written value is unique.
 
 use crate::{executor::Owner, invariant::Invariant, world::World};
 use floe_consensus::{Consensus, ProposeError, Proposed};
@@ -26,7 +26,8 @@ pub(crate) const CLIENTS: u64 = 8;
 /// Client request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Step limit of the linearizability check. A few percent of histories, those with many unknown outcomes, exceed it and stay unchecked.
+/// Step limit of the linearizability check. A few percent of histories have so many unknown outcomes that they exceed it and stay
+/// unchecked.
 const MAX_CHECK_STEPS: u64 = 400_000;
 
 type KeyHistory = History<RegisterInput<String>, RegisterOutput<String>>;
@@ -39,7 +40,7 @@ pub(crate) struct Clients {
     /// The highest log index returned to any client.
     max_index: Cell<u64>,
     next_value: Cell<u64>,
-    /// Writes with an unknown outcome. `read_values` holds the values that reads returned.
+    /// Writes with an unknown outcome. Checked at the end against `read_values`, the values that reads returned.
     in_doubt: RefCell<Vec<(String, Call, Option<String>)>>,
     read_values: RefCell<BTreeSet<String>>,
     pub(crate) responses: Cell<u64>,
@@ -97,12 +98,12 @@ fn write_command(key: &str, value: Option<&str>, check_index: Option<u64>) -> Co
         return Command::RegisterNode { node: Box::new(Node { id: key.into(), name: value.to_owned(), ..Node::default() }) };
     }
     let JobKey { namespace, id } = job_key(key);
-    // A parameterized job creates no evaluations, which nothing here would process.
+    // Use a parameterized job, because it creates no evaluations. Nothing here would process them.
     let job = Job { id, namespace, name: value.to_owned(), parameterized_job: Some(ParameterizedJobConfig::default()), ..Job::default() };
     Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: check_index, eval_priority: None })
 }
 
-/// The command that must run before `command`, if its prerequisite is missing.
+/// The command that creates the root key, if `command` writes a variable and the key does not exist yet.
 fn prerequisite(command: &Command, state: &State) -> Option<Command> {
     let Command::Variable(change) = command else { return None };
     if matches!(**change, VariableChange::Delete { .. }) || state.active_root_key().is_some() {
@@ -124,7 +125,7 @@ pub(crate) fn written_value(command: &Command) -> Option<&str> {
         Command::RegisterJob(request) => request.job.name.as_str(),
         _ => return None,
     };
-    // The scheduling workload uses other names.
+    // Filter out the scheduling workload's jobs and nodes, whose names lack the prefix.
     name.starts_with(VALUE_PREFIX).then_some(name)
 }
 
@@ -157,8 +158,8 @@ impl World {
     pub(crate) async fn run_client(self: Rc<Self>, number: u64) {
         while !self.faults_ended.get() {
             sleep(Duration::from_millis(self.executor.below(self.plan.think_ms))).await;
-            // Stop once faults end. A recovered cluster has lost whatever no survivor had, so earlier clients must use neither it nor the
-            // old cluster.
+            // Check again after the sleep. A recovery may follow the faults and lose writes that no survivor had, so these clients must use
+            // neither the recovered cluster nor the old one.
             if self.faults_ended.get() {
                 return;
             }
@@ -169,7 +170,8 @@ impl World {
             match self.executor.below(6) {
                 0 | 1 => self.read(op, &name, owner, server).await,
                 2 | 3 if supports_swap(&op.key) => {
-                    // This server's view may be stale. Another client has then written first, and the swap must fail.
+                    // Take the expected value from this server's local state. If that is stale, another client has written first, and the
+                    // swap must fail.
                     let only_if = Some(read_value(&server.view(), &op.key));
                     let _ = self.write(ClientOp { only_if, ..op }, &name, owner, server).await;
                 }
@@ -205,7 +207,7 @@ impl World {
         let call = self.clients.with_history(&key, |history| history.call(client, input.clone()));
         let request = async move {
             if let Some(first) = prerequisite(&command, &server.view()) {
-                // If this fails, the write is refused.
+                // Ignore an error here: without a root key, the write below is refused.
                 let _ = server.propose(first).await;
             }
             let proposed = server.propose(command).await;

@@ -1,8 +1,8 @@
 //! The simulation's scheduler. Runs all tasks of all servers on one thread, in an order determined by the seed.
 //!
 //! The next task is drawn at random from the runnable ones, so wake-up order is irrelevant. This also makes tokio's channels deterministic,
-//! even though `watch` wakes its receivers in its own random order. Each task has an owner, which the tasks that it spawns inherit. An
-//! owner can be paused, or crashed by dropping its tasks at their current await points.
+//! even though `watch` wakes its receivers in its own random order. Each task has an owner: one run of a server, or the simulation itself.
+//! Spawned tasks inherit the owner. An owner can be paused, or crashed by dropping its tasks at their current await points.
 //!
 //! Time is tokio's paused clock, which jumps to the next timer when no task is runnable.
 
@@ -265,7 +265,7 @@ impl Executor {
         let polled = catch_unwind(AssertUnwindSafe(|| task.future.as_mut().poll(&mut Context::from_waker(&waker))));
         let owner = task.owner;
         match polled {
-            // The task may have killed its own owner.
+            // Keep a pending task only if its owner still exists: the task may have killed its own owner.
             Ok(Poll::Pending) if self.owners.borrow().contains_key(&owner) => drop(self.tasks.borrow_mut().insert(id, task)),
             Ok(_) => drop(task),
             Err(panic) => {
@@ -295,7 +295,7 @@ impl floe_consensus::executor::Executor for Handle {
             tokio::time::sleep(before).await;
             work();
             tokio::time::sleep(after).await;
-            // The receiver may have been dropped.
+            // Ignore a send error: the receiver may have been dropped.
             let _ = sender.send(());
         });
         Box::pin(async move { drop(receiver.await) })

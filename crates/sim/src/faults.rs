@@ -101,7 +101,8 @@ impl World {
         }
     }
 
-    /// Records a rare event on a server and sometimes crashes the server right after it, a window that random crashes seldom hit.
+    /// Records a rare event on a server, such as an election, and sometimes crashes the server right after it. Random crashes seldom hit
+    /// that window.
     pub(crate) fn on_rare_event(self: &Rc<Self>, name: &str, what: &'static str) {
         self.trace.count(what);
         if !self.plan.crashes_after_events || self.faults_ended.get() || self.below(4) > 0 {
@@ -130,7 +131,7 @@ impl World {
         }
     }
 
-    /// Counts down one poll of a server's task. Returns the server and the fault if the power fails now.
+    /// Counts one poll of a server's task toward its scheduled power loss. Returns the server and the fault if the power fails now.
     pub(crate) fn count_down_crash(&self, owner: Owner) -> Option<(String, Fault)> {
         let mut hosts = self.hosts.borrow_mut();
         let host = hosts.values_mut().find(|host| host.owner == Some(owner))?;
@@ -272,7 +273,7 @@ impl World {
             Fault::OneWay if self.below(2) == 0 => others.iter().for_each(|other| self.net.cut(&target, other)),
             Fault::OneWay => others.iter().for_each(|other| self.net.cut(other, &target)),
             _ => {
-                // As a bridge, the chosen server reaches both halves. In a split it joins the other side.
+                // For `Bridge`, the target stays connected to both halves. For `Split`, it is cut off from `half` too.
                 let rest = others.iter().filter(|name| !half.contains(*name)).chain((fault == Fault::Split).then_some(&target));
                 rest.for_each(|a| half.iter().for_each(|b| cut_both_ways(a, b)));
             }
@@ -304,7 +305,7 @@ impl World {
     /// Adds a new server and removes a member.
     pub(crate) async fn replace_member(self: Rc<Self>, owner: Owner, server: Consensus) {
         let name = format!("s{}", self.hosts.borrow().len() + 1);
-        // More servers slow the run without finding more bugs.
+        // Limit the cluster size: more servers slow the run without finding more bugs.
         const MAX_HOSTS: usize = 8;
         if self.hosts.borrow().len() >= MAX_HOSTS {
             return;
@@ -336,7 +337,7 @@ impl World {
                 }
             }
         };
-        // The server that handles the request may crash in the meantime.
+        // Ignore the result: the server that handles the request may crash in the meantime.
         let _ = Rc::clone(&self.executor).run_as(owner, request).await;
         self.busy.set(self.busy.get() - 1);
         self.replacing.set(self.replacing.get() - 1);

@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 /// Wall-clock start time of every simulation, in nanoseconds (a day in 2023).
 const EPOCH: i64 = 1_700_000_000_000_000_000;
 
-/// Entries between state comparisons in the simulation.
+/// Entries between state digest comparisons in the simulation.
 const CHECK_ENTRIES: u64 = 64;
 
 /// Permanent damage to a server's disk.
@@ -60,14 +60,14 @@ pub(crate) struct Host {
     pub(crate) health: DiskHealth,
     /// A disk fault was injected, so the server is allowed to stop.
     pub(crate) is_disk_faulty: bool,
-    /// Whether the log was settled at the last power loss.
+    /// Whether, at the last power loss, the log would have detected corruption of any acknowledged write, including the last one.
     is_settled: bool,
     pub(crate) disk_ms: u64,
-    /// Cluster generation: zero before a recovery, one in the recovered cluster.
+    /// Cluster generation: 0 in the original cluster, 1 in the cluster recovered after a permanent loss of quorum.
     pub(crate) generation: u32,
     /// Remaining task polls until a scheduled power loss, and the fault that caused it.
     pub(crate) steps_left: Option<(u64, plan::Fault)>,
-    /// The power fails at or shortly after the next snapshot chunk.
+    /// Whether a power loss is armed for the arrival of a snapshot chunk, or shortly after it.
     pub(crate) crashes_in_install: bool,
     clock_ns: Arc<AtomicI64>,
 }
@@ -262,8 +262,8 @@ impl World {
         }
     }
 
-    /// Flips a bit on a stopped server's disk. A log that was unsettled at the power loss is opened once first, because damage to its last
-    /// commit would be indistinguishable from a torn write.
+    /// Flips a bit on a stopped server's disk. If the power failed right after a write, opens the log once first, because damage to its
+    /// last commit would otherwise be indistinguishable from a torn write.
     pub(crate) fn corrupt_bit(&self, name: &str) {
         let mut hosts = self.hosts.borrow_mut();
         let Some(host) = hosts.get_mut(name).filter(|host| host.owner.is_none()) else { return };
@@ -299,7 +299,7 @@ impl World {
     }
 }
 
-/// Drives a server's log writer at the speed of its disk.
+/// Runs a server's log writer, with the latency of its simulated disk.
 pub(crate) async fn drive_writer(mut writer: LogWriter, owner: Owner) {
     while let Some(first) = writer.next().await {
         sleep(crate::executor::current().disk_delay(owner)).await;

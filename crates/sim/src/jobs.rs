@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 
 /// Number of jobs.
 const JOBS: u64 = 3;
-/// Time allowed for the workload to settle. A silent node is marked down after up to 13 seconds, and failed allocations are rescheduled
-/// after five.
+/// Time allowed for the workload to converge. An unresponsive node is marked down after up to 13 seconds, and failed allocations are
+/// rescheduled after five.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn key(number: u64) -> JobKey {
@@ -40,7 +40,7 @@ fn job(number: u64, count: u64) -> Command {
         count: Some(i64::try_from(count).unwrap_or(0)),
         tasks: vec![task],
         reschedule_policy: Some(reschedule),
-        // Node outages are sometimes shorter and sometimes longer than this.
+        // Only the first job sets `lost_after`. Node outages are sometimes shorter and sometimes longer than it.
         disconnect: (number == 0).then(|| DisconnectStrategy { lost_after: Some(Nanos::from_secs(8)), ..DisconnectStrategy::default() }),
         ..TaskGroup::default()
     };
@@ -79,13 +79,13 @@ impl World {
     pub(crate) async fn expect_settled(self: &Rc<Self>) {
         let Some(last) = self.nodes.len().checked_sub(1) else { return };
         self.wait_until_idle().await;
-        // A request that timed out may still be applied shortly afterwards.
+        // Wait a little longer, because a request that timed out may still be applied shortly afterwards.
         sleep(Duration::from_secs(2)).await;
-        // If the other nodes have capacity for its allocations, one node may stay down for good.
+        // One node may stay down permanently, if the other nodes have capacity for its allocations.
         let stays_dead = last >= 2 && self.below(2) == 0;
         self.nodes.iter().enumerate().for_each(|(number, node)| node.is_alive.set(!(stays_dead && number == last)));
         let alive = (last + 1 - usize::from(stays_dead)) as u64;
-        // The dead machine may also have been running the leader.
+        // Sometimes crash the leader too, as if it ran on the dead node's machine.
         if stays_dead
             && self.below(2) == 0
             && let Some(leader) = self.leader_name()
@@ -95,7 +95,7 @@ impl World {
         }
         let counts: Vec<u64> = (0..JOBS).map(|_| self.below(1 + alive * ALLOCS_PER_NODE / JOBS)).collect();
         self.trace.log(format_args!("wanted in the end: {counts:?} on {alive} nodes"));
-        // Regardless of earlier faults, do not drop an evaluation more often than it is retried.
+        // Override earlier faults, so that an evaluation is not dropped more often than it is retried.
         self.limit_dropped_work();
         for (number, count) in (0..).zip(&counts) {
             while !self.submit(job(number, *count)).await {
@@ -161,7 +161,8 @@ impl World {
         for (number, node) in self.nodes.iter().enumerate() {
             let id = node_id(number);
             let expected = if node.is_alive.get() { NodeStatus::Ready } else { NodeStatus::Down };
-            // lost_after is measured by the wall clock, so it lasts longer under a leader whose clock is behind.
+            // Accept a disconnected node as down if clocks can jump. `lost_after` is measured by the wall clock, so it lasts longer under a
+            // leader whose clock is behind.
             let may_wait = |status| status == NodeStatus::Disconnected && self.plan.has(crate::plan::Fault::ClockJump);
             let status = state.node(&id).map(|node| if may_wait(node.status) { NodeStatus::Down } else { node.status });
             if status != Some(expected) && (node.is_alive.get() || status.is_some()) {

@@ -1,18 +1,16 @@
 //! Deterministic simulation for tests. Runs a whole cluster of the real consensus, store and state code on a fake clock, network and disk,
 //! in one thread, from one seed.
 //!
-//! ```text
-//! seed -> plan (servers, faults) -> world: servers on fake disks, a faulty network, clients, the fault injector
-//!                                    | each instant: the observer checks invariants     | each response: votes, acknowledgements, history
-//!                                    v
-//!         report: the first violation, the trace, a hash of all events
-//! ```
+//! 1. The seed determines a plan: the number of servers and the kinds of fault to inject.
+//! 2. The world runs that plan: servers on fake disks, a faulty network, clients and the fault injector.
+//! 3. The observer checks the invariants before each clock advance, and checks votes and acknowledgements in each response.
+//! 4. The report holds the first violation, the event trace and a hash of all events.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `executor` | the tasks of all servers and their scheduling |
 //! | `world` | the state of one simulation run |
-//! | `plan`, `faults`, `targeted`, `heal` | the seed's parameters, random and targeted fault injection, and final healing |
+//! | `plan`, `faults`, `targeted`, `heal` | the seed's parameters, random and targeted fault injection, and the final repair of all faults |
 //! | `host` | a server and its disk; crash and start |
 //! | `net` | messages between servers |
 //! | `recovery` | recovery from permanent loss of quorum |
@@ -24,8 +22,8 @@
 //! | `wire` | partial decoding of messages and logs |
 //! | `trace` | the event trace |
 //!
-//! The simulation treats floe as a black box and sees only messages, logs, states and responses. Two runs of a seed are identical, poll by
-//! poll.
+//! The simulation treats floe as a black box and sees only messages, logs, states and responses. Two runs of a seed are identical, down to
+//! the order in which tasks are polled.
 #![forbid(unsafe_code)]
 
 mod backups;
@@ -62,7 +60,7 @@ pub struct Report {
     pub seed: u64,
     /// The first invariant violation.
     pub violation: Option<Violation>,
-    /// Hash of the whole run, covering every poll.
+    /// Hash of the whole run, including the order of all task polls.
     pub trace_hash: u64,
     /// Number of logged trace events.
     pub events: u64,

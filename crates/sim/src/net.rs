@@ -71,7 +71,7 @@ impl Caller {
 #[derive(Clone)]
 struct Message {
     from: String,
-    /// The sender's generation at send time. It may have changed when the response arrives.
+    /// The sender's cluster generation at send time. A recovery from quorum loss may change it before the response arrives.
     generation: u32,
     to: String,
     address: String,
@@ -203,7 +203,7 @@ impl World {
         }
         let response = self.dispatch(&message).await;
         let response = match response {
-            // The duplicate may have been handled.
+            // Report an unknown outcome for a duplicated request, because the other copy may have been handled.
             Err((Delivery::Refused | Delivery::Absent, reason)) if !is_single => Err((Delivery::Unknown, reason)),
             other => other,
         };

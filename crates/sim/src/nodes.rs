@@ -1,7 +1,7 @@
-//! Simulated client nodes. Each registers, heartbeats, runs its assigned allocations, reports their status, and sometimes goes silent for a
-//! while.
+//! Simulated client nodes. Each registers, heartbeats, runs its assigned allocations, reports their status, and sometimes stops
+//! communicating for a while.
 //!
-//! A real follower forwards a node's requests. Here the node calls the leader that the follower knows.
+//! In production, a follower forwards a node's requests. Here the node directly calls the leader known to that follower.
 
 use crate::{executor::Owner, host::Host, plan::Fault, world::World};
 use floe_api::rpc::{Lease, Report};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Timeout after which a node tries another server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// A node's capacity in MHz and MiB, and the CPU that one allocation requests: four fit.
+/// A node's capacity, in both MHz and MiB, and the CPU in MHz that one allocation requests. Four allocations fit on a node.
 pub(crate) const NODE_SHARES: i64 = 4000;
 pub(crate) const ALLOC_SHARES: i64 = 900;
 /// Number of allocations that fit on a node.
@@ -59,7 +59,7 @@ impl SimNode {
             match current {
                 None if should_run => self.set(&alloc.id, AllocClientStatus::Running),
                 Some(AllocClientStatus::Running) if !should_run => self.set(&alloc.id, AllocClientStatus::Complete),
-                // The servers have lost a reported status, because a backup was restored.
+                // Report the status again: the servers have lost it because a backup was restored.
                 Some(status) if alloc.client_status != status => self.set(&alloc.id, status),
                 _ => {}
             }
@@ -114,7 +114,8 @@ impl World {
                 && let Some(lease) = self.request_lease(leader, number, next_heartbeat.is_none()).await
             {
                 if next_heartbeat.is_none() {
-                    // Servers that did not know this node may not know its allocations' status either.
+                    // After registering, report all allocations again. Servers that did not know this node may not know their status
+                    // either.
                     sim_node.unreported.borrow_mut().extend(sim_node.allocs.borrow().keys().cloned());
                 }
                 next_heartbeat = (!lease.unknown).then(|| Instant::now() + Duration::from_millis(lease.ttl_ms / 2));
@@ -125,7 +126,8 @@ impl World {
             {
                 sim_node.reconcile(desired);
             }
-            // Rescheduling waits for a time on the leader's clock, so skip failures if the clock may be an hour off.
+            // Occasionally fail an allocation, unless clocks can jump: rescheduling waits for a time on the leader's clock, which may then
+            // be an hour off.
             if self.below(100) == 0 && !self.faults_ended.get() && !self.plan.has(Fault::ClockJump) {
                 self.fail_one(&sim_node);
             }
@@ -169,7 +171,7 @@ impl World {
         }
     }
 
-    /// Silences a random node for a while.
+    /// Stops a random node's communication for a while.
     pub(crate) fn silence_node(self: &Rc<Self>) {
         let nth = usize::try_from(self.below(self.nodes.len() as u64)).unwrap_or(0);
         let Some(sim_node) = self.nodes.get(nth).filter(|sim_node| sim_node.is_alive.get()).cloned() else { return };
@@ -179,7 +181,8 @@ impl World {
         self.silence(sim_node, duration);
     }
 
-    /// Silences a node for the given duration. If faults have ended by then, the final settling check revives it instead.
+    /// Stops a node's communication for the given duration. If faults have ended by then, the final workload check revives the node
+    /// instead.
     pub(crate) fn silence(self: &Rc<Self>, sim_node: Rc<SimNode>, duration: Duration) {
         sim_node.is_alive.set(false);
         let world = Rc::clone(self);

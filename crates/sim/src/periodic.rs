@@ -1,11 +1,11 @@
-//! A periodic job under faults. Its children are purged quickly, so only the launch record prevents a second launch.
+//! A periodic job under faults. Its child jobs are purged quickly, so only the stored last launch time prevents a duplicate launch.
 
 use crate::{invariant::Invariant, world::World};
 use floe_model::{Job, JobKey, JobType, job::PeriodicConfig};
 use floe_state::{Command, Outcome, State, command::RegisterJob};
 use std::{rc::Rc, time::Duration};
 
-/// Seeds from this one on include the periodic job. Lower seeds keep the traces that they were checked in for.
+/// Seeds from this one on include the periodic job. Lower seeds omit it, so that regression seeds keep reproducing the same runs.
 pub const FIRST_PERIODIC_SEED: u64 = 1_000_000;
 
 fn register() -> Command {
@@ -30,8 +30,9 @@ impl World {
     }
 }
 
-/// Checks a committed entry of `term` against the earlier states and their terms, newest first. A restore starts a new history, and
-/// so does a clock that goes back: the schedule then runs through the same times again.
+/// Checks that a committed launch entry of `term` does not launch a child job a second time. `earlier` yields the earlier states and their
+/// terms, newest first. States before a restore or a backward clock jump are ignored, because the schedule then runs through the same times
+/// again.
 pub(crate) fn check_launch<'a>(
     world: &World,
     (term, state): (u64, &State),

@@ -58,9 +58,9 @@ pub(crate) enum Fault {
     NodeSilent,
     /// A node and the leader fail together.
     NodeWithLeader,
-    /// A worker's planning is dropped, as if its thread had panicked.
+    /// A scheduler worker's computation is dropped, as if its thread had panicked.
     LostWork,
-    /// The leader is paused during planning for long enough that another is elected.
+    /// The leader is paused while a scheduler worker computes a plan, for long enough that another leader is elected.
     PauseInWork,
     /// The leader is partitioned while only its log has the final entry of a restore.
     CutInRestore,
@@ -155,7 +155,7 @@ pub(crate) struct Plan {
     /// Whether the log caches written entries in memory.
     pub(crate) keeps_tail: bool,
     pub(crate) faults: Vec<(Fault, u64)>,
-    /// Whether servers may lose power right after a rare event.
+    /// Whether servers may lose power right after a rare event, such as an election or a snapshot.
     pub(crate) crashes_after_events: bool,
     /// Whether the run ends with a permanent loss of quorum and a recovery.
     pub(crate) loses_quorum: bool,

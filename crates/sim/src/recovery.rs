@@ -29,7 +29,7 @@ struct Survivor {
 impl World {
     /// Cuts the power to all servers and recovers from a minority. Returns false if no recovery was possible.
     pub(crate) async fn lose_quorum(self: &Rc<Self>) -> bool {
-        // Let the observer process this instant's responses first.
+        // Advance the clock, so that the observer processes the latest responses first.
         sleep(Duration::from_millis(1)).await;
         self.observer.borrow().check_restores(self);
         self.trace.log(format_args!("all servers lose power, and a majority never comes back"));
@@ -42,7 +42,7 @@ impl World {
         let Some(best) = remaining.iter().max_by_key(|remaining| remaining.summary.last) else { return false };
         let ids: BTreeSet<_> = remaining.iter().filter(|l| l.name != best.name).map(|l| l.summary.id.clone()).collect();
         let mut done = self.recover_once(&best.name, &ids, true).await;
-        // Recovery is atomic, so a second attempt after a crash must succeed.
+        // Retry without a power loss. Recovery is atomic, so a second attempt after a crash must succeed.
         if !done {
             done = self.recover_once(&best.name, &ids, false).await;
         }

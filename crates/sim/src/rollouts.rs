@@ -1,4 +1,4 @@
-//! Canaries, rollbacks, start-first updates and `depends_on` under faults. The two jobs ask for almost no resources.
+//! Canaries, rollbacks, start-first updates and `depends_on` under faults. The two jobs of this workload request almost no resources.
 
 use crate::{invariant::Invariant, world::World};
 use floe_model::{
@@ -15,9 +15,9 @@ use floe_state::{
 };
 use std::{rc::Rc, time::Duration};
 
-/// Seeds from this one on include the jobs. Lower seeds keep the traces that they were checked in for.
+/// Seeds from this one on include the rollout jobs. Lower seeds omit them, so that regression seeds keep reproducing the same runs.
 pub const FIRST_ROLLOUT_SEED: u64 = 2_000_000;
-/// The second depends on the first.
+/// IDs of the rollout jobs. The frontend depends on the backend.
 pub(crate) const JOBS: [&str; 2] = ["backend", "frontend"];
 
 fn key(id: &str) -> JobKey {
@@ -52,7 +52,8 @@ fn register(id: &str, release: u64) -> Command {
 }
 
 impl World {
-    /// An operator who releases versions and judges their health. After the faults, it only brings both jobs to a healthy state.
+    /// Simulates an operator who deploys new job versions and marks their allocations healthy or unhealthy. After the faults end, the
+    /// operator only brings both jobs to a healthy state.
     pub(crate) async fn run_rollouts(self: Rc<Self>) {
         while !self.is_done.get() && !self.nodes.is_empty() {
             for id in JOBS {
@@ -80,7 +81,7 @@ impl World {
     }
 }
 
-/// Checks a committed entry.
+/// Checks that allocation names stay unique per job version after a committed entry, and counts rollout events.
 pub(crate) fn check(world: &World, (before, state): (&State, &State), outcome: &Outcome) {
     if matches!(outcome, Outcome::Deployment { reverted_to: Some(_), .. }) {
         world.trace.count("rollout reverted");
@@ -100,7 +101,7 @@ pub(crate) fn check(world: &World, (before, state): (&State, &State), outcome: &
     }
 }
 
-/// Why the jobs have not converged.
+/// Describes the jobs if they have not converged yet. Returns `None` once they have.
 pub(crate) fn unsettled(state: &State) -> Option<String> {
     let is_unsettled = |key: &JobKey| {
         let live = state.allocs_of_job(key).filter(|a| !a.is_terminal()).count();

@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep};
 /// Faults that are armed to fire at the next opportunity.
 #[derive(Default)]
 pub(crate) struct ArmedFaults {
-    /// Number of worker computations still to drop, as if their thread had panicked.
+    /// Number of scheduler worker computations still to drop, as if their thread had panicked.
     work_to_drop: Cell<u64>,
-    /// Pause the leader while a worker is planning.
+    /// Pause the leader while a scheduler worker computes a plan.
     pause_in_work: Cell<bool>,
     /// Partition the leader when the final entry of a restore is in its log.
     cut_in_restore: Cell<bool>,
@@ -54,12 +54,12 @@ impl World {
         }
     }
 
-    /// Limits dropped work from now on to fewer failures than make a worker give up on an evaluation.
+    /// From now on, drops fewer scheduler computations than would make a worker give up on an evaluation.
     pub(crate) fn limit_dropped_work(&self) {
         self.armed.work_to_drop.set(self.below(3));
     }
 
-    /// Called when one of this owner's workers starts planning. Returns whether to drop that work.
+    /// Called when one of this owner's scheduler workers starts computing a plan. Returns whether to drop that computation.
     pub(crate) fn drops_work(self: &Rc<Self>, owner: Owner) -> bool {
         if !self.faults_ended.get() && self.armed.pause_in_work.take() {
             let name = self.names(|host| host.owner == Some(owner)).pop().unwrap_or_default();

@@ -42,14 +42,14 @@ pub(crate) struct World {
     /// The fault phase has ended.
     pub(crate) faults_ended: Cell<bool>,
     pub(crate) is_done: Cell<bool>,
-    /// Number of running tasks that change jobs or members or restore a backup.
+    /// Number of running tasks that change jobs, change members or restore a backup.
     pub(crate) busy: Cell<u32>,
     /// Number of member replacements in progress.
     pub(crate) replacing: Cell<usize>,
     /// The generation of the observed cluster. See [`Host::generation`].
     pub(crate) generation: Cell<u32>,
     pub(crate) start_time: Instant,
-    /// Used only to hold its lock.
+    /// Data directory, used only to hold its lock.
     pub(crate) data: DataDir,
 }
 
@@ -162,7 +162,8 @@ impl World {
         }
     }
 
-    /// Called when a server responds to an RPC.
+    /// Checks a response that `host` sends to an RPC from `from`. `requested` and `responded` are the cluster generations of the sender and
+    /// of `host`.
     pub(crate) fn responded(&self, (from, requested): (&str, u32), host: &str, rpc: Rpc, body: (&[u8], &[u8])) {
         let (request, response) = body;
         self.trace.mix(response);

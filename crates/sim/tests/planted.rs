@@ -9,8 +9,8 @@ use floe_store::injected::{Bug, InjectedBug};
 /// Number of seeds within which a bug must be caught.
 const MAX_SEEDS: u64 = 40;
 
-/// A seed known to catch the bug, where the search starts. If code changes alter that run, the search continues and this number should be
-/// updated.
+/// The seed at which the search starts, known to catch the bug. If code changes alter that run, the search moves on to later seeds, and
+/// this number should be updated.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
         Bug::FailedEvaluationIsDone | Bug::NewLeaderDropsEvaluations => 2,

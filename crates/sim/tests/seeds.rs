@@ -98,7 +98,8 @@ struct Results {
 }
 
 /// Runs seeds on all cores until `next` is exhausted or one fails. A failing seed above `fixed` is run again, because only a reproducible
-/// failure is a finding about floe. Any other points at the simulation itself, which [`a_seed_run_twice_gives_the_same_trace`] covers.
+/// failure indicates a bug in floe. Any other failure indicates nondeterminism in the simulation, which
+/// [`a_seed_run_twice_gives_the_same_trace`] tests for.
 fn run_all(fixed: u64, next: impl Fn() -> Option<u64> + Sync) -> Results {
     let results = Mutex::new(Results::default());
     let (should_stop, next) = (AtomicBool::new(false), &next);
@@ -148,7 +149,7 @@ fn every_seed_is_well() {
         }
         panic!("{report}");
     }
-    // A fault that never takes effect is a coverage gap.
+    // Require every fault kind to have taken effect. One that never does is a coverage gap.
     let required = REQUIRED_EVENTS.iter().copied().chain(floe_sim::fault_names());
     let missing: Vec<_> = required.filter(|event| fixed >= FIXED_SEEDS && !seen.contains_key(event)).collect();
     assert!(missing.is_empty(), "in {seeds} seeds there was none of {missing:?}: the faults do not cover their targets");

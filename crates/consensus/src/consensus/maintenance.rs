@@ -63,7 +63,7 @@ impl Consensus {
 
     /// As leader, raises the cluster version to the highest that all members support. This is a new cluster's first command.
     pub(super) async fn raise_version(&self) -> Result<(), ProposeError> {
-        // Prevent servers from being added in the meantime.
+        // Hold the membership lock, so that no older server can be added while the version is raised.
         let _guard = self.membership_lock().lock().await;
         let own = self.inner.address.known_version();
         let known = if self.is_sole_voter() { own } else { self.common_version().unwrap_or(0).min(own) };

@@ -53,7 +53,7 @@ struct Inner {
     seen: Mutex<SeenProposals>,
     timings: Timings,
     address: ServerAddress,
-    /// This server's pending digest report.
+    /// This server's latest state digest, until it has been reported through the log.
     pending_report: watch::Receiver<Option<DigestReport>>,
     peers: Arc<Peers>,
     snapshot_receiver: SnapshotReceiver,
@@ -66,10 +66,10 @@ struct Inner {
 
 impl Consensus {
     /// Opens the server from the newest intact snapshot and the log after it. A sole voter is leader and has applied its whole log when
-    /// this returns; any other server catches up in the background. The first command of a new cluster sets its version.
+    /// this returns; any other server catches up in the background. The first command of a new cluster sets the cluster version.
     ///
     /// # Errors
-    /// If the files are damaged, in use, or from a newer build or another server, or if the server had to stop during recovery.
+    /// If the files are damaged, in use, or from a newer build or another server, or if the server had to stop during startup.
     pub async fn open(config: Config) -> Result<Self, OpenError> {
         let data = config.data.clone();
         let open = move || -> Result<_, OpenError> {
@@ -81,7 +81,7 @@ impl Consensus {
         Self::open_on(config, store, snapshots).await
     }
 
-    /// Like [`Consensus::open`], but with stores that the caller opened, for example on [`floe_store::twin`]. `config.data` is used only to
+    /// Like [`Consensus::open`], but with stores that the caller opened, for example on a simulated disk. `config.data` is used only to
     /// hold the lock.
     ///
     /// # Errors
@@ -100,8 +100,8 @@ impl Consensus {
         let (log, files) = (store.clone(), snapshots.clone());
         let restored = executor::blocking(move || startup::restore(&log, &files)).await.map_err(|_| OpenError::Runtime)??;
         TooOld::check(restored.state().cluster_version(), config.known_version)?;
-        // A stored cluster ID binds the server only once it has data. A snapshot counts even without entries, since a crash may leave
-        // nothing else.
+        // Ignore a stored cluster ID until the server has data from that cluster. A snapshot counts as data even without log entries, since
+        // a crash may leave nothing else.
         let has_data = store.bounds().last.is_some() || restored.last_index().is_some();
         startup::claim_log(&store, &config.id).await?;
         let stop = StopCell::new();
@@ -175,17 +175,17 @@ impl Consensus {
         self.inner.stamper.now()
     }
 
-    /// 128 random bits for local decisions.
+    /// 128 random bits, for decisions that are not replicated.
     pub fn random(&self) -> (u64, u64) {
         self.inner.stamper.random()
     }
 
-    /// Wakes when one of `topics` changes: for blocking queries and streams.
+    /// Subscribes to changes of `topics`, for blocking queries and streams.
     pub fn subscribe(&self, topics: Vec<floe_state::Topic>) -> crate::Subscription {
         self.inner.published.subscribe(topics)
     }
 
-    /// Watches the state. Clone the result of `borrow` immediately, because holding it blocks apply.
+    /// Watches the state. Clone the result of `borrow` immediately, because holding the borrow keeps new entries from being applied.
     pub fn watch(&self) -> watch::Receiver<State> {
         self.inner.published.watch()
     }
@@ -206,7 +206,7 @@ impl Consensus {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let extras = status::Extras {
             leader: self.inner.leadership.borrow().leader.clone(),
-            // openraft's metrics may lag behind responses already sent, but the applied index must not.
+            // Take the applied index from the state, because openraft's metrics may lag behind responses that were already sent.
             applied_index: self.view().log_index(),
             log: self.inner.store.stats(),
             is_removed: self.inner.peers.is_removed(),
@@ -261,8 +261,8 @@ impl Consensus {
         handler::reply(self, rpc, body).await
     }
 
-    /// Marks this server as permanently refused by its cluster, as reported by a member. It stops sending and handling RPCs, so that it
-    /// cannot form a second cluster with other refused servers. The rest of the agent keeps running.
+    /// Suspends Raft on this server after a member reports that it was permanently removed. The server stops sending and handling RPCs, so
+    /// that it cannot form a second cluster with other removed servers. The rest of the agent keeps running.
     pub fn retire(&self) {
         self.inner.peers.retire();
     }
@@ -291,8 +291,8 @@ impl Consensus {
     pub async fn shutdown(&self) {
         self.step_down().await;
         self.inner.stop.close();
-        // Use a separate task: openraft panics if its core failed and a call waiting for the reason was cancelled. The files must be closed
-        // regardless.
+        // Shut down in a separate task to contain a panic, since the files must be closed regardless. openraft panics if its core has
+        // failed and a call that was waiting for the failure reason was cancelled.
         let raft = self.inner.raft.clone();
         match executor::spawn(async move { raft.shutdown().await }).await {
             Ok(Ok(())) => {}
@@ -366,7 +366,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// The reason openraft stopped. Falls back to its metrics, because it may stop shortly before the reason is recorded.
+    /// The reason openraft stopped. Falls back to openraft's metrics, because it may stop shortly before the reason is recorded.
     pub(crate) fn stop_reason(&self) -> StopReason {
         let from_metrics = || match self.inner.raft.metrics().borrow_watched().running_state.clone() {
             Err(fatal) => StopReason::Failed(fatal.to_string()),

@@ -1,7 +1,8 @@
 //! Proposing a command from any server.
 //!
-//! The leader stamps and appends the command; other servers forward it to the leader. A forwarded command is retried only if it was
-//! definitely not appended, because it was not delivered or was rejected. Any other failure is [`ProposeError::OutcomeUnknown`].
+//! The leader adds a timestamp and random seed (the stamp) to the command and appends it; other servers forward it to the leader. A
+//! forwarded command is retried only if it was definitely not appended, because it was not delivered or was rejected. Any other failure is
+//! [`ProposeError::OutcomeUnknown`].
 
 use super::{
     Consensus,
@@ -121,8 +122,8 @@ impl Consensus {
         }
     }
 
-    /// Proposes a decision that this server made as leader, without forwarding. Losing leadership voids the decision: the new leader must
-    /// decide from its own state and must not receive the stale one.
+    /// Proposes a command that this server computed as leader, and never forwards it. After a leadership change the command may be stale,
+    /// so the new leader must compute its own from its own state.
     ///
     /// # Errors
     /// [`ProposeError::NotLeading`] if this server is not the leader; otherwise the same as [`Consensus::propose`].
@@ -153,8 +154,8 @@ impl Consensus {
         permit.map_err(overloaded)?.map_err(|_| ProposeError::Stopped { command: name, reason: StopReason::Closed })
     }
 
-    /// Rejects a command that the cluster version does not support yet. Before the version is set, commands pass here and wait for it
-    /// later.
+    /// Rejects a command that the cluster version does not support yet. Accepts every command while the version is unset, because the
+    /// leader checks again before appending.
     fn check_version(&self, command: &Command) -> Result<(), ProposeError> {
         match (command.since(), self.view().cluster_version()) {
             (needed, present) if present > 0 && needed > present => {
@@ -191,7 +192,7 @@ impl Consensus {
     async fn append(&self, command: &PreparedCommand, end: Instant, deadline: Duration) -> Attempt {
         let name = command.command.name();
         if self.view().cluster_version() == 0 && !matches!(command.command, Command::SetClusterVersion { .. }) {
-            // A cluster's first command must set its version, which the leader is about to do.
+            // Make the caller retry. A cluster's first command must set the cluster version, and the leader is about to propose it.
             return Attempt::NotAppended;
         }
         if let Err(rejection) = self.check_version(&command.command) {
@@ -208,7 +209,7 @@ impl Consensus {
         };
         match written {
             Err(_) => Attempt::Failed(match self.stop().get() {
-                // openraft may never respond to a command that is sent just as its core ends.
+                // Report a stop rather than a timeout: openraft may never respond to a command that is sent just as its core exits.
                 Some(reason) => ProposeError::Interrupted { command: name, reason },
                 None => ProposeError::Timeout { command: name, after: deadline },
             }),
@@ -216,7 +217,7 @@ impl Consensus {
             Ok(Err(RaftError::Fatal(_))) if injected::is_on(Bug::InterruptedIsRefused) => {
                 Attempt::Failed(ProposeError::Stopped { command: name, reason: self.stop_reason() })
             }
-            // openraft does not report whether it accepted the command before it stopped.
+            // The outcome is unknown, because openraft does not report whether it accepted the command before it stopped.
             Ok(Err(RaftError::Fatal(_))) => Attempt::Failed(ProposeError::Interrupted { command: name, reason: self.stop_reason() }),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Attempt::NotAppended,
             Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {
@@ -294,7 +295,7 @@ impl Consensus {
     }
 }
 
-/// Encodes the command and checks that its entry stays within the size limit for any stamp.
+/// Encodes the command and checks that its entry stays within the size limit, whatever timestamp and seed the leader adds.
 fn prepared(command: Command) -> Result<PreparedCommand, ProposeError> {
     let name = command.name();
     let prepared = PreparedCommand::new(command).map_err(|e| ProposeError::encode(name, e))?;

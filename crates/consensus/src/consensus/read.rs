@@ -46,10 +46,11 @@ impl Consensus {
         }
     }
 
-    /// The only server of a cluster acknowledges and exposes a write only once it is in its view, so it needs no read index.
+    /// Whether this server is the confirmed leader and only member of its cluster. Such a server acknowledges and exposes a write only
+    /// after publishing it in the local state, so that state is always current.
     fn has_all_writes(&self) -> bool {
         let metrics = self.raft().server_metrics().borrow_watched().clone();
-        // Until the removal of the last other server is committed, the old majority still applies.
+        // Require a committed membership: until the removal of the last other server is committed, the old majority still applies.
         let is_committed = || {
             let membership = metrics.membership_config.log_id().as_ref();
             membership.is_some_and(|id| position(id).index <= self.view().log_index())

@@ -1,4 +1,4 @@
-//! Leader lookup with retries, and advice for when there is no leader.
+//! Leader lookup with retries, and the troubleshooting advice included in "no leader" errors.
 
 use super::Consensus;
 use crate::{
@@ -24,7 +24,7 @@ pub(crate) fn deadline_in(span: Duration) -> Instant {
     Instant::now() + span.min(MAX_WAIT)
 }
 
-/// Where to send a request for the leader.
+/// Destination of a request that only the leader can handle.
 pub(crate) enum Leader {
     /// This server is the leader, according to openraft.
     Local,
@@ -63,7 +63,7 @@ impl LeaderSearch {
         true
     }
 
-    /// Restarts the retry period after a leadership transfer.
+    /// Restarts the retry period. Called after a leadership transfer.
     pub(crate) fn renew(&mut self, server: &Consensus) {
         self.retry_until = self.end.min(deadline_in(server.timings().leader_wait));
     }
@@ -80,7 +80,8 @@ impl LeaderSearch {
 }
 
 impl Consensus {
-    /// Starts a leader search. Time already spent without a leader counts against it, so requests fail fast once quorum is lost.
+    /// Starts a leader search. Time already spent without a leader is deducted from the retry period, so requests fail fast once quorum is
+    /// lost.
     pub(crate) fn search(&self, deadline: Duration) -> LeaderSearch {
         let retry_until = self.timings().leader_wait.saturating_sub(self.last_contact());
         let retry_until = deadline_in(deadline.min(retry_until));
@@ -105,8 +106,8 @@ impl Consensus {
         leader.filter(|leader| leader.id != *self.id()).map_or(Leader::Unknown, Leader::Remote)
     }
 
-    /// Resolves once no leader has been known for `leader_wait`. Never resolves after this server has stopped; openraft reports that
-    /// instead.
+    /// Resolves once no leader has been known for `leader_wait`. Never resolves after this server has stopped, because the caller's pending
+    /// openraft call then returns an error.
     pub(crate) async fn leader_lost(&self) {
         let mut leadership = self.leadership();
         let leader_wait = self.timings().leader_wait;
@@ -173,16 +174,16 @@ impl Consensus {
     }
 }
 
-/// Waits until leadership differs from `seen` or until the given instant. The next attempt shows which happened.
+/// Waits until leadership differs from `seen`, or at most until `until`. The caller retries in either case.
 async fn wait_for_change(mut leadership: watch::Receiver<Leadership>, seen: &Leadership, until: Instant) {
     let changed = async { leadership.wait_for(|current| current != seen).await.is_ok() };
     if let Ok(false) = timeout_at(until, changed).await {
-        // The sender is gone, so no change will be reported.
+        // The sender was dropped, so the wait returned immediately. Sleep to avoid a busy loop.
         sleep(MAX_BACKOFF).await;
     }
 }
 
-/// Lists the unreachable servers if quorum is lost without them.
+/// Builds the advice for a "no leader" error. Names the unreachable servers if the remaining voters lack a quorum.
 fn quorum_advice(unreachable: &[&Server], voters: usize) -> String {
     let needed = voters / 2 + 1;
     let here = voters.saturating_sub(unreachable.len());

@@ -42,7 +42,8 @@ impl Consensus {
     /// Writes the initial membership entry of a new cluster.
     async fn bootstrap(&self, voters: &BTreeMap<ServerId, ServerAddress>, limit: Duration) -> Result<(), OpenError> {
         self.save_cluster_id(ClusterId::from_servers(voters.keys())).await.map_err(OpenError::Stopped)?;
-        // All initial servers must write an identical entry, and none knows the others' versions.
+        // Record version 0 (not reported) if there are several voters. All initial servers must write an identical entry, and none knows
+        // the others' versions.
         let is_sole_voter = voters.len() == 1;
         let with_version = |(id, address): (&ServerId, &ServerAddress)| {
             let version = if is_sole_voter { self.inner.address.version } else { 0 };
@@ -52,14 +53,14 @@ impl Consensus {
             .initialize(voters.iter().map(with_version).collect::<BTreeMap<_, _>>())
             .await
             .map_err(|_| OpenError::Stopped(self.stop_reason()))?;
-        // openraft's metrics are updated slightly later.
+        // Wait for the new membership to appear in openraft's metrics, which are updated slightly later.
         let is_member = |m: &Metrics| m.membership_config.membership().get_node(self.id()).is_some();
         let result = self.raft().wait(Some(limit)).metrics(is_member, "the first entry").await;
         result.map(drop).map_err(|_| OpenError::NotReady(limit))
     }
 
-    /// Assigns a cluster ID to a single-server log written before cluster IDs existed, derived as for a new cluster. A joining server may
-    /// have heard from a leader but have no entries yet; it belongs to no cluster.
+    /// Assigns a cluster ID to a single-server log written before cluster IDs existed, derived as for a new cluster. Skips a log without
+    /// voters: a joining server may have heard from a leader but have no entries yet, and so belongs to no cluster.
     async fn ensure_cluster_id(&self) -> Result<(), OpenError> {
         let voters: Vec<ServerId> = self.raft().voter_ids().collect();
         if voters.is_empty() || self.cluster().is_some() {
@@ -68,9 +69,10 @@ impl Consensus {
         self.save_cluster_id(ClusterId::from_servers(voters.iter())).await.map_err(OpenError::Stopped)
     }
 
-    /// After a recovery, snapshots and purges the older entries before they can be replicated. They contain the old cluster's memberships.
-    /// A survivor that rejoins under its ID and replays them would briefly consider itself a voter; the initial server would consider
-    /// itself the sole voter, which can elect itself. If this is interrupted by a crash, the next start finishes it.
+    /// After a recovery from quorum loss, snapshots and purges the older entries before they can be replicated, because they contain the
+    /// old cluster's memberships. A server that rejoins under its old ID and replays them would briefly consider itself a voter. The server
+    /// that bootstrapped the old cluster would even consider itself the sole voter and could elect itself. If a crash interrupts the purge,
+    /// the next start finishes it.
     async fn purge_pre_recovery_log(&self, limit: Duration) -> Result<(), OpenError> {
         let store = &self.inner.store;
         let Some(boundary) = store.switch_point().filter(|boundary| store.bounds().purged < Some(*boundary)) else { return Ok(()) };

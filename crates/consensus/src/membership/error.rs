@@ -122,7 +122,7 @@ pub enum ChangeError {
 }
 
 impl ChangeError {
-    /// Whether the error depends on the leader's latest contact with its peers and may clear shortly.
+    /// Whether the error reflects a peer's current reachability or lag, and so may clear shortly.
     pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Behind { .. } | Self::Empty { .. } | Self::Silent { .. } | Self::NoQuorum { .. })
     }

@@ -62,7 +62,7 @@ impl Consensus {
         while self.leadership().borrow().is_leader {
             match self.planner().plan(change) {
                 Ok(plan) => return Ok(Some(plan)),
-                // Allow a grace period for a server that has just returned or runs on a busy machine.
+                // Retry briefly, to allow for a server that has just restarted or runs on a busy machine.
                 Err(error) if error.is_transient() && Instant::now() < retry_until => sleep(RETRY_INTERVAL).await,
                 Err(error) => return Err(error),
             }
@@ -110,7 +110,7 @@ impl Consensus {
         }
     }
 
-    /// Transfers leadership so that the new leader can apply the change to this server.
+    /// Transfers leadership before a change that removes this server, so that the new leader can make the change.
     async fn transfer_for_change(&self, change: &Change, end: Instant) -> ChangeResponse {
         let to = match self.planner().plan(&Change::Transfer(None)) {
             Ok(Plan::Transfer(to)) => to,
@@ -191,7 +191,7 @@ impl Consensus {
         .await
     }
 
-    /// Retries a write until no earlier entry blocks it.
+    /// Retries a membership write while it conflicts with an earlier entry, until `end`.
     async fn write_with_retry<F: Future<Output = WriteResult>>(&self, end: Instant, write: impl Fn() -> F) -> Result<(), StepError> {
         loop {
             let written = tokio::select! {

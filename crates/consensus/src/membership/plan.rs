@@ -1,4 +1,4 @@
-//! Validates and plans membership changes. Pure.
+//! Validates and plans membership changes. Performs no I/O.
 
 use super::{ChangeError, Member};
 use crate::{ServerId, config::MAX_PROMOTE_LAG, network::wire::Change};
@@ -19,7 +19,7 @@ pub(super) struct MemberState {
 #[derive(Clone, Debug)]
 pub(super) struct Planner {
     pub(super) own_id: ServerId,
-    /// The cluster's command version.
+    /// The current cluster version, which every added server must support.
     pub(super) cluster_version: u32,
     pub(super) members: BTreeMap<ServerId, MemberState>,
 }
@@ -161,8 +161,8 @@ mod tests {
         name.to_owned().into()
     }
 
-    /// A planner for leader "a". In `members`, a capital letter is a voter, "!" means unreachable, "+" lagging too far and "0" an empty
-    /// log.
+    /// A planner for leader "a". `members` is a space-separated list of one-letter names, in upper case for voters. The suffix "!" marks a
+    /// member as unreachable, "+" as lagging too far, and "0" as having an empty log.
     fn planner(members: &str) -> Planner {
         let parse = |spec: &str| {
             let letter: String = spec.chars().take(1).collect();

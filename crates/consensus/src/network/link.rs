@@ -19,7 +19,7 @@ use floe_store::{
 use serde::{Serialize, de::DeserializeOwned};
 use std::{future::Future, sync::Arc, time::Duration};
 
-/// Creates links for openraft.
+/// Creates a [`Link`] for each peer, on openraft's request.
 #[derive(Clone)]
 pub(crate) struct Network {
     peers: Arc<Peers>,
@@ -68,8 +68,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Result<AppendResponse, RpcError> {
-        // openraft allows one heartbeat interval, but a follower may need longer to persist entries. If the response always arrived after
-        // the timeout, the same entries would be resent indefinitely.
+        // Extend the timeout for requests with entries. openraft allows one heartbeat interval, but a follower may need longer to persist
+        // them. If the response always arrived after the timeout, the same entries would be resent indefinitely.
         let deadline = if request.entries.is_empty() { option.soft_ttl() } else { self.append_deadline.max(option.soft_ttl()) };
         let response = self.call(Rpc::Append, &request, deadline).await;
         if injected::is_on(Bug::LostResponseIsSuccess)

@@ -3,8 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | `wire` | request and response types beyond openraft's own |
-//! | `peers` | the address book, last-contact times, and the single path for outgoing RPCs |
-//! | `link` | openraft's network traits on top of `peers` |
+//! | `peers` | peer addresses, last-contact times, and the function that sends every outgoing RPC |
+//! | `peer_client` | openraft's network traits on top of `peers` |
 //! | `handler` | handlers for incoming RPCs |
 //! | `snapshot_sender`, `snapshot_receiver` | chunked snapshot transfer |
 //!
@@ -41,9 +41,9 @@ pub enum Rpc {
     Propose,
     /// Requests the read index for a linearizable read.
     ReadIndex,
-    /// Asks in which term the target is the leader.
+    /// Probes a leader that missed heartbeats. The response is the term in which the target is the leader, if any.
     Leads,
-    /// Asks whether the target also finds the leader absent and would vote for the caller.
+    /// Asks whether the target agrees that the leader has exited, and would vote for the caller.
     Candidacy,
     /// Forwards a membership change or leadership transfer to the leader.
     Change,
@@ -122,7 +122,7 @@ pub trait Transport: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Vec<u8>, TransportError>>;
 
-    /// A known local problem that keeps this machine from reaching other servers. Included in "no leader" errors.
+    /// Describes a known local problem that keeps this machine from reaching other servers. Included in "no leader" errors.
     fn diagnosis(&self) -> Option<String> {
         None
     }

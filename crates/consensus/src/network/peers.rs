@@ -1,8 +1,8 @@
-//! Peer addresses and reachability, and the single path for outgoing RPCs.
+//! Peer addresses and reachability. Every outgoing RPC goes through [`Peers::call`].
 //!
-//! An address in the membership can be stale, so one that a server reported itself ([`Peers::learn`]) takes precedence until the membership
-//! has a newer one. Reachability is derived from regular traffic: a leader contacts every peer with each heartbeat, and a server without a
-//! leader requests votes from all of them.
+//! An address in the membership can be stale, so an address that a server reported for itself ([`Peers::learn`]) takes precedence until the
+//! membership has a newer one. Reachability is derived from regular traffic: a leader contacts every peer with each heartbeat, and a server
+//! without a leader requests votes from all of them.
 
 use super::{Delivery, Rpc, Transport, wire};
 use crate::{ClusterId, Server, ServerAddress, ServerId, codec, raft_types::Membership};
@@ -60,7 +60,7 @@ pub(crate) struct Peers {
     leader_contact: watch::Sender<Option<Instant>>,
     is_removed: AtomicBool,
     is_muted: AtomicBool,
-    /// This server was permanently removed from its cluster and takes part in none.
+    /// This server was permanently removed from its cluster, so it neither sends nor handles RPCs.
     is_retired: AtomicBool,
     /// Limits outgoing snapshot transfers to one at a time.
     pub(super) snapshot_permit: Semaphore,
@@ -157,7 +157,7 @@ impl Peers {
         self.leader_contact.borrow().map(|at| at.elapsed())
     }
 
-    /// Whether `id` is the first voter other than this server.
+    /// Whether `id` is the first voter other than this server. Used only by an injected bug.
     pub(crate) fn is_first_other_voter(&self, id: &ServerId) -> bool {
         let first = self.book().iter().find(|(other, peer)| peer.is_voter && **other != self.own_id).map(|(first, _)| first.clone());
         first.as_ref() == Some(id)
@@ -179,7 +179,7 @@ impl Peers {
         self.is_removed.load(Ordering::Relaxed)
     }
 
-    /// Marks this server as permanently refused. It neither sends nor handles RPCs until it is reinstated.
+    /// Marks this server as permanently removed. It neither sends nor handles RPCs until [`Peers::reinstate`] is called.
     pub(crate) fn retire(&self) {
         self.set_removed();
         self.is_retired.store(true, Ordering::Relaxed);
@@ -194,7 +194,7 @@ impl Peers {
         self.is_retired.load(Ordering::Relaxed)
     }
 
-    /// Sets whether this server, as leader, withholds replication traffic.
+    /// Sets whether this server, as a leader without a quorum, stops sending entries and snapshots.
     pub(crate) fn set_muted(&self, is_muted: bool) {
         self.is_muted.store(is_muted, Ordering::Relaxed);
     }

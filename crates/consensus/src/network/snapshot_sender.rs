@@ -1,7 +1,7 @@
 //! Sends a snapshot to another server in chunks.
 //!
-//! Transfers run one at a time, because queueing costs a lagging server less than sharing the bandwidth. A failed transfer restarts with
-//! the snapshot that is newest by then.
+//! Transfers run one at a time, because a lagging server catches up sooner by waiting in a queue than by sharing the bandwidth. A failed
+//! transfer restarts with the latest snapshot.
 
 use super::{
     Rpc,

@@ -1,4 +1,4 @@
-//! Request and response types beyond openraft's own. Pure. Everything is MessagePack with field names, so that later builds can add fields.
+//! Request and response types beyond openraft's own. Everything is MessagePack with field names, so that later builds can add fields.
 
 use crate::{
     ChangeError, ClusterId, Server, ServerAddress, ServerId,
@@ -62,10 +62,11 @@ pub(crate) enum ProposeResponse {
     Unknown,
 }
 
-/// Request of [`crate::Rpc::Candidacy`]. The response is a boolean.
+/// Request of [`crate::Rpc::Candidacy`], sent by a follower that found that the leader has exited. The response is whether the target
+/// agrees and would vote for the caller.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Candidacy {
-    /// The absent leader's vote.
+    /// The exited leader's vote, which identifies the leader and its term.
     pub(crate) absent: Vote,
     /// The caller's last log ID.
     pub(crate) last: Option<LogId>,
@@ -103,7 +104,7 @@ pub(crate) enum ChangeResponse {
     Done,
     /// Nothing was changed because this server is not the leader.
     NotLeader,
-    /// Only leadership was transferred. The new leader can complete the change.
+    /// The leader only transferred leadership. The caller must resend the change to the new leader.
     HandedOver,
     Failed(ChangeError),
 }

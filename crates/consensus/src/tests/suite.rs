@@ -43,7 +43,7 @@ impl StoreBuilder<TypeConfig, Log, Machine> for InMemory {
     }
 }
 
-/// The suite sleeps for seconds to let background storage work settle. The paused clock skips those sleeps.
+/// The suite sleeps for seconds to let background storage work finish. The paused clock skips those sleeps.
 #[tokio::test(start_paused = true)]
 async fn storage_passes_openraft_suite() {
     Suite::test_all(InMemory).await.unwrap();

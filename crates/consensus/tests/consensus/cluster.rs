@@ -48,7 +48,8 @@ async fn first_command_sets_the_version_on_any_leader() {
         let commands: Vec<Command> = read_log(dir.path()).iter().filter_map(command_of).map(|e| e.command).collect();
         let (versions, others): (Vec<_>, Vec<_>) = commands.iter().partition(|c| matches!(c, Command::SetClusterVersion { .. }));
         assert_eq!(others.len(), 3);
-        // The common version is known once all servers have reported theirs, which may be immediately.
+        // Expect one or two version commands. The version is raised once all servers have reported theirs, which may happen before the
+        // first command.
         assert!(matches!(commands[0], Command::SetClusterVersion { .. }) && versions.len() <= 2, "{commands:?}");
         assert_eq!(versions.last(), Some(&&Command::SetClusterVersion { version: CLUSTER_VERSION }));
     }
@@ -58,7 +59,7 @@ async fn first_command_sets_the_version_on_any_leader() {
 async fn leader_decisions_are_not_forwarded() {
     let cluster = Cluster::with_timings(&THREE, stable_timings()).await;
     let leader = cluster.leader().await;
-    // No command is accepted until the cluster version is in the log.
+    // Wait for the cluster version with an ordinary write, because no command is accepted until the version is in the log.
     cluster.get(&leader).propose(register("first")).await.unwrap();
     cluster.get(&leader).propose_as_leader(register("by-the-leader")).await.unwrap();
     for name in cluster.others(&leader) {

@@ -53,7 +53,7 @@ fn child() {
     });
 }
 
-/// Runs a child, kills it after `wanted` acknowledgements and returns all acknowledgements.
+/// Runs a child, kills it after `kill_after` acknowledgements and returns all acknowledgements as (index, node ID) pairs.
 fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["kill::child", "--exact", "--ignored", "--nocapture", "--test-threads=1"])
@@ -66,7 +66,7 @@ fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
     let mut is_killed = false;
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
-        // The kill may truncate a line. A complete line ends in a three-part ID.
+        // Skip a line that the kill truncated. A complete line ends in a three-part ID.
         let mut fields = line.split_once("ack ").map_or("", |(_, rest)| rest).split(' ');
         if let (Some(Ok(index)), Some(id)) = (fields.next().map(str::parse), fields.next())
             && id.split('.').count() == 3
@@ -80,7 +80,7 @@ fn run_and_kill(dir: &Path, round: u64, wanted: u64) -> Vec<(u64, String)> {
     }
     let status = child.wait().unwrap();
     assert!(is_killed && !status.success(), "the child ended by itself: {status}");
-    // The last line may have lost trailing digits.
+    // Drop the last acknowledgement, whose line may have lost trailing digits.
     acknowledged.pop();
     acknowledged
 }

@@ -42,7 +42,7 @@ async fn exited_leader_is_replaced_before_its_lease_expires() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_target_waits_for_the_last_entry() {
-    // Followers suspect the leader only after 1.5 heartbeats.
+    // Use a long heartbeat interval, so that a transfer is much faster than the 1.5 intervals after which followers suspect the leader.
     let heartbeat = Duration::from_secs(1);
     let cluster = Cluster::with_timings(&["a", "b", "c"], Timings { heartbeat, ..long_lease() }).await;
     let leader = cluster.leader().await;

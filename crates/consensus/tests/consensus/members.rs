@@ -145,7 +145,7 @@ async fn server_with_only_a_snapshot_keeps_its_cluster_id() {
     wait_for("the learner's snapshot", || learner.status().snapshot.map(drop)).await;
     cluster.crash("b").await;
     drop_log_entries(&cluster.hosts["b"].config.data).await;
-    // Keep it off the network: the leader knows that it had entries after the snapshot, which a real crash would not have lost.
+    // Reopen the learner off the network. The leader knows that it had entries after the snapshot, which a real crash would not have lost.
     let reopened = Consensus::open(cluster.hosts["b"].config.clone()).await.unwrap();
     assert_eq!(reopened.cluster(), leader.cluster());
     reopened.shutdown().await;
@@ -180,7 +180,7 @@ async fn server_that_lost_its_disk_rejoins_under_a_new_id() {
     cluster.get(&leader).propose(register("before")).await.unwrap();
     let lost = cluster.others(&leader)[0].clone();
     cluster.crash(&lost).await;
-    // It must not vote under its old ID, because it has lost its earlier votes and acknowledgements.
+    // The server must not vote under its old ID, because it has lost its earlier votes and acknowledgements.
     let old = cluster.hosts.remove(&lost).unwrap();
     cluster.add(&lost, Start::Join).await;
     wait_for("the leader to call it", || (cluster.net.calls(&lost, Rpc::Append) > 0).then_some(())).await;
@@ -189,7 +189,7 @@ async fn server_that_lost_its_disk_rejoins_under_a_new_id() {
     cluster.crash(&lost).await;
     cluster.hosts.remove(&lost);
     drop(old);
-    // It can join and vote under a new ID at the same address.
+    // The server can join and vote under a new ID at the same address.
     cluster.add_with("new", Start::Join, |config| config.address = address(&lost)).await;
     cluster.get(&leader).add_learner(id("new"), address(&lost)).await.unwrap();
     promote(&cluster, "new", &leader).await;
@@ -249,7 +249,7 @@ async fn server_removed_while_down_finds_out_without_disruption() {
     tokio::time::sleep(Duration::from_millis(800)).await;
     assert_eq!(cluster.get(&leader).status().term, term);
     assert!(cluster.get(&leader).leadership().borrow().is_leader);
-    // The leader can add it again as a regular member.
+    // The leader can add the removed server again as a regular member.
     cluster.get(&leader).add_learner(id(&offline), address(&offline)).await.unwrap();
     promote(&cluster, &offline, &leader).await;
     wait_for("the server to be back", || (!removed.status().is_removed).then_some(())).await;

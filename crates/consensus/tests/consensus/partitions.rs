@@ -93,7 +93,7 @@ async fn check_isolated_leader(is_blackhole: bool) {
     cluster.net.faults(|f| f.is_blackhole = is_blackhole);
     cluster.net.isolate(&isolated, &rest);
     cluster.leader_of(&rest).await;
-    // On a loaded machine a second election may follow the first.
+    // Retry the write, because on a loaded machine a second election may follow the first.
     let majority = async { while cluster.get(rest[0]).propose(register("majority")).await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(20), majority).await.unwrap();
     let refused = cluster.get(&isolated).propose(register("minority")).await.unwrap_err();

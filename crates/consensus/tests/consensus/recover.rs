@@ -1,5 +1,5 @@
-//! Recovery from permanent loss of quorum, with one of three and two of five servers. All of the survivors' data is kept, and returning
-//! servers of the old cluster cause no disruption.
+//! Recovery from permanent loss of quorum, when one of three or two of five servers survive. All of the survivors' data is kept, and
+//! returning servers of the old cluster cause no disruption.
 
 use crate::support::{
     net::{Cluster, address, id, stable_timings},
@@ -50,7 +50,7 @@ async fn one_of_three_recovers_and_old_servers_cannot_disrupt_it() {
     recovered.propose(register("still")).await.unwrap();
     assert_eq!(recovered.leadership().borrow().term, term, "the recovered leader was not deposed");
     assert!(cluster.get("b").view().node(&"after".into()).is_none(), "nothing was replicated to the old cluster");
-    // Once retired, they stop participating.
+    // Once told that they were removed, the old servers stop participating.
     cluster.get("b").retire();
     cluster.get("c").retire();
     for name in ["b", "c"] {
@@ -91,7 +91,7 @@ async fn two_of_five_recover_and_the_second_rejoins_under_its_id() {
     let first = cluster.get(&survivor);
     assert!(first.view().node(&"one-lacks-it".into()).is_some());
     assert!(!first.view().is_agent_revoked(&format!("id-{behind}")));
-    // With its old log it still belongs to the old cluster. With an empty log it can join.
+    // With its old log, the lagging server still belongs to the old cluster. With an empty log it can join.
     cluster.start(&behind).await;
     first.add_learner(id(&behind), address(&behind)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -106,7 +106,7 @@ async fn two_of_five_recover_and_the_second_rejoins_under_its_id() {
     cluster.close().await;
 }
 
-/// The initial server was once the sole voter. When it rejoins with an empty log, it must not assume that role again.
+/// The server that bootstrapped the cluster was once its sole voter. When it rejoins with an empty log, it must not assume that role again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn initial_server_rejoins_only_as_a_learner() {
     let mut cluster = Cluster::with_timings(&["b"], stable_timings()).await;

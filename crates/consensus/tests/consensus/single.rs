@@ -196,7 +196,7 @@ async fn entry_size_limit_is_enforced() {
 async fn proposal_times_out_at_its_deadline() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
-    // A proposal completes only once the view is updated, and holding a borrow blocks that update.
+    // Force a timeout by holding a borrow of the state. That blocks its update, which a proposal waits for.
     let watch = server.watch();
     let held = watch.borrow();
     let error = server.propose_within(register("n"), Duration::from_millis(20)).await.unwrap_err();
@@ -220,7 +220,7 @@ async fn an_idle_server_writes_nothing_and_stops_quickly() {
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path()).await;
     let before = server.status().log.commits;
-    // More than three maximum election timeouts, so every timer has fired.
+    // Sleep for more than three maximum election timeouts, so that every timer has fired.
     tokio::time::sleep(Duration::from_millis(2700)).await;
     // The log may write one final deferred commit.
     let commits = server.status().log.commits - before;
@@ -245,7 +245,8 @@ async fn a_second_server_on_the_same_files_is_refused() {
     Consensus::open(config).await.unwrap().shutdown().await;
 }
 
-/// With a command unknown to this build, the server refuses to start rather than run with a wrong state, and gives advice.
+/// A server that finds an unknown command in its log refuses to start rather than run with a wrong state, and tells the operator to
+/// upgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entry_from_newer_build_stops_the_server() {
     let dir = tempfile::tempdir().unwrap();

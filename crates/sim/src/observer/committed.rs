@@ -170,7 +170,7 @@ impl Observer {
     /// Creates the observer for a cluster recovered from `records`. Exactly the entries of that log count as committed.
     pub(crate) fn after_recovery(&mut self, world: &World, name: &str, records: &[LogRecord], recovery: u64) -> Observer {
         let (refused, mut memberships) = (self.refused.clone(), self.memberships.clone());
-        // The new cluster may reuse the old cluster's terms for different entries.
+        // Drop memberships from the recovery entry on, because the new cluster may reuse the old cluster's terms for different entries.
         memberships.retain(|(index, _), _| *index < recovery);
         let mut next = Observer { recovery: Some(recovery), refused, memberships, ..Observer::default() };
         let first = records.first().map_or(0, LogRecord::index);
@@ -193,11 +193,12 @@ impl Observer {
         next
     }
 
-    /// A membership takes effect once it is in the log, so the quorum may belong to the membership at this entry or to a later one.
+    /// Checks that a committed entry is stored on a majority of voters. A membership takes effect once it is in the log, so the majority
+    /// may be of the membership at this entry or of a later one.
     fn check_quorum(&self, world: &World, name: &str, index: u64, term: u64) {
         let has_entry = |id: &String| {
             let host_name = id.strip_prefix("id-").unwrap_or(id);
-            // A server that lost its log may have had the entry when it acknowledged it.
+            // Count a server that lost its log, because it may have had the entry when it acknowledged it.
             let is_lost = world.hosts.borrow().get(host_name).is_some_and(|host| host.health == DiskHealth::LostLog);
             is_lost || self.servers.get(host_name).is_some_and(|server| server.log.holds(index, term))
         };

@@ -204,7 +204,7 @@ impl Observer {
                 }
             }
         }
-        // Unsynced entries may be gone, which does not count as truncation.
+        // Reset the mirror, so that unsynced entries lost in the crash do not count as a truncation.
         let server = self.servers.entry(name.to_owned()).or_default();
         server.log = LogMirror::default();
         server.compared = 0;
@@ -217,8 +217,8 @@ impl Observer {
         let Some(((_, term), candidate)) = last_vote else { return };
         let stored = log.vote().and_then(|bytes| wire::vote(&bytes));
         let is_stored = stored.as_ref().is_some_and(|stored| {
-            // The vote may be replaced by that of a leader elected in the same term, since no other candidate of that term can get it any
-            // more.
+            // Also accept a committed vote for a leader elected in the same term. It may replace the server's own vote, since no other
+            // candidate of that term can get that vote any more.
             let is_same = stored.leader_id.voted_for.as_ref() == Some(candidate) || stored.committed;
             stored.leader_id.term > *term || (stored.leader_id.term == *term && is_same)
         });

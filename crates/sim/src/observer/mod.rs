@@ -1,11 +1,11 @@
-//! Checks the invariants: on every active server after each instant, and on every response between servers.
+//! Checks the invariants: on every active server before the simulated clock advances, and on every response between servers.
 //!
 //! | module | checks |
 //! |---|---|
 //! | `logs` | each server's current and past log contents |
 //! | `committed` | the committed entries and the states that they produce |
 //! | `plans` | scheduler plans |
-//! | `servers` | terms, leaders, views, snapshots |
+//! | `servers` | terms, leaders, applied states, snapshots |
 //! | `responses` | votes and acknowledgements as a server sends them; responses to clients |
 
 mod committed;
@@ -27,12 +27,12 @@ use std::{
 #[derive(Default)]
 pub(crate) struct ServerRecord {
     log: LogMirror,
-    /// Identifies the server run that the following fields describe.
+    /// Task owner of the server process that the following fields describe. Changes at each restart.
     owner: Option<Owner>,
     term: u64,
     committed: u64,
     view_log_index: u64,
-    /// The view's state index.
+    /// The last observed index of the server's state, as used in rows and API responses.
     index: u64,
     snapshot: u64,
     leader_term: Option<u64>,
@@ -59,12 +59,13 @@ pub(crate) struct Observer {
     acknowledged_values: BTreeMap<u64, String>,
     /// Restores reported as successful. Checked at the end, because the response may be observed before the entries.
     restored: Vec<Restored>,
-    /// Index of the recovery's membership entry, which leaves one voter regardless of the previous voters.
+    /// Index of the membership entry written by a recovery from quorum loss. That entry leaves one voter, regardless of the previous
+    /// voters.
     recovery: Option<u64>,
 }
 
 impl Observer {
-    /// Checks the servers whose tasks ran.
+    /// Checks the servers whose tasks ran since the last call.
     pub(crate) fn observe(&mut self, world: &Rc<World>, touched: &BTreeSet<Owner>) {
         let hosts = world.hosts.borrow();
         let touched: Vec<_> = hosts

@@ -1,4 +1,4 @@
-//! Checks the plans that the leader writes.
+//! Checks the scheduler plans that the leader commits.
 
 use crate::{invariant::Invariant, nodes::NODE_SHARES, world::World};
 use floe_model::{AllocClientStatus, AllocDesiredStatus, Allocation};
@@ -41,12 +41,12 @@ fn check_plan(world: &World, state: &State, plan: &Plan) {
             world.violated(Invariant::NodeNeverOverfilled, format!("{shares} of {NODE_SHARES} are given away on {id}"));
         }
     }
-    // Jobs whose versions overlap have their own check.
+    // Skip jobs with rollout features, whose versions may overlap. The `rollouts` module checks them.
     let Some(job) = plan.job.as_ref().filter(|job| !job.uses_rollout_features()) else { return };
     let is_live =
         |alloc: &&std::sync::Arc<Allocation>| alloc.desired_status == AllocDesiredStatus::Run && !alloc.client_status.is_terminal();
     let mut names = BTreeSet::new();
-    // `disconnect` keeps an unknown allocation beside its replacement until its node reports it.
+    // Exempt an allocation with unknown status: a `disconnect` block keeps it beside its replacement until its node reports again.
     let is_replaced = |alloc: &Allocation| alloc.client_status == AllocClientStatus::Unknown && !alloc.next_allocation.is_empty();
     for alloc in state.allocs_of_job(&job.key()).filter(is_live).filter(|alloc| !is_replaced(alloc)) {
         if !names.insert(alloc.name.clone()) {

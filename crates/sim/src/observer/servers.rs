@@ -1,4 +1,4 @@
-//! Checks each server's terms, leadership, views and snapshots.
+//! Checks each server's terms, leadership, applied state (its view) and snapshots.
 
 use super::Observer;
 use crate::{
@@ -11,7 +11,8 @@ use crate::{
 use floe_consensus::{Status, status::Role};
 use std::rc::Rc;
 
-/// A view is compared with the replay at every multiple of this index, at each start and at the end. Every snapshot is compared too.
+/// A server's state is compared with a replay of the committed log at every multiple of this index, at each start and at the end. Every
+/// snapshot is compared too.
 const COMPARE_INTERVAL: u64 = 16;
 
 impl Observer {
@@ -63,7 +64,8 @@ impl Observer {
         }
         tracked.committed = committed;
         let (Some(log), Some(at)) = (&host.log, &status.committed) else { return };
-        // While a snapshot is replacing the log, the remaining entries need not be the committed ones.
+        // Skip the check if the log lacks the committed entry. While a snapshot is replacing the log, the remaining entries need not be the
+        // committed ones.
         if log.read(at.index..at.index + 1).unwrap_or_default().first().is_none_or(|record| record.position.term != at.term) {
             return;
         }

@@ -265,7 +265,7 @@ impl Cluster {
     /// Waits until all running servers know the leader and returns its name.
     pub async fn leader(&self) -> String {
         let running = self.running();
-        // The leader may change while waiting.
+        // Look up the leader again on every poll, because it may change while waiting.
         wait_for("a leader known to all servers", || {
             let (name, _) = running.iter().find(|(_, server)| server.leadership().borrow().is_leader)?;
             let is_known = |l: &Leadership| l.leader.as_ref().is_some_and(|s| s.id == id(name));
