@@ -1,4 +1,4 @@
-//! Feeds arbitrary input to the parser that `FLOE_FUZZ` names. One binary serves all, because instrumented builds are slow.
+//! Feeds arbitrary input to the parser selected by `FLOE_FUZZ`. All parsers share one binary, because instrumented builds are slow.
 #![no_main]
 
 use floe_jobspec::{Format, ParseInput};
@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 static TARGET: LazyLock<String> = LazyLock::new(|| std::env::var("FLOE_FUZZ").expect("FLOE_FUZZ names the parser"));
 
-/// Parses a job as the server does. Errors are formatted too, since that cuts the source text.
+/// Parses a job as the server does. Errors are formatted too, because formatting slices the source text.
 fn job(text: &str, format: Format) {
     match floe_jobspec::parse(&ParseInput::text(text, "job", format)) {
         Ok(mut parsed) => floe_model::canonical::canonicalize(&mut parsed.job),

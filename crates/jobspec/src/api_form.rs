@@ -11,7 +11,8 @@ use crate::{
 pub(crate) fn detect(data: &Data) -> Option<&Data> {
     let Node::Map(entries) = &data.node else { return None };
     let find = |name: &str| entries.iter().find(|e| &*e.key == name);
-    // In the job language, `job` holds labelled blocks, so none of its values is a string.
+    // A lowercase `job` key is API format only if it has a string `ID`. In the job language, `job` holds labelled blocks, so none of its
+    // values is a string.
     let has_id = |job: &Data| {
         job.to_json().as_object().is_some_and(|job| job.iter().any(|(key, value)| key.eq_ignore_ascii_case("ID") && value.is_string()))
     };
@@ -65,7 +66,8 @@ fn simplify_message(message: &str) -> String {
     REPLACEMENTS.iter().fold(message.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
-/// Locates a path such as `TaskGroups[0].Tasks[1].Name`, or its longest prefix that exists in `data`.
+/// Returns the source location of a path such as `TaskGroups[0].Tasks[1].Name`, or of its longest prefix that exists in `data`. With
+/// `use_key`, the location is that of the key instead of the value.
 fn locate(data: &Data, path: &str, use_key: bool) -> Location {
     let mut current = data;
     let mut at = data.at.clone();

@@ -109,7 +109,7 @@ impl Budget {
         }
     }
 
-    /// Suggests the name that `name` is probably a misspelling of. The comparisons are charged to the budget.
+    /// Returns the entry of `names` that `name` most likely misspells. The comparisons are charged to the budget.
     pub(crate) fn nearest<'n>(&self, name: &str, names: impl Iterator<Item = &'n str>) -> Option<&'n str> {
         let names: Vec<&str> = names.take(MAX_COMPARED).collect();
         self.charge(names.len() * 64).ok()?;

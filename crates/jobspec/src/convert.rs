@@ -35,9 +35,9 @@ impl FinishContext<'_> {
 /// The syntax that the tree came from, which determines the wording of errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Syntax {
-    /// Attributes and blocks are written differently.
+    /// HCL, where attributes and blocks are written differently.
     Hcl,
-    /// JSON and Nix: everything is a key.
+    /// JSON and Nix, where attributes and blocks are both object keys.
     Data,
 }
 

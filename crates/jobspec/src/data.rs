@@ -94,7 +94,8 @@ impl Data {
         check_limit(&self.at, cx.budget.charge(text.len()))?;
         match crate::hcl::parse_template(text, source) {
             Ok(template) => crate::hcl::template::quoted(cx, &template, unit, env, &self.at),
-            // Generated JSON, such as a rendered Nix job, declares no names and does not escape a shell's `${PORT:-80}`.
+            // Keep a string that is not a valid template as literal text if the job declares no variables or locals. Generated JSON, such
+            // as a rendered Nix job, declares none and does not escape a shell's `${PORT:-80}`.
             Err(error) if !error.fatal && cx.scope.is_empty_job() => cx.text(text.to_owned(), &self.at),
             Err(mut error) => {
                 error.at = self.at.clone();

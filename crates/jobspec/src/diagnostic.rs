@@ -6,7 +6,7 @@ use crate::{limits::MAX_ERRORS, nix_source_map::SourceMap};
 
 /// The longest source line that an error shows, in characters.
 const MAX_LINE_CHARS: usize = 120;
-/// How much of a longer line is shown before the failing column.
+/// The number of characters shown before the error column when a line is truncated.
 const CONTEXT_CHARS: usize = 40;
 
 /// A position in a job file.
@@ -112,7 +112,7 @@ impl Error {
     pub(crate) fn new(at: &Location, message: impl Into<String>) -> Box<Self> {
         Box::new(Self { at: at.clone(), message: message.into(), fatal: false })
     }
-    /// A follow-on error from one that was already reported. It is not shown.
+    /// An error caused by an earlier one that was already reported. It is not shown.
     pub(crate) fn already_reported(at: &Location) -> Box<Self> {
         Self::new(at, "")
     }
@@ -125,7 +125,7 @@ impl Error {
 #[derive(Debug, Default)]
 pub(crate) struct Sources<'a> {
     texts: Vec<(String, std::borrow::Cow<'a, str>)>,
-    /// The known spans of attribute paths in source 0.
+    /// Maps Nix attribute paths to their spans in the job file (source 0).
     source_map: SourceMap,
 }
 
@@ -136,7 +136,7 @@ impl<'a> Sources<'a> {
         u32::try_from(self.texts.len() - 1).unwrap_or(u32::MAX)
     }
 
-    /// Sets the spans of attribute paths in source 0.
+    /// Sets the map from Nix attribute paths to their spans in the job file (source 0).
     pub(crate) fn set_source_map(&mut self, source_map: SourceMap) {
         self.source_map = source_map;
     }
@@ -179,7 +179,7 @@ impl Errors {
         if self.errors.len() < MAX_ERRORS {
             self.errors.push(*error);
         } else {
-            // Stop, or a file could make the parser format errors indefinitely.
+            // Stop parsing at the error limit; otherwise a file could make the parser format errors indefinitely.
             self.truncated = true;
             self.fatal = true;
         }

@@ -43,7 +43,7 @@ pub trait Files: Sync {
     /// If listing fails or there are more than `max` files.
     fn list(&self, max: usize) -> Result<Vec<String>, FilesError>;
 
-    /// The files below `directory`, relative to it.
+    /// Lists the files under `directory`, with paths relative to it.
     ///
     /// # Errors
     /// As [`Files::list`].

@@ -109,7 +109,7 @@ fn arguments(input: &ParseInput<'_>, dir: &JobDir<'_>, warnings: &mut Vec<String
     Ok(args)
 }
 
-/// Converts the text of a `-var` to the type of the parameter's default. The error is the expected form.
+/// Converts the text of a `-var` to the type of the parameter's default. On failure, returns a description of the expected value.
 fn argument(text: &str, default: Option<DefaultType>) -> Result<Json, &'static str> {
     let json = || serde_json::from_str::<Json>(text).ok();
     match default {
@@ -126,7 +126,7 @@ fn report(error: &EvalError, name: &str, display_name: &str) -> ParseErrors {
         message.push_str(&format!("; {} ({}:{}:{})", frame.message, frame.file, frame.line, frame.column));
     }
     let caret = error.column.saturating_sub(1);
-    // If the evaluator truncated the line, the column no longer indexes into it.
+    // Omit the position if the evaluator truncated the line, because the column no longer indexes into it.
     let has_position = error.line_text.chars().count() >= error.column && !error.line_text.starts_with("...");
     let position =
         has_position.then(|| Position { line: error.line, column: error.column, line_text: error.line_text.clone(), caret, caret_len: 1 });

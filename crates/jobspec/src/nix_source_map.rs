@@ -128,7 +128,7 @@ impl<'a> Scanner<'a> {
                 self.pos += 1;
                 self.expect = match self.stack.last() {
                     Some(Frame::Set(_) | Frame::Let(_)) => Expect::Binding,
-                    // `with x;` or `assert x;` before the file's value.
+                    // A top-level `;` ends `with x;` or `assert x;`, so the file's value follows.
                     None => Expect::Value(Some(String::new())),
                     Some(_) => Expect::Rest,
                 };
@@ -146,7 +146,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Handles a token that does not start a set or list. Element indexes of an enclosing list are unknown from here on.
+    /// Handles a token that does not start a set or list. Stops tracking the enclosing list's path, because its element indexes are unknown
+    /// from here on.
     fn other_token(&mut self) {
         self.expect = Expect::Rest;
         if let Some(Frame::List(path, _)) = self.stack.last_mut() {

@@ -50,7 +50,7 @@ pub fn parse_any_volume(input: &ParseInput<'_>) -> Result<VolumeSpec, ParseError
     let mut is_csi = false;
     let source = if input.format == Format::Hcl2 { maps_as_attributes(input.source) } else { input.source.to_owned() };
     let as_csi = &ParseInput { source: &source, ..input.clone() };
-    // The type selects the schema, so it is read first, whatever else is wrong.
+    // Parse once only to read `type`, which selects the schema. Errors in this pass are ignored.
     drop(parse_with::<Json>(as_csi, &CSI_VOLUME_FILE, &mut |body| {
         is_csi = body
             .attribute("type")
@@ -59,7 +59,8 @@ pub fn parse_any_volume(input: &ParseInput<'_>) -> Result<VolumeSpec, ParseError
     if is_csi { parse(as_csi, &CSI_VOLUME_FILE).map(VolumeSpec::Csi) } else { parse(input, &HOST_VOLUME_FILE).map(VolumeSpec::Host) }
 }
 
-/// Turns `segments {` and the like into `segments = {`. Nomad reads these files as HCL1, where such blocks have quoted keys and commas.
+/// Rewrites map blocks such as `segments {` to attributes (`segments = {`). Nomad reads these files as HCL1, which allows quoted keys and
+/// commas in blocks; HCL2 allows them only in map values.
 fn maps_as_attributes(source: &str) -> String {
     let mut out = String::with_capacity(source.len());
     let (mut in_string, mut is_escaped) = (false, false);
@@ -106,7 +107,7 @@ fn parse<T: DeserializeOwned>(input: &ParseInput<'_>, schema: &'static Schema) -
     parse_with(input, schema, &mut |_| {})
 }
 
-/// `inspect` sees the body before it is converted.
+/// Parses a specification, calling `inspect` on the body before converting it to `T`.
 fn parse_with<T: DeserializeOwned>(
     input: &ParseInput<'_>,
     schema: &'static Schema,

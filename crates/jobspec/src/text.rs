@@ -26,7 +26,8 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, FilesError> {
 
 /// Returns a warning if a string in `job`, which is API JSON, has CRLF line endings and the source has no explicit `\r\n` escape.
 pub(crate) fn crlf_warning(job: &Json, source: &str, format: Format) -> Option<String> {
-    // JSON can only write CRLF as an escape, so an escape there does not show intent.
+    // In HCL and Nix, an explicit `\r\n` escape shows that CRLF is intended. JSON can write CRLF only as an escape, so it always gets the
+    // warning.
     if format != Format::Json && source.contains("\\r\\n") {
         return None;
     }
@@ -37,7 +38,7 @@ pub(crate) fn crlf_warning(job: &Json, source: &str, format: Format) -> Option<S
     ))
 }
 
-/// Describes the first string that contains CRLF; `name` describes `value`.
+/// Returns a description of the first string in `value` that contains CRLF. `name` is the description of `value` itself.
 fn find_crlf(value: &Json, name: &str) -> Option<String> {
     match value {
         Json::String(text) => text.contains("\r\n").then(|| name.to_owned()),

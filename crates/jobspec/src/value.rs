@@ -75,7 +75,7 @@ pub(crate) enum Value {
 #[derive(Debug)]
 pub(crate) struct List {
     pub(crate) items: Vec<Value>,
-    /// Iterating over a set gives each element as its own key.
+    /// Whether this list is a set. When iterating over a set, each element's key is the element itself.
     pub(crate) is_set: bool,
     bytes: usize,
     depth: usize,

@@ -11,7 +11,7 @@ use crate::syntax::Span;
 const MAX_LINE_CHARS: usize = 120;
 /// The longest message, in characters.
 const MAX_MESSAGE_CHARS: usize = 2_000;
-/// How much of a longer line is shown before the failing column.
+/// The number of characters shown before the error column when a line is truncated.
 const CONTEXT_CHARS: usize = 40;
 
 /// The kinds of error that a caller may want to distinguish.
@@ -253,7 +253,7 @@ pub(crate) struct Failure {
     trace_omitted: usize,
 }
 
-/// The error is boxed because results pass through every frame of the recursion.
+/// The evaluator's result type. The error is boxed to keep results small, because they pass through every frame of the recursion.
 pub(crate) type Fallible<T> = Result<T, Box<Failure>>;
 
 impl Failure {
@@ -261,7 +261,7 @@ impl Failure {
         Box::new(Self { kind, message: message.into(), span, trace: Vec::new(), trace_omitted: 0 })
     }
 
-    /// `tryEval` catches only `throw` and failed assertions: not type errors, and never limit errors.
+    /// Whether `tryEval` catches this error. It catches only `throw` and failed assertions: not type errors, and never limit errors.
     pub(crate) fn is_catchable(&self) -> bool {
         matches!(self.kind, ErrorKind::Thrown | ErrorKind::Assertion)
     }

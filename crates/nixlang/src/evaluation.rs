@@ -1,8 +1,8 @@
 //! The entry points, which evaluate one file on a dedicated thread.
 //!
 //! Parsing and evaluation are recursive, and real files need more depth than a default thread stack allows. Growing the stack in place
-//! would need a dependency with assembly, and limiting the depth to two megabytes would reject legitimate files. So each evaluation runs on
-//! a thread whose stack is sized for the limits. Only the part that is used is ever touched.
+//! would need a dependency with assembly, and limiting the depth to fit the default 2 MiB stack would reject legitimate files. So each
+//! evaluation runs on a thread whose stack is sized for the limits. Unused stack pages are never touched.
 
 use std::{mem::take, thread};
 

@@ -50,7 +50,7 @@ pub(crate) struct Heap {
 }
 
 fn to_index(len: usize) -> u32 {
-    // `MAX_MEMORY_BYTES` stops a program before it has 2^32 objects.
+    // The conversion cannot overflow: `MAX_MEMORY_BYTES` stops a program before it has 2^32 objects.
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 

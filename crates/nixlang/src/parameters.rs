@@ -1,4 +1,5 @@
-//! The parameters of a file that is a function, so that a caller can check and convert arguments that it has as text.
+//! Inspects the parameters of a Nix file that evaluates to a function, so that a caller can check and convert text arguments such as `-var`
+//! values.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ pub enum DefaultType {
     Other,
 }
 
-/// The set pattern of a file; empty if it has none.
+/// The parameters in the file's set pattern (`{ a, b ? 1, ... }:`); empty if it has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameters {
     /// The parameters that the pattern names.
@@ -39,7 +40,7 @@ impl Parameters {
     }
 }
 
-/// Evaluates the file without calling it. `request.args` is not used.
+/// Returns the file's parameters, evaluating the file without calling it. `request.args` is not used.
 ///
 /// # Errors
 /// As [`crate::evaluate`].
@@ -47,7 +48,8 @@ pub fn parameters(request: &Request<'_>) -> Result<Parameters, EvalError> {
     with_root(request, |evaluator, value, root| {
         let Value::Lambda(lambda, env) = value else { return Ok(Parameters::default()) };
         let Param::Pattern(pattern) = &lambda.param else { return Ok(Parameters::default()) };
-        // Defaults may refer to each other. A required parameter is bound to an empty set.
+        // Build the function's scope, because defaults may refer to other parameters. Required parameters are bound to an empty set as a
+        // placeholder.
         let empty = evaluator.attrs(Vec::new(), root)?;
         let empty = evaluator.alloc_value(empty, root)?;
         let scope = evaluator.fill_pattern(pattern, &vec![None; pattern.formals.len()], env, empty, root)?;
@@ -55,7 +57,7 @@ pub fn parameters(request: &Request<'_>) -> Result<Parameters, EvalError> {
             let kind = match default.map(|default| evaluator.eval(default, scope)) {
                 Some(Ok(Value::Bool(_))) => DefaultType::Bool,
                 Some(Ok(Value::Int(_) | Value::Float(_))) => DefaultType::Number,
-                // A default that fails is reported by the evaluation that needs it.
+                // Ignore an error in a default here. The real evaluation reports it if it needs that default.
                 _ => DefaultType::Other,
             };
             (evaluator.program.name(name).to_string(), kind)

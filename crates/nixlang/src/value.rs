@@ -76,7 +76,7 @@ pub(crate) struct Attrs {
 }
 
 impl Attrs {
-    /// `entries` must be sorted by symbol and have no duplicates.
+    /// Builds a set from `entries`, which must be sorted by symbol and have no duplicates.
     pub(crate) fn from_sorted(entries: Vec<(Symbol, ThunkId)>) -> Self {
         debug_assert!(entries.is_sorted_by(|a, b| a.0 < b.0));
         Self { entries }
@@ -102,7 +102,7 @@ impl Attrs {
         self.entries.iter().copied()
     }
 
-    /// `self // other`.
+    /// Implements `self // other`: merges the two sets, preferring the attributes of `other`.
     pub(crate) fn update(&self, other: &Self) -> Self {
         let mut merged = Vec::with_capacity(self.len() + other.len());
         let mut left = self.entries.iter().peekable();

@@ -130,7 +130,8 @@ fn flatten(c: &Call<'_>) -> FnResult {
     c.make_list(out)
 }
 
-/// Recursion is bounded by the value's depth limit. Elements are charged because shared sublists are copied once per occurrence.
+/// Appends the flattened `items` to `out`. Recursion is bounded by the value's depth limit. Elements are charged to the budget because
+/// shared sublists are copied once per occurrence.
 fn flatten_into(c: &Call<'_>, items: &[Value], out: &mut Vec<Value>) -> Result<(), ValueError> {
     c.reserve(size_of_val(items))?;
     for item in items {
@@ -148,7 +149,8 @@ fn index(c: &Call<'_>) -> FnResult {
             let key = c.text(1)?;
             map.entries.get(&key).cloned().ok_or_else(|| format!("the map has no key {}", crate::diagnostic::quoted(&key)).into())
         }
-        // A valid index selects an element, as in Nomad. Anything else is searched for.
+        // If the second argument is a valid index, return that element, as Nomad does. Otherwise return the argument's position in the
+        // list.
         Value::List(list)
             if matches!(c.arg(1), Value::Number(_))
                 && let Some(item) = c.count(1).ok().and_then(|at| list.items.get(at)) =>

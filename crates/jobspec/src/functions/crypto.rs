@@ -27,14 +27,14 @@ fn hash_password(c: &Call<'_>) -> FnResult {
     c.make_text(format!("$2a${cost:02}${}{}", bcrypt::BASE_64.encode(salt), bcrypt::BASE_64.encode(hash)))
 }
 
-/// PKCS #1 v1.5. It need not take constant time: the caller supplies both the key and the ciphertext.
+/// Decrypts RSA with PKCS #1 v1.5 padding. It need not run in constant time: the caller supplies both the key and the ciphertext.
 fn rsa_decrypt(c: &Call<'_>) -> FnResult {
     let ciphertext = decode_base64(&c.text(0)?).ok_or("the ciphertext is not base64")?;
     let (modulus, exponent) = private_key(&c.text(1)?)?;
     let size = modulus.to_bytes_be().len();
     c.budget.charge(1_000 + size.pow(3) / 512)?;
     let ciphertext = Some(BigUint::from_bytes_be(&ciphertext)).filter(|number| *number < modulus);
-    // The number lacks the block's leading zero.
+    // Expect `size - 1` bytes, because converting the integer to bytes drops the padded block's leading zero.
     let block = ciphertext.map(|number| number.modpow(&exponent, &modulus).to_bytes_be()).filter(|block| block.len() + 1 == size);
     let plaintext = block.as_deref().and_then(unpad).ok_or("the ciphertext was not encrypted for this key")?;
     c.make_text(std::str::from_utf8(plaintext).map_err(|_| "the plaintext is not UTF-8")?)
@@ -49,7 +49,7 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text.split_whitespace().collect::<String>()).ok()
 }
 
-/// The modulus and the private exponent.
+/// Parses a PEM RSA private key and returns its modulus and private exponent.
 fn private_key(pem: &str) -> Result<(BigUint, BigUint), ValueError> {
     let der = pem.split_once("-----BEGIN RSA PRIVATE KEY-----").and_then(|(_, rest)| decode_base64(rest.split_once("-----END")?.0));
     let numbers = der.and_then(|der| yasna::parse_der(&der, |key| key.collect_sequence_of(|number| number.read_bigint_bytes())).ok());

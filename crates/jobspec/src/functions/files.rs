@@ -50,7 +50,7 @@ fn path(c: &Call<'_>, text: &str) -> Result<String, ValueError> {
 
 fn read(c: &Call<'_>) -> Result<Vec<u8>, ValueError> {
     let text = c.text(0)?;
-    // A file costs a system call or two even when it is empty.
+    // Charge a fixed cost, because even an empty file takes a system call or two.
     c.budget.charge(1_000)?;
     let bytes = c.files.read(&path(c, &text)?, c.budget.limits().source_bytes);
     let bytes = bytes.map_err(|e| format!("cannot read {}: {e}", crate::diagnostic::quoted(&text)))?;
@@ -78,7 +78,7 @@ fn fileset(c: &Call<'_>) -> FnResult {
     c.make_set(found)
 }
 
-/// Compiles a pattern with `*`, `**`, `?`, `[a-z]` and `{a,b}`.
+/// Compiles a glob pattern with `*`, `**`, `?`, `[a-z]` and `{a,b}` to a regex.
 fn glob(pattern: &str) -> Result<regex::Regex, ValueError> {
     if pattern.len() > MAX_REGEX_BYTES {
         return Err(format!("the pattern has more than {MAX_REGEX_BYTES} bytes").into());

@@ -174,7 +174,7 @@ fn sign(verb: &Verb, negative: bool) -> String {
     sign.to_owned()
 }
 
-/// Rust writes an exponent as `e5`, C and Go as `e+05`.
+/// Rewrites Rust's exponent notation (`e5`) in the style of C and Go (`e+05`).
 fn exponent(text: &str) -> String {
     let (digits, exponent) = text.split_once('e').unwrap_or((text, "0"));
     let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |e| ('-', e));

@@ -88,7 +88,7 @@ pub(crate) fn call(function: Function, args: &[Value], cx: &Context<'_>) -> FnRe
     (function.run)(&Call { args, budget: cx.budget, files: cx.files }).map_err(|e| e.context(function.name))
 }
 
-/// The arguments of one call.
+/// The context of one function call: its arguments, the budget and file access.
 pub(crate) struct Call<'c> {
     args: &'c [Value],
     budget: &'c Budget,

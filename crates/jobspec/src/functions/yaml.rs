@@ -7,7 +7,8 @@ pub(super) const FUNCTIONS: &[Function] = &[function("yamldecode", 1, 1, decode)
 
 fn decode(c: &Call<'_>) -> FnResult {
     let text = c.text(0)?;
-    // Aliases can expand a short text up to the library's own limits, even if it then fails.
+    // Charge extra if the text may contain aliases: they can expand a short text up to the YAML library's own limits, even if parsing then
+    // fails.
     c.budget.charge(text.len() + if text.contains('&') && text.contains('*') { 250_000 } else { 0 })?;
     let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
     let json: serde_json::Value =
@@ -29,7 +30,7 @@ fn new_line(c: &Call<'_>, indent: usize, out: &mut String) -> Result<(), ValueEr
     Ok(())
 }
 
-/// Continues the current line with `value`, whose further lines start at `indent`.
+/// Appends `value` to the current line of `out`. Continuation lines are indented by `indent`.
 fn node(c: &Call<'_>, value: &Value, indent: usize, out: &mut String) -> Result<(), ValueError> {
     c.budget.charge(1)?;
     match value {

@@ -1,4 +1,4 @@
-//! Lowers a parsed HCL file to the tree: collects declarations, evaluates attributes and expands `dynamic` blocks.
+//! Lowers a parsed HCL file to the block tree of [`crate::tree`]: collects declarations, evaluates attributes and expands `dynamic` blocks.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -109,7 +109,7 @@ fn declaration<'a>(cx: &Context<'_>, block: &'a HclBlock, unit: SourceUnit<'a>) 
     Ok(declaration)
 }
 
-/// Infers the variable's type from its default unless `typed`, then converts the default to that type.
+/// Infers the variable's type from its default unless the type was declared (`typed`), then converts the default to that type.
 pub(crate) fn resolve_default(cx: &Context<'_>, declaration: &mut Declaration<'_>, typed: bool) -> Fallible<()> {
     let Some(default) = &declaration.default else { return Ok(()) };
     if !typed {
@@ -194,7 +194,7 @@ fn block(cx: &Context<'_>, b: &HclBlock, unit: SourceUnit<'_>, env: &Env<'_>, er
     Ok(Block { kind: b.ident.as_str().into(), kind_at, labels, body })
 }
 
-/// Labels are literal: as in HCL, `${...}` in a label is not interpolated.
+/// Lowers a block label. As in HCL, labels are literal: `${...}` is not interpolated.
 fn label(label: &BlockLabel, unit: SourceUnit<'_>) -> Label {
     Label { text: label.as_str().into(), at: unit.at_node(label) }
 }
@@ -255,7 +255,7 @@ fn dynamic(cx: &Context<'_>, b: &HclBlock, unit: SourceUnit<'_>, env: &Env<'_>, 
     Ok(())
 }
 
-/// The iterator's `{ key, value }` for one iteration.
+/// Builds the `{ key, value }` map that a `dynamic` block's iterator holds in one iteration.
 pub(crate) fn iterator_value(cx: &Context<'_>, key: Value, value: Value) -> Result<Value, crate::budget::ValueError> {
     Ok(Value::map([("key".into(), key), ("value".into(), value)].into(), cx.budget)?)
 }

@@ -23,7 +23,7 @@ use crate::{
 /// Root names of references that are resolved at task run time. Such references are kept as text.
 pub(crate) const RUNTIME_ROOTS: &[&str] = &["node", "attr", "meta", "device", "env", "secret"];
 
-/// Whether the node interpolates this name at run time.
+/// Whether the client node interpolates this name at task run time.
 pub(crate) fn is_runtime_root(name: &str) -> bool {
     RUNTIME_ROOTS.contains(&name) || name.starts_with("NOMAD_")
 }
@@ -205,7 +205,8 @@ impl<'a> Context<'a> {
         Err(Error::new(&at, unknown_name(name)))
     }
 
-    /// Whether an undefined name becomes `${name}`. It may also be a typo or lack its quotes, hence the warning.
+    /// Returns whether an undefined name is kept as `${name}` for the client node to interpolate. Warns unless it is a known run-time name,
+    /// because it may be a typo or an unquoted string.
     fn defer_to_runtime(&self, name: &str, at: &Location) -> bool {
         if self.scope.is_job && !is_runtime_root(name) && self.warnings.borrow().len() < MAX_WARNINGS {
             self.warn(at, format!("{} (it is left for the node to interpolate)", unknown_name(name)));

@@ -22,7 +22,7 @@ const MAX_ALIGNED_WIDTH: usize = 512;
 
 struct Line<'a> {
     text: String,
-    /// `= value`, unless the value continues on the next line.
+    /// The `= value` part of the line. `None` if there is none or the value continues on the next line.
     assignment: Option<String>,
     comment: Option<&'a str>,
     ending: &'a str,
@@ -87,14 +87,14 @@ fn is_spaced(before: Option<&Token<'_>>, left: &Token<'_>, right: &Token<'_>) ->
         (_, "(") if left.kind == Kind::Word => false,
         ("in", _) if before.is_some_and(|t| t.kind == Kind::Word) => true,
         (_, "[") if left.kind == Kind::Word || bracket(left) < 0 => false,
-        // A minus is binary after an operand.
+        // Put a space after a minus only if it is a binary operator, meaning that it follows an operand.
         ("-", _) => before.is_some_and(|t| t.kind != Kind::Symbol || bracket(t) < 0),
         ("," | "{", _) | (_, "}") => true,
         _ => bracket(left) <= 0 && bracket(right) >= 0,
     }
 }
 
-/// Appends a cell to each line that has it, in one column for consecutive lines.
+/// Appends the part that `cell` selects (assignment or comment) to each line that has one, aligned in one column across consecutive lines.
 fn align(lines: &mut [Line<'_>], cell: for<'l> fn(&'l Line<'_>) -> Option<&'l str>) {
     for run in lines.split_mut(|line| cell(line).is_none()) {
         let width = run.iter().map(|line| line.text.chars().count()).filter(|width| *width <= MAX_ALIGNED_WIDTH).max().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! White space in heredocs: `~` markers and the indentation that `<<-` removes.
+//! Whitespace handling in heredocs: `~` strip markers and the indentation that `<<-` removes.
 //!
 //! The literals are read again from the source, because hcl-edit's own dedent cuts text from lines that are not indented.
 
@@ -10,17 +10,17 @@ use hcl_edit::{
 };
 
 enum Segment {
-    /// At most one line of the literal that starts at this offset.
+    /// One line, or part of a line, of a literal, with the literal's start offset in the source.
     Text(usize, String),
     /// `${...}` or `%{...}`.
     Marker(Strip),
 }
 
-/// The final text of each literal, by its offset in `source`.
+/// Returns each literal's text after stripping and dedenting, keyed by its offset in `source`.
 pub(super) fn literals(heredoc: &HeredocTemplate, source: &str) -> BTreeMap<usize, String> {
     let mut segments = Vec::new();
     flatten(&heredoc.template, source, &mut segments);
-    // A marker strips only the adjacent line, so the next line keeps its indentation.
+    // Apply `~` markers. A marker strips only the adjacent line, so the next line keeps its indentation.
     for at in 1..segments.len() {
         match segments.get_mut(at - 1..=at) {
             Some([Segment::Text(_, text), Segment::Marker(strip)]) if strip.strip_start() => text.truncate(text.trim_end().len()),
@@ -28,7 +28,7 @@ pub(super) fn literals(heredoc: &HeredocTemplate, source: &str) -> BTreeMap<usiz
             _ => {}
         }
     }
-    // The opener ends the line before the first element.
+    // Dedent if the heredoc opens with `<<-DELIMITER`, which is the last text before the first element.
     let before = heredoc.template.get(0).and_then(|first| source.get(..first.span()?.start)).unwrap_or_default();
     if before.trim_end().strip_suffix(heredoc.delimiter.as_str()).is_some_and(|opener| opener.ends_with("<<-")) {
         dedent(&mut segments);

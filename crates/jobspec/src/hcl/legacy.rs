@@ -1,4 +1,5 @@
-//! HCL1, the syntax of Nomad's agent configuration. It has no expressions, but allows quoted keys, commas and several keys on a line.
+//! A parser for HCL1, the syntax of Nomad's agent configuration. HCL1 has no expressions, but allows quoted keys, commas and several keys
+//! on a line.
 
 use serde_json::{Map, Value, json};
 
@@ -94,7 +95,7 @@ fn unquote(token: &Token<'_>) -> Fallible<String> {
     serde_json::from_str(&token.text.replace('\t', "\\t")).map_err(|_| token.error("this string has an invalid escape or character"))
 }
 
-/// `<<-` removes the indentation of the closing delimiter.
+/// Returns a heredoc's content. With `<<-`, the closing delimiter's indentation is removed from each line.
 fn heredoc(text: &str) -> String {
     let mut lines = text.split_inclusive('\n');
     let closing = lines.next_back().filter(|_| text.starts_with("<<-")).unwrap_or_default();

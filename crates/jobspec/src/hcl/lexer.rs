@@ -1,4 +1,4 @@
-//! HCL tokens, for the formatter and the HCL1 reader. A string or heredoc is one token, with its interpolations.
+//! The HCL lexer for the formatter and the HCL1 parser. A string or heredoc, including its interpolations, is one token.
 
 use crate::{
     diagnostic::{Error, Fallible, Location, Span},
@@ -44,7 +44,7 @@ pub(crate) fn tokens(source: &str) -> Fallible<Vec<Token<'_>>> {
     }
 }
 
-/// The kind of the first token, and the text after it.
+/// Returns the kind of the first token in `text`, and the text after that token.
 fn next(text: &str, depth: usize) -> Option<(Kind, &str)> {
     let mut chars = text.chars();
     let first = chars.next()?;

@@ -1,8 +1,8 @@
 //! A pre-parse scan of HCL text that checks bracket matching and enforces nesting and count limits.
 //!
-//! The hcl-edit parser compares each object key with all the others, and stops at depth 64 without reporting which bracket is open. This
-//! scan recognises strings, heredocs, templates and comments exactly as the parser does, so the parser never sees code that the scan
-//! treated as text.
+//! The scan is needed because the hcl-edit parser takes quadratic time (it compares each object key with all the others), and stops at
+//! depth 64 without reporting which bracket is open. The scan recognises strings, heredocs, templates and comments exactly as the parser
+//! does, so the parser never sees code that the scan treated as text.
 
 use crate::{
     diagnostic::{Error, Fallible, Location, Span},
@@ -204,13 +204,14 @@ impl<'a> Scanner<'a> {
         let start = self.pos;
         self.open(Mode::Heredoc { delimiter }, line)?;
         if self.heredoc_end(delimiter) {
-            // The parser would continue to the next occurrence of the delimiter, so it and the scan would disagree on what is code.
+            // Reject an empty heredoc. The parser would continue to the next occurrence of the delimiter, so it and the scan would disagree
+            // on what is code.
             return Err(Error::new(&self.span(start, 2), "this text is empty: write \"\" instead of a heredoc"));
         }
         Ok(())
     }
 
-    /// At the start of a line, leaves the heredoc if the line is its closing delimiter.
+    /// Ends the heredoc if the current line is its closing delimiter, and returns whether it did. Must be called at the start of a line.
     fn heredoc_end(&mut self, delimiter: &str) -> bool {
         let line = self.rest().trim_start_matches([' ', '\t']);
         let ends = !delimiter.is_empty() && line.strip_prefix(delimiter).is_some_and(|tail| !tail.bytes().next().is_some_and(is_word));

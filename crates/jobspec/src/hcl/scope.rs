@@ -45,12 +45,13 @@ enum Local<'a> {
 pub(crate) struct Scope<'a> {
     variables: BTreeMap<Rc<str>, Option<Value>>,
     locals: RefCell<BTreeMap<Rc<str>, Local<'a>>>,
-    /// In a job, an undefined name is left for the node to interpolate. In constants it is an error.
+    /// True for a job's scope, where an undefined name is left for the client node to interpolate. False for constant expressions such as
+    /// variable defaults, where an undefined name is an error.
     pub(crate) is_job: bool,
 }
 
 impl<'a> Scope<'a> {
-    /// A variable is `None` if its value could not be resolved; that error has already been reported.
+    /// Creates a job's scope. A variable is `None` if its value could not be resolved; that error has already been reported.
     pub(crate) fn new(variables: BTreeMap<Rc<str>, Option<Value>>, locals: BTreeMap<Rc<str>, LazyExpr<'a>>) -> Self {
         let locals = locals.into_iter().map(|(name, expr)| (name, Local::Pending(expr))).collect();
         Self { variables, locals: RefCell::new(locals), is_job: true }

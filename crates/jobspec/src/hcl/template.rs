@@ -1,4 +1,5 @@
-//! Templates: strings with `${ ... }` and `%{ ... }`. Run-time references are kept verbatim for the node to interpolate.
+//! Templates: strings with `${ ... }` and `%{ ... }`. Run-time references such as `${node.datacenter}` are kept verbatim for the client
+//! node to interpolate.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -57,7 +58,7 @@ fn write(
     cx.text(out.text, at)
 }
 
-/// Whether the expression's root name is undefined here, and so is meant for the node or a shell.
+/// Whether the expression is a reference whose root name the job file does not define, and so is meant for the client node or a shell.
 fn is_runtime(expression: &Expression, env: &Env<'_>) -> bool {
     let root = match expression {
         Expression::Variable(name) => name,
@@ -82,7 +83,7 @@ struct Renderer<'c, 'a> {
 
 impl Renderer<'_, '_> {
     fn elements(&mut self, template: &Template, unit: SourceUnit<'_>, env: &Env<'_>) -> Fallible<()> {
-        // Called again for each template nested in a directive. Such a template is not an expression, so it does not add to the evaluation
+        // This recurses for each template nested in a directive. Such a template is not an expression, so it does not add to the evaluation
         // depth.
         let elements: Vec<&Element> = template.iter().collect();
         for (i, element) in elements.iter().enumerate() {
@@ -188,7 +189,7 @@ impl Renderer<'_, '_> {
     }
 }
 
-/// Whether the element strips the literal before it, and the one after it.
+/// Whether the element's `~` markers strip whitespace from the literal before it, and from the literal after it.
 fn strips(element: &Element) -> (bool, bool) {
     match element {
         Element::Literal(_) => (false, false),

@@ -1,4 +1,4 @@
-//! The schema of ACL policies.
+//! The schema of ACL policies. JSON keys that start with `~` are temporary and not part of the API.
 
 use super::{EMPTY, Kind, Schema, attr, by_label, check_enum, one};
 use floe_model::acl::Level;

@@ -40,7 +40,8 @@ fn sample(kind: Kind, budget: &Budget) -> Value {
     }
 }
 
-/// Builds a body with every attribute and block in the schema, except shorthands and `crons`, which conflict with other attributes.
+/// Builds a body with every attribute and block in the schema, except shorthands (temporary `~` JSON keys) and `crons`, which conflict with
+/// other attributes.
 fn full_body(schema: &Schema, budget: &Budget) -> Body {
     let conflicts = |a: &&Attr| a.wire.starts_with('~') || a.name == "crons";
     let mut body = Body::new(AT);
@@ -53,7 +54,7 @@ fn full_body(schema: &Schema, budget: &Budget) -> Body {
             Label::None => Vec::new(),
             Label::Key(_) | Label::Unique(_) => vec![tree::Label { text: "cpu".into(), at: AT }],
         };
-        // A job-level task would become a group whose name is already taken.
+        // Skip job-level tasks: each would become a group whose name is already taken.
         if child.wire != "~tasks" {
             body.blocks.push(Block { kind: child.name.into(), kind_at: AT, labels, body: full_body(child.schema, budget) });
         }
@@ -80,7 +81,7 @@ fn collect_unset(value: &Json, path: &str, out: &mut Vec<String>) {
     }
 }
 
-/// Fields that servers and agents set, and legacy aliases of other fields.
+/// Model fields that the sample job leaves unset: those set by servers and agents, and legacy aliases of other fields.
 const NOT_IN_FILES: &[&str] = &[
     ".CreateIndex",
     ".DispatchIdempotencyToken",

@@ -1,4 +1,4 @@
-//! The schema of CSI volume specifications.
+//! The schema of CSI volume specifications. JSON keys that start with `~` are temporary and not part of the API.
 
 use super::{
     EMPTY, Kind, Schema, attr, check_enum, many, one,
@@ -58,7 +58,7 @@ fn finish_volume(out: &mut Output, finish: &mut FinishContext<'_>) {
         finish.error(&format!("type {other} is unknown: use \"host\" or \"csi\""));
     }
     sizes_to_bytes(out, finish, &[("capacity_min", "RequestedCapacityMin"), ("capacity_max", "RequestedCapacityMax")]);
-    // Old specifications have one capability, at the top level.
+    // Legacy specifications set `access_mode` and `attachment_mode` at the top level. Convert them to a capability.
     let modes: Output = ["AccessMode", "AttachmentMode"].into_iter().filter_map(|key| out.remove_entry(key)).collect();
     if let Value::Array(capabilities) = out.entry("RequestedCapabilities").or_insert_with(|| json!([]))
         && !modes.is_empty()

@@ -1,4 +1,4 @@
-//! The `group` block.
+//! The `group` block. JSON keys that start with `~` are temporary and not part of the API.
 
 use serde_json::{Value as Json, json};
 

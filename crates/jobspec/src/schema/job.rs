@@ -1,4 +1,4 @@
-//! The top level of a job file and the `job` block.
+//! The top level of a job file and the `job` block. JSON keys that start with `~` are temporary and not part of the API.
 
 use floe_model::JobType;
 use serde_json::{Value as Json, json};

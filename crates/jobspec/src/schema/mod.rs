@@ -1,6 +1,7 @@
-//! The job language schema: each block's attributes and child blocks, and their API JSON names.
+//! The job language schema: each block's attributes and child blocks, and their API JSON names (`wire`).
 //!
-//! The tables in this directory define the language's names; [`crate::convert`] interprets them.
+//! The tables in this directory define the language's names; [`crate::convert`] interprets them. A JSON name that starts with `~` is a
+//! temporary key that is not part of the API. It usually holds a value for a `finish` hook.
 
 mod acl;
 mod connect;
@@ -30,7 +31,7 @@ pub(crate) enum Kind {
     /// An integer within these bounds.
     Int(i64, i64),
     Bool,
-    /// A duration like `"30s"`; nanoseconds on the wire.
+    /// A duration like `"30s"`, converted to nanoseconds in API JSON.
     Duration,
     /// A list of strings.
     TextList,
@@ -48,7 +49,7 @@ pub(crate) enum Kind {
     Unsupported(&'static str),
 }
 
-/// `name = value`.
+/// The schema of an attribute: `name = value`.
 pub(crate) struct Attr {
     pub(crate) name: &'static str,
     pub(crate) wire: &'static str,
@@ -80,7 +81,7 @@ pub(crate) enum Label {
     Unique(&'static str),
 }
 
-/// `name "label" { ... }`.
+/// The schema of a child block: `name "label" { ... }`.
 pub(crate) struct Child {
     pub(crate) name: &'static str,
     pub(crate) wire: &'static str,

@@ -1,4 +1,4 @@
-//! Networks, ports and resources.
+//! The `network`, `port` and `resources` blocks. JSON keys that start with `~` are temporary and not part of the API.
 
 use serde_json::Value as Json;
 

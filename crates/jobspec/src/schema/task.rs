@@ -1,4 +1,4 @@
-//! The `task` block and its children.
+//! The `task` block and its children. JSON keys that start with `~` are temporary and not part of the API.
 
 use floe_model::task::{AfterState, ChangeMode, LifecycleHook};
 use serde_json::{Value as Json, json};

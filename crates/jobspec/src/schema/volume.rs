@@ -1,4 +1,5 @@
-//! The `volume`, `volume_mount` and `csi_plugin` blocks, and the schema of host volume specifications.
+//! The `volume`, `volume_mount` and `csi_plugin` blocks, and the schema of host volume specifications. JSON keys that start with `~` are
+//! temporary and not part of the API.
 
 use super::{EMPTY, Kind, Schema, attr, check_enum, many, one, policy::CONSTRAINT};
 use crate::convert::{FinishContext, Output};
@@ -86,7 +87,7 @@ fn finish_host_volume(out: &mut Output, finish: &mut FinishContext<'_>) {
     sizes_to_bytes(out, finish, &sizes);
 }
 
-/// `sizes` has the name and the JSON key of each attribute.
+/// Converts sizes such as `"10GiB"` to byte counts. `sizes` lists the name and JSON key of each size attribute.
 pub(super) fn sizes_to_bytes(out: &mut Output, finish: &mut FinishContext<'_>, sizes: &[(&str, &str)]) {
     for &(name, wire) in sizes {
         let Some(size) = out.get_mut(wire) else { continue };

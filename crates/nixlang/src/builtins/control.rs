@@ -59,7 +59,7 @@ fn seq(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     call.value(evaluator, 1)
 }
 
-/// Uses a worklist instead of recursion, so that deep or cyclic values cannot overflow the stack.
+/// Implements `deepSeq` with a worklist instead of recursion, so that deep or cyclic values cannot overflow the stack.
 fn deep_seq(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let mut seen = HashSet::from([call.arg(0)]);
     let mut worklist: Vec<ThunkId> = vec![call.arg(0)];
@@ -76,7 +76,7 @@ fn deep_seq(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     call.value(evaluator, 1)
 }
 
-/// Records the message for the evaluator's caller instead of printing it.
+/// Implements `trace` and `warn`. The message is recorded for the evaluator's caller instead of being printed.
 fn trace(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let message: Rc<str> = match call.value(evaluator, 0)? {
         Value::Str(text) => text,
@@ -116,10 +116,10 @@ fn read_file(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> 
 
 fn path_exists(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let path = path(evaluator, call)?;
-    // A file system lookup is much more expensive than an evaluation step.
+    // Charge extra fuel: a file system lookup is much more expensive than an evaluation step.
     evaluator.consume_fuel(PATH_EXISTS_FUEL, call.site)?;
     Ok(Value::Bool(evaluator.files.exists(&path)))
 }
 
-/// The fuel cost of `pathExists`. A million lookups would take seconds.
+/// The cost of `pathExists` in fuel (evaluation steps). A million lookups would take seconds.
 const PATH_EXISTS_FUEL: u64 = 100;

@@ -25,7 +25,7 @@ const PRIMITIVES: &[Builtin] = &[
     builtin("lib.toUpper", 1, |evaluator, call| change_case(evaluator, call, str::make_ascii_uppercase)),
 ];
 
-/// The module system, which job files do not need.
+/// Attributes of nixpkgs' module system, which job files do not need. They fail when evaluated.
 const UNSUPPORTED: [&str; 11] = [
     "lib.evalModules",
     "lib.mkAfter",
@@ -85,7 +85,7 @@ fn split_string(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Valu
     evaluator.list(parts, call.site)
 }
 
-/// As in nixpkgs, a leading zero is rejected because it could mean octal or decimal.
+/// Parses a decimal integer. As in nixpkgs, a leading zero is rejected because it could mean octal or decimal.
 fn to_int(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let text = call.str(evaluator, 0)?;
     let trimmed = text.trim();
@@ -101,7 +101,7 @@ fn to_int(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     }
 }
 
-/// ASCII letters only, as in nixpkgs.
+/// Changes the case of ASCII letters only, as nixpkgs does.
 fn change_case(evaluator: &mut Evaluator<'_>, call: &Call<'_>, change: fn(&mut str)) -> Fallible<Value> {
     let mut text = call.str(evaluator, 0)?.to_string();
     change(&mut text);

@@ -98,7 +98,7 @@ fn elem(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     Ok(Value::Bool(false))
 }
 
-/// `any` stops at the first true, `all` at the first false.
+/// Implements `any` (`stop_at` is true) and `all` (`stop_at` is false), stopping at the first predicate result equal to `stop_at`.
 fn quantify(evaluator: &mut Evaluator<'_>, call: &Call<'_>, stop_at: bool) -> Fallible<Value> {
     for &item in call.list(evaluator, 1)?.iter() {
         if call.predicate(evaluator, 0, &[item])? == stop_at {

@@ -60,7 +60,7 @@ fn escaped(c: Option<char>) -> Result<String, String> {
     }
 }
 
-/// `{2}`, `{2,}` or `{2,3}`.
+/// Translates a repetition count: `{2}`, `{2,}` or `{2,3}`.
 fn repetition(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), String> {
     let inner: String = std::iter::from_fn(|| rest.next_if(|&c| c != '}')).collect();
     let has_end = rest.next().is_some();

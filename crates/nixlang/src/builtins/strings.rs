@@ -141,7 +141,7 @@ fn strings(evaluator: &mut Evaluator<'_>, call: &Call<'_>, index: usize) -> Fall
     Ok(texts)
 }
 
-/// The fuel cost of compiling a regular expression.
+/// The cost of compiling a regular expression, in fuel (evaluation steps).
 const COMPILE_FUEL: u64 = 5_000;
 
 fn regex(evaluator: &mut Evaluator<'_>, call: &Call<'_>, anchored: bool) -> Fallible<Rc<Regex>> {

@@ -72,7 +72,7 @@ fn split_version(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Val
     evaluator.list(parts, call.site)
 }
 
-/// The version starts after the first dash that is followed by a non-letter.
+/// Splits a derivation name into name and version. The version starts after the first dash that is followed by a non-letter.
 fn parse_drv_name(evaluator: &mut Evaluator<'_>, call: &Call<'_>) -> Fallible<Value> {
     let full = call.str(evaluator, 0)?;
     evaluator.consume_bulk_fuel(full.len(), call.site)?;

@@ -1,7 +1,10 @@
 //! The lazy evaluator, bounded by [`Limits`].
 //!
-//! Every function that can recurse goes through [`Evaluator::nested`], which tracks the depth. Every loop calls
-//! [`Evaluator::consume_fuel`], and every allocation calls [`Evaluator::charge_memory`]. The heap is freed all at once at the end.
+//! Every function that can recurse goes through [`Evaluator::nested`], which tracks the depth. Every loop calls [`Evaluator::consume_fuel`]
+//! (fuel is the budget of evaluation steps), and every allocation calls [`Evaluator::charge_memory`]. The heap is freed all at once at the
+//! end.
+//!
+//! A `site` parameter is the source expression to which errors and new values are attributed.
 
 mod call;
 mod coerce;
@@ -230,7 +233,7 @@ impl<'a> Evaluator<'a> {
         self.heap.set(id, Thunk::Running);
         let result = self.run(id, pending, site);
         self.leave();
-        // After an error the thunk may be forced again, because `tryEval` may have caught the error.
+        // On error, reset the thunk to pending: `tryEval` may catch the error, and the thunk may then be forced again.
         let state = match &result {
             Ok(value) => Thunk::Done(value.clone()),
             Err(_) => Thunk::Pending(pending),

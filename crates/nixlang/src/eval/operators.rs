@@ -117,7 +117,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Integers stay integers; with a float on either side the result is a float.
+    /// Applies an arithmetic operation. Two integers give an integer; with a float on either side the result is a float.
     pub(crate) fn arithmetic(&mut self, operation: Arithmetic, a: &Value, b: &Value, site: ExprId) -> Fallible<Value> {
         let (Some(x), Some(y)) = (as_float(a), as_float(b)) else {
             let (symbol, a, b) = (operation.symbol(), a.describe(), b.describe());

@@ -73,7 +73,7 @@ impl Evaluator<'_> {
             entries.push((name, self.delay(value, inner)?));
         }
         if bindings.dynamic.is_empty() {
-            // Lowering sorts the fields by symbol.
+            // The entries are already in order, because lowering sorts the static fields by symbol.
             return Ok(Value::Attrs(Rc::new(Attrs::from_sorted(entries))));
         }
         Ok(Value::Attrs(Rc::new(Attrs::from_unsorted(entries))))

@@ -40,8 +40,8 @@ pub(crate) enum Expr {
         depth: u32,
         slot: u32,
     },
-    /// A name that only an enclosing `with` can bind. `withs` holds their levels, innermost first; subtracting one from `level` gives the
-    /// depth of its environment.
+    /// A name that only an enclosing `with` can bind. `level` is the scope nesting level of this expression, and `withs` holds the levels
+    /// of the enclosing `with`s, innermost first. The environment of `withs[i]` is `level - withs[i]` levels up.
     WithVar {
         name: Symbol,
         level: u32,
@@ -109,7 +109,7 @@ pub(crate) struct Bindings {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum BindValue {
-    /// Evaluated in the scope of the bindings, if they are recursive.
+    /// `name = value`: evaluated in the bindings' own scope if they are recursive, otherwise in the enclosing scope.
     Plain(ExprId),
     /// `inherit name`: evaluated in the enclosing scope.
     Inherit(ExprId),
@@ -133,7 +133,7 @@ pub(crate) enum Param {
     Pattern(Pattern),
 }
 
-/// `{ a, b ? 1, ... } @ whole`: a slot for each formal, then one for `whole`.
+/// A set pattern, `{ a, b ? 1, ... } @ whole`. It takes one environment slot for each formal (named parameter), then one for `whole`.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     /// The formals and their defaults, sorted by symbol.

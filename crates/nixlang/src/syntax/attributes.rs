@@ -96,7 +96,7 @@ impl Parser<'_> {
         Ok(Attr { span: self.span_since(start), name })
     }
 
-    /// A string without interpolations is a static name.
+    /// Converts `node` to an attribute name. A string without interpolations is a static name; anything else is dynamic.
     fn attr_name(&mut self, node: NodeId) -> AttrName {
         let Node::Str(segments) = self.tree.node(node) else {
             return AttrName::Dynamic(node);

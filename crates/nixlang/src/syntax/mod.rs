@@ -42,7 +42,7 @@ pub(crate) fn parse(
         let message = format!("the source has {} bytes, limit source_bytes is {}", unit.text.len(), limits.source_bytes);
         return Err(Failure::new(ErrorKind::Limit, start, message));
     }
-    // Nix also rejects a BOM, and host configurations must work with Nix too.
+    // Reject a byte order mark because Nix does, and host configurations must also work with Nix.
     if unit.text.starts_with('\u{feff}') {
         let message = "the file starts with a byte order mark (BOM), which Nix does not accept: save it as UTF-8 without a BOM";
         return Err(Failure::new(ErrorKind::Syntax, start, message));

@@ -53,7 +53,7 @@ pub(super) fn infix(kind: Kind) -> Option<Infix> {
         Kind::TOKEN_MORE => (Some(BinaryOp::Greater), 5, NonAssoc),
         Kind::TOKEN_MORE_OR_EQ => (Some(BinaryOp::GreaterOrEqual), 5, NonAssoc),
         Kind::TOKEN_UPDATE => (Some(BinaryOp::Update), 6, Right),
-        // 7 is `!`.
+        // Level 7 belongs to the prefix operator `!`.
         Kind::TOKEN_ADD => (Some(BinaryOp::Add), 8, Left),
         Kind::TOKEN_SUB => (Some(BinaryOp::Sub), 8, Left),
         Kind::TOKEN_MUL => (Some(BinaryOp::Mul), 9, Left),

@@ -180,7 +180,7 @@ impl<'a> Parser<'a> {
         self.add_with_height(Node::Let(bindings, body), self.span_since(start), height)
     }
 
-    /// `keyword expr; body`.
+    /// Parses `with expr; body` or `assert expr; body`, and returns both expressions.
     fn clause(&mut self) -> Fallible<(NodeId, NodeId)> {
         self.pos += 1;
         let head = self.expr()?;
@@ -256,7 +256,7 @@ impl<'a> Parser<'a> {
         Ok(function)
     }
 
-    /// `primary`, `simple.path` or `simple.path or default`.
+    /// Parses `primary`, `primary.path` or `primary.path or default`.
     fn selection(&mut self) -> Fallible<NodeId> {
         self.nested(|parser| {
             let start = parser.next_span();

@@ -7,8 +7,8 @@ use super::Span;
 use crate::error::{ErrorKind, Failure, Fallible};
 use crate::limits::{MAX_SOURCE_NESTING, MAX_SOURCE_TOKENS};
 
-/// At every token in a run of path characters, the tokenizer scans ahead to the end of the run. This many steps are allowed per source
-/// byte, plus [`FREE_LOOK_AHEAD`]. Normal sources need about ten.
+/// The tokenizer's look-ahead budget, in steps per source byte, on top of [`BASE_LOOK_AHEAD`]. A budget is needed because at every token in
+/// a run of path characters, the tokenizer scans ahead to the end of the run. Normal sources need about ten steps per byte.
 const LOOK_AHEAD_PER_BYTE: usize = 64;
 const FREE_LOOK_AHEAD: usize = 1 << 16;
 

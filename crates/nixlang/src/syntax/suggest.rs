@@ -1,6 +1,6 @@
 //! Spelling suggestions for "did you mean" hints.
 
-/// Longer names are not compared, because the cost is the product of the lengths.
+/// Maximum name length in bytes. Longer names get no suggestion, because a comparison costs the product of the two lengths.
 const MAX_NAME_BYTES: usize = 48;
 /// Maximum number of candidates compared.
 const MAX_CANDIDATES: usize = 500;

@@ -54,7 +54,7 @@ pub(super) struct Attr {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AttrName {
-    /// Includes `"a"` and `${"a"}`.
+    /// A name that is known at parse time, including `"a"` and `${"a"}`.
     Static(Symbol),
     Dynamic(NodeId),
 }
@@ -89,7 +89,7 @@ pub(super) struct Tree {
 
 impl Tree {
     pub(super) fn add(&mut self, node: Node, span: Span, height: u32) -> NodeId {
-        // Every node has at least one token, and the token count fits in 32 bits.
+        // The conversion cannot overflow: every node has at least one token, and the token count fits in 32 bits.
         let id = NodeId(u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
         self.nodes.push(node);
         self.spans.push(span);

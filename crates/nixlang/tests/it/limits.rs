@@ -1,4 +1,4 @@
-//! For each limit, a file at the limit evaluates, and one just past it fails with an error that names the limit. Hostile files fail in
+//! For each limit, a file at the limit evaluates, and one just past it fails with an error that names the limit. Malicious files fail in
 //! bounded time.
 
 use std::time::{Duration, Instant};
@@ -108,7 +108,7 @@ fn string_bytes() {
 
 #[test]
 fn list_len() {
-    // The limit also applies to the `builtins` set, so the values here exceed its size.
+    // The limit also applies to the `builtins` set, so these lists must have more entries than that set.
     for source in [
         "builtins.length (builtins.genList (n: n) 500)",
         "let l = builtins.genList (n: n) 250; in builtins.length (l ++ l)",

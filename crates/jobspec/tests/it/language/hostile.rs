@@ -1,4 +1,4 @@
-//! Hostile input: amplification attacks hit a limit, and mutated files never cause a panic.
+//! Malicious input: amplification attacks hit a limit, and mutated files never cause a panic.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,8 @@ use super::hcl;
 /// The limits allow at most a few seconds of work, and unoptimised builds are about ten times slower.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A tenth of the default limits, so that unoptimised builds reach them quickly. Unbounded growth hits these just the same.
+/// A tenth of the default step and memory limits, so that unoptimised builds reach them quickly. Unbounded growth exceeds any limit, so the
+/// tests lose nothing.
 fn limits() -> Limits {
     Limits { steps: limits::MAX_STEPS / 10, allocated_bytes: limits::MAX_ALLOCATED_BYTES / 10, ..Limits::default() }
 }

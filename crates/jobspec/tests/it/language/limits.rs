@@ -1,4 +1,5 @@
-//! Tests each limit that a job file can reach, at the limit and just past it. The scanners' limits have unit tests instead.
+//! Tests each limit that a job file can reach, at the limit and just past it. The token and entry limits have unit tests in the scanners
+//! instead.
 
 use floe_jobspec::{Format, Limits, ParseInput, limits, parse};
 

@@ -41,7 +41,7 @@ fn yaml_round_trips_awkward_strings() {
 
 #[test]
 fn rsadecrypt_reverses_openssl() {
-    // Generated for this test.
+    // A throwaway key, generated for this test.
     let key = "-----BEGIN RSA PRIVATE KEY-----
 MIIBOwIBAAJBAMWKXn18TpsZoZoDqyNPhfbkcqOD5jo0kzXQR40MRjocr1sOImPP
 vVDG5h3G24YNhCJYa60cs4gTDLyfPkPZEWECAwEAAQJAUvcjama8CO5B7hKeXQ04
