@@ -35,7 +35,7 @@ pub(crate) struct AgentBuilder<'w> {
     config: Value,
 }
 
-/// Handle to an agent. It lives as long as its world, across restarts of the process.
+/// Handle to an agent. It lives as long as its [`World`] (the test's isolated environment), across restarts of the process.
 pub(crate) struct Agent {
     name: String,
     config: PathBuf,
@@ -55,7 +55,7 @@ pub(crate) struct Agent {
     tag: String,
     tmp: PathBuf,
     child: Mutex<Option<Child>>,
-    /// Crash point to arm at the next start.
+    /// Crash point for the next start: a named place in the code at which the agent aborts.
     crash_point: Mutex<Option<String>>,
 }
 
@@ -125,7 +125,7 @@ impl AgentBuilder<'_> {
         Self { env: env.to_vec(), ..self }
     }
 
-    /// Runs the older build that `./dev upgrade` upgrades from. Other test runs use the current build, upgrading it to itself.
+    /// Runs the older build that `./dev upgrade` upgrades from. Other test runs use the current build for both sides of the upgrade.
     pub(crate) fn older_build(self) -> Self {
         Self { executable: env::var_os("FLOE_OLDER_BUILD").map_or_else(|| FLOE.into(), PathBuf::from), ..self }
     }

@@ -17,7 +17,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Api {
     address: SocketAddr,
-    /// The host that the agent runs on; `None` for the world's main host.
+    /// The host that the agent runs on; `None` for the test's main host.
     host: Option<Host>,
     /// The ACL token to send; `None` uses root's local token.
     token: Option<&'static str>,

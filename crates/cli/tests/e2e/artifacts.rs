@@ -44,7 +44,7 @@ fn download_error(agent: &Agent, job: &Job) -> String {
     text(&event(&agent.api().alloc(&failed), "t", "Failed Artifact Download")["DownloadError"]).to_owned()
 }
 
-/// Counts this world's artifact download processes.
+/// Counts the artifact download processes of this test.
 fn download_processes(world: &World) -> usize {
     let is_downloader = |process: &Path| {
         let read = |name: &str| fs::read(process.join(name)).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
@@ -308,7 +308,7 @@ fn fetches_git_over_ssh_with_the_job_key() {
 fn fetches_from_google_cloud_storage() {
     world(|world| {
         let dir = world.dir().join("files");
-        // In this world the GCS host name resolves to this machine, and only this certificate is trusted.
+        // In this test the GCS host name resolves to this machine, and only this certificate is trusted.
         let certificate = "printf '[req]\\ndistinguished_name=d\\nx509_extensions=x\\n[d]\\n[x]\\nbasicConstraints=CA:FALSE\\n\
                            subjectAltName=DNS:storage.googleapis.com\\n' >conf && mkdir certs bucket && openssl req -x509 -config conf -subj /CN=store \
                            -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -keyout key -out certs/ca-certificates.crt && echo afar >bucket/notes";

@@ -206,7 +206,7 @@ fn commands_that_need_root_report_it() {
 #[test]
 fn missing_cgroups_are_reported() {
     world(|world| {
-        // This affects only the world's own mount namespace.
+        // The unmount affects only this test's mount namespace.
         umount2("/sys/fs/cgroup", MntFlags::MNT_DETACH).unwrap();
         let example = format!("{}/../../examples/hello.hcl", env!("CARGO_MANIFEST_DIR"));
         let outcomes = [world.floe(&["up", &example, "--once"]), world.floe(&["agent", "-dev"])];

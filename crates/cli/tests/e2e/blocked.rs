@@ -157,7 +157,8 @@ fn reblocking_causes_no_writes() {
         let evaluations = || huge.iter().map(|job| api.get(&job.path("/evaluations"))).collect::<Vec<_>>();
         let before = evaluations();
         api.wait_status(&api.run_one(&with_memory("small", 20).kind("batch").script("true")), "complete");
-        // The last job was re-blocked without a write, and must still be unblocked.
+        // The finished batch job caused the `waiting` job to be re-evaluated and blocked again without a write. It must still be unblocked
+        // when memory frees up.
         api.stop(&holder);
         api.wait("the waiting job is placed", &waiting.path("/allocations"), |all| all.as_array()?.first().map(id));
         assert_eq!(evaluations(), before);

@@ -332,7 +332,7 @@ fn removed_server_can_be_readded_with_its_id() {
     });
 }
 
-/// The removed server still has the list of removed members from the time of its own removal.
+/// A removed server keeps a stale list of removed members, which must not evict members that were re-added later.
 #[test]
 fn restarting_a_removed_server_does_not_evict_members() {
     world(|world| {

@@ -1,4 +1,5 @@
-//! `floe cluster init`, `secrets` and `jobs`, and what `apply` refuses before it contacts a host. nixos-tests has the rest of `apply`.
+//! `floe cluster init`, `secrets` and `jobs`, and the checks that `apply` runs before it contacts a host. nixos-tests covers the rest of
+//! `apply`.
 
 use crate::{
     command::{Outcome, run},
@@ -9,7 +10,7 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 const KEY: &str = r#"ssh-ed25519 AAAAC3Nza me "${x}"@home"#;
 
-/// `floe cluster` in the world's directory, which is also the home directory.
+/// Runs `floe cluster` in the test's directory, which is also the home directory.
 fn cluster(world: &World, args: &[&str]) -> Outcome {
     let mut command = world.command(&[&["cluster"], args].concat());
     command.current_dir(world.dir()).env("HOME", world.dir());

@@ -18,7 +18,7 @@ use std::{
 /// The binary under test.
 pub(crate) const FLOE: &str = env!("CARGO_BIN_EXE_floe");
 
-/// Tags a process as belonging to the world, and removes inherited address, token, logging and proxy variables.
+/// Tags a process as belonging to one test's [`World`], and removes inherited address, token, logging and proxy variables.
 pub(crate) fn isolate_env(command: &mut Command, tag: &str, tmp: &Path) {
     for name in ["FLOE_ADDR", "NOMAD_ADDR", "FLOE_NAMESPACE", "NOMAD_NAMESPACE", "FLOE_TOKEN", "NOMAD_TOKEN", "FLOE_LOG"] {
         command.env_remove(name);
@@ -126,7 +126,7 @@ impl Output {
         output
     }
 
-    /// Waits until `is_enough` accepts the output or the stream ends.
+    /// Waits until `is_done` returns true for the output so far, or the stream ends.
     fn wait_for(&self, is_enough: impl Fn(&[u8]) -> bool) -> String {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut text = self.text.lock().unwrap();

@@ -9,7 +9,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// A batch job that runs a script in a busybox image with the runtime configuration `run`.
+/// Pushes a busybox image with the runtime configuration `run`, and returns a batch job that runs `script` in it.
 pub(crate) fn docker(world: &World, registry: &Registry, name: &str, run: Value, script: &str) -> Job {
     let mut image = images::image(world, name);
     image.run = run;

@@ -21,7 +21,7 @@ pub(crate) fn shims(agent: &Agent) -> BTreeSet<String> {
     entries.map(|e| e.file_name().into_string().unwrap()).collect()
 }
 
-/// Runs a command on the world's host and asserts that it succeeds.
+/// Runs a command on the test's main host and asserts that it succeeds.
 fn run_on_host(world: &World, program: &str, arguments: &[&str]) {
     run(world.program(program, arguments)).ok();
 }

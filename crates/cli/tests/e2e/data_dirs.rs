@@ -33,7 +33,7 @@ use std::{
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 /// Maximum size of a fixture in the repository.
 const MAX_FIXTURE_BYTES: u64 = 100 << 10;
-/// Longer than any fixture will be kept.
+/// A garbage collection and key rotation threshold that is longer than any fixture will be kept.
 const NEVER: &str = "876000h";
 
 /// A combined server and client that never garbage-collects by age and whose nodes do not time out.

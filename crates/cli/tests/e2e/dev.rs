@@ -78,7 +78,7 @@ fn dev_agent_with_a_data_dir_keeps_its_tasks() {
         api().stop(&job);
         second.signal(Signal::SIGTERM);
         assert!(second.wait().success());
-        // The agent leaves these in place for its next start, so remove them by hand.
+        // The agent leaves its bridge, firewall tables and cgroups in place for its next start, so remove them by hand.
         run(world.program("ip", &["link", "delete", "floe"])).ok();
         run(world.program("nft", &["delete", "table", "ip", "floe"])).ok();
         run(world.program("nft", &["delete", "table", "ip", "floe-services"])).ok();

@@ -13,7 +13,7 @@ use std::sync::Arc;
 fn exceeding_the_disk_size_fails_the_allocation() {
     world(|world| {
         let agent = world.start_agent("n1");
-        // Logs have their own limits: the group's disk is 10 MiB, and two tasks may log 2 MiB on each of two streams.
+        // Logs have their own limits and do not count towards the group's 10 MiB disk, so this task stays within its size.
         let chatty = "echo up; head -c 4000000 /dev/zero | tr '\\0' x; \
                      head -c 4000000 /dev/zero | tr '\\0' y >&2; head -c 9000000 /dev/urandom > /local/data; echo; echo written; exec sleep 10000";
         let within = agent.api().run_one(&service("within", chatty));

@@ -1,4 +1,4 @@
-//! Docker settings that need the node's cooperation, and CNI networks with the reference plugins.
+//! Docker settings that depend on the node's configuration, and CNI networks with the reference plugins.
 
 use crate::{
     agent::Agent,

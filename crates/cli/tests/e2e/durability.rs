@@ -35,7 +35,7 @@ fn leader_kills() -> usize {
 /// Minimum duration of the leader-kill loop.
 const MIN_KILL_DURATION: Duration = Duration::from_secs(60);
 
-/// The highest acknowledged edition of each job, by job ID.
+/// The highest acknowledged revision of each job, by job ID. The revision is a counter in the job's `Meta.edition`.
 type Acknowledged = Mutex<BTreeMap<String, u64>>;
 
 fn job(number: usize, edition: u64) -> Job {
@@ -43,7 +43,7 @@ fn job(number: usize, edition: u64) -> Job {
     service(&format!("j{number}"), "exec sleep 10000").copies(count).set(|j| j["Meta"] = json!({ "edition": edition.to_string() }))
 }
 
-/// Registers new jobs, alternating with updates of earlier ones that need no new task.
+/// Registers new jobs, alternating with in-place updates of earlier jobs.
 fn submit(agent: &Agent, next: &AtomicUsize, acknowledged: &Acknowledged, stop: &AtomicBool) {
     let mut sent = Vec::new();
     while !stop.load(Ordering::Relaxed) {
@@ -151,7 +151,8 @@ fn repeated_leader_kills_lose_no_acknowledged_write() {
                 let victim = leader(&servers, &servers[kills % servers.len()]);
                 victim.kill();
                 kills += 1;
-                // Every second victim restarts only after another server leads. The others may be re-elected.
+                // Every second killed leader restarts only after another server has taken over. In the other rounds it restarts at once and
+                // may be re-elected.
                 if kills.is_multiple_of(2) {
                     load.wait_acked(&format!("without {}", victim.name()));
                 }

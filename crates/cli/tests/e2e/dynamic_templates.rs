@@ -157,7 +157,7 @@ fn change_rolls_through_a_group_and_stops_at_the_first_failure() {
     });
 }
 
-/// The servers still consider the failed allocation healthy. Only its node knows otherwise.
+/// The servers still consider the failed allocation healthy, so the client must keep the other allocations waiting after it restarts.
 #[test]
 fn unhealthy_alloc_blocks_the_others_across_an_agent_crash() {
     world(|world| {
@@ -170,7 +170,7 @@ fn unhealthy_alloc_blocks_the_others_across_an_agent_crash() {
         let all = || allocs.iter().map(|id| agent.api().alloc(id)).collect::<Vec<_>>();
         let others = eventually("two wait for the one that failed", || {
             let others: Vec<String> = all().iter().filter(|a| wait_count(a) == 1).map(id).collect();
-            // Until the third allocation has restarted, any of them may be the one that applies the value.
+            // Wait for the third allocation to restart: until then, any of the three may be the one that applies the value.
             (others.len() == 2 && all().iter().any(|a| a["TaskStates"]["t"]["Restarts"] != 0)).then_some(others)
         });
         assert_waiting_after_agent_crash(&agent, &others);

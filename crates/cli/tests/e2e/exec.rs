@@ -146,7 +146,7 @@ fn session_ends_with_its_caller_task_or_agent() {
     });
 }
 
-/// The buffers fill up in both directions, and input must not block on output.
+/// The buffers fill up in both directions, so the session must keep draining output while it writes input.
 #[test]
 fn large_input_and_output_do_not_deadlock() {
     world(|world| {
@@ -168,7 +168,7 @@ fn slow_reader_receives_all_output() {
         let script = "head -c 2000000 /dev/zero | tr '\\0' x; echo; echo the last word";
         let mut command = command(world, &agent, &[&alloc, "sh", "-c", script]);
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        // Longer than the interval of the CLI's keepalives, which tell the agent that the caller is still connected.
+        // Delay reading for longer than the interval of the CLI's keepalives, which tell the agent that the caller is still connected.
         thread::sleep(Duration::from_secs(22));
         let mut text = String::new();
         child.stdout.take().unwrap().read_to_string(&mut text).unwrap();

@@ -183,7 +183,7 @@ fn a_default_disk_grows_until_space_is_low_and_then_the_largest_excess_is_stoppe
         };
         let explicit = agent.api().run_one(&service("stated", "fallocate -l 13M /local/data; echo written; exec sleep 10000"));
         agent.api().wait_output(&explicit, "t", "written");
-        // These writes trigger the two measurements after which a size is enforced.
+        // A disk size is enforced only after two usage measurements, which these writes trigger.
         let (small, large) = (run_writer("small", 305), run_writer("large", 340));
         assert!(text(&agent.api().wait_status(&explicit, "failed")["ClientDescription"]).contains("its ephemeral_disk has 10 MiB"));
         assert!([&small, &large].iter().all(|alloc| agent.api().alloc(alloc)["ClientStatus"] == "running"));

@@ -105,7 +105,7 @@ fn scaling_from_one_to_five_and_back_loses_nothing() {
         let last = &servers[0];
         load.check(last);
         assert_eq!(client.task_pid(&alloc, "t"), pid, "the task was not restarted");
-        // The client follows the last server, which it did not know when it joined.
+        // The client has switched to the last server, which did not exist when the client joined.
         let grown: BTreeSet<String> = last.api().run(&web("web").copies(2)).iter().map(id).collect();
         assert!(grown.contains(&alloc) && client.task_pid(&alloc, "t") == pid);
         last.kill();

@@ -32,7 +32,7 @@ use std::{
 
 /// Number of concurrent clients.
 const CLIENTS: u64 = 8;
-/// Number of registers, alternately jobs and variables.
+/// Number of registers (keys that the clients read and write). They alternate between jobs and variables.
 const REGISTERS: u64 = 6;
 /// Prefix of the job names.
 const JOB_PREFIX: &str = "job";
@@ -176,8 +176,8 @@ fn is_job(key: &str) -> bool {
     key.starts_with(JOB_PREFIX)
 }
 
-/// Builds a write: to the metadata of a job without allocations, or to a variable, which `None` deletes. With `cas_index`, the write
-/// applies only if the register still has that index.
+/// Builds a write request for a register: a job's metadata or a variable. A `value` of `None` deletes the variable. With `cas_index`, the
+/// write applies only if the register still has that modify index.
 fn request(key: &str, value: Option<u64>, cas_index: Option<u64>) -> Request {
     let cas = cas_index.map_or(String::new(), |index| format!("?cas={index}"));
     let Some(value) = value.map(|value| value.to_string()) else {

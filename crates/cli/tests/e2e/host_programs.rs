@@ -1,5 +1,5 @@
-//! Tasks of `java`, `qemu` and `wasm`. Stubs print how they were called. One test here runs the real QEMU, and `wasm_services::slow` runs the real
-//! wasmtime.
+//! The `java`, `qemu` and `wasm` drivers, mostly with stub executables that print their arguments. One test here runs the real QEMU, and
+//! `wasm_services::slow` runs the real wasmtime.
 
 use crate::{
     agent::Agent,
@@ -12,7 +12,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::{Value, json};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-/// Directory for the stubs. Tasks can see it, and the stubs are mounted there only inside the world.
+/// Directory for the stubs, which tasks can see. The stubs are mounted there only in the test's mount namespace.
 pub(crate) const STUB_DIR: &str = "/usr/local/bin";
 const JAVA: &str = "#!/bin/sh
 [ \"$1\" = -version ] && { printf 'openjdk version \"21.0.4\" 2024-07-16\\nRuntime 21\\nServer VM 21\\n' >&2; exit; }

@@ -1,4 +1,4 @@
-//! Declared hosts join with their own secrets, and removed ones stay out.
+//! Hosts listed in `server.hosts` join with their own host secrets, and revoked hosts cannot rejoin with a used secret.
 
 use crate::{
     agent::Agent,

@@ -1,4 +1,4 @@
-//! Hostile images, one for each known class of container escape. Each runs like any other image, and none may reach the host.
+//! Malicious images, one for each known class of container escape. Each is submitted like any other image, and none may reach the host.
 
 use crate::{
     agent::Agent,
@@ -143,7 +143,8 @@ fn known_image_escapes_are_contained() {
     });
 }
 
-/// Another runtime was vulnerable because it had a host directory open while it entered the image's working directory.
+/// The image's working directory must not resolve to a host directory through a file descriptor that the runtime has left open. Another
+/// container runtime had this vulnerability.
 #[test]
 fn working_dir_cannot_be_a_leaked_runtime_fd() {
     world(|world| {

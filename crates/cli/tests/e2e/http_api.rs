@@ -311,7 +311,7 @@ fn metrics_use_the_prometheus_format() {
         for name in ["nomad_client_uptime", "nomad_client_unallocated_cpu", "nomad_raft_appliedIndex", "nomad_nomad_broker_total_ready"] {
             assert!(values.contains_key(name), "{name} is missing");
         }
-        // The other names that Grafana's Nomad dashboards use.
+        // Also check the other metric names that Grafana's Nomad dashboards use.
         let hosts = "cpu_idle memory_used memory_total memory_free memory_available disk_size disk_available disk_inodes_percent";
         let tasks = "memory_rss memory_cache cpu_total_ticks cpu_total_percent";
         for (prefix, names) in [("host", hosts), ("allocs", tasks), ("allocations", "pending migrating blocked terminal")] {

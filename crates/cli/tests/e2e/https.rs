@@ -1,6 +1,6 @@
 //! Ingress with the real Caddy: certificates, host names and routes.
 //!
-//! `caddy` on the path must be a supported version. Each node is on a host of its own, from which only the test's CA can be reached.
+//! The `caddy` in `PATH` must be a supported version. Each node runs on its own host, from which the only reachable CA is the test's.
 
 mod certificates;
 mod outage;
@@ -21,7 +21,8 @@ use std::{
     sync::Arc,
 };
 
-/// Responds with its first argument, the request's head and its body. To an upgrade, it responds with numbered lines.
+/// An HTTP server script that responds with its first argument, the request headers and the request body. After an upgrade request, it
+/// streams numbered lines.
 const ECHO: &str = r#"
 length=0
 while read -r line && line=${line%?} && [ -n "$line" ]; do
@@ -37,14 +38,14 @@ body=$(head -c "$length")
 printf 'HTTP/1.1 200 OK\r\nConnection: close\r\nX-Powered-By: sh\r\n\r\nfrom %s\n%s%s' "$1" "$head" "$body"
 "#;
 
-/// A job with a service named `id` and the additional service `fields`. Its responses start with `from SIGNATURE`.
+/// A job that runs [`ECHO`] as a service named `id`, with `fields` merged into the service. Its responses start with `from LABEL`.
 fn echo(id: &str, signature: &str, fields: Value) -> Job {
     let job = service(id, &format!("exec busybox nc -ll -p 8080 -e /bin/sh /local/echo {signature}")).template(ECHO, "local/echo");
     let job = job.network("bridge").dynamic_port("http", 8080).with_service(id, &[]);
     job.group(|g| g["Services"][0].as_object_mut().unwrap().extend(fields.as_object().unwrap().clone()))
 }
 
-/// An ingress node and the directory of its Caddy.
+/// An ingress node and its Caddy directory.
 struct IngressNode<'a> {
     world: &'a World,
     host: Host,
@@ -55,7 +56,8 @@ struct IngressNode<'a> {
 }
 
 impl<'a> IngressNode<'a> {
-    /// Starts the agent, as the server unless one is given. `settings` go into `client.ingress`.
+    /// Starts an agent that joins `server` as a client, or is the server itself if `server` is `None`. `settings` are merged into
+    /// `client.ingress`.
     fn start(world: &'a World, name: &str, server: Option<&Agent>, settings: &Value) -> Self {
         let (host, directory) = (world.host(), world.dir().join(format!("{name}.caddy")));
         fs::create_dir_all(&directory).unwrap();
@@ -109,7 +111,7 @@ impl<'a> IngressNode<'a> {
         eventually(&format!("{name} of {} is {expected:?}", self.agent.name()), || matches(self.attribute(name)).then_some(()));
     }
 
-    /// A request to this node, whatever the URL's host.
+    /// Builds a curl command that connects to this node, regardless of the URL's host.
     fn request(&self, arguments: &[&str]) -> std::process::Command {
         let connect_to = format!("::{}:", self.host.ip());
         self.world.program("curl", &[&["--silent", "--show-error", "--connect-to", &connect_to], arguments].concat())
@@ -119,7 +121,7 @@ impl<'a> IngressNode<'a> {
         from.run(|| run(self.request(&[&["--max-time", "60"], arguments].concat())))
     }
 
-    /// The head and the body of the response. The certificate is not verified.
+    /// Returns the response headers and body, without verifying the certificate.
     fn get(&self, url: &str, arguments: &[&str]) -> String {
         self.curl(self.host, &[&["--insecure", "--include", "--path-as-is", url], arguments].concat()).stdout
     }

@@ -22,10 +22,10 @@ use std::{
     sync::Arc,
 };
 
-/// Port of the real registry. It can be fixed because each world has its own network namespace.
+/// Port of the real registry. It can be fixed because each test has its own network namespace.
 pub(crate) const REGISTRY_PORT: u16 = 5000;
 
-/// Builds a command that is tagged as part of the world.
+/// Builds a command that is tagged as belonging to this test.
 fn program(world: &World, name: &str) -> Command {
     let mut command = Command::new(name);
     isolate_env(&mut command, world.tag(), &world.tmp());
@@ -36,7 +36,7 @@ fn program(world: &World, name: &str) -> Command {
 pub(crate) fn copy(world: &World, arguments: &[&str]) {
     let copied = program(world, "skopeo").args(["--insecure-policy", "copy", "-q"]).args(arguments).output().expect("run skopeo");
     assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
-    // Remove skopeo's blob cache from the world's private /var/lib.
+    // Remove skopeo's blob cache from the test's private /var/lib.
     drop(fs::remove_dir_all(world.dir().join("lib/containers")));
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn store_entries(agent: &Agent) -> Vec<PathBuf> {
     ["blobs", "layers", "images", "users"].into_iter().flat_map(files).collect()
 }
 
-/// Debian's docker-registry, running in the world's network.
+/// Debian's docker-registry, running in the test's network namespace.
 pub(crate) struct RealRegistry(Child);
 
 impl RealRegistry {

@@ -191,7 +191,7 @@ impl Machine {
         self.host.run(|| world.floe(&[args, &["-address", &format!("http://{}", self.agent.http())]].concat()))
     }
 
-    /// The plan, retried until the servers have a leader.
+    /// Runs `floe cluster plan`, retrying until the servers have a leader.
     fn plan(&self, world: &World, path: &str) -> Value {
         let plan = || Some(self.floe(world, &["cluster", "plan", "-json", path])).filter(|out| out.code == Some(0));
         let plan = eventually("there is a plan", plan).json();
@@ -236,7 +236,7 @@ fn step_command<'a>(step: &'a Value, prefix: &str) -> Vec<&'a str> {
     found.trim_start_matches("(umask 077; ").split(" > ").next().unwrap().split(' ').skip(1).collect()
 }
 
-/// Goes from one server to two other servers and a client, running the plans' commands exactly as printed.
+/// Converges a one-server cluster to two different servers and a client, running each plan's commands exactly as printed.
 #[test]
 fn plans_converge_a_cluster_to_its_inventory() {
     world(|world| {
@@ -328,7 +328,7 @@ fn plans_converge_a_cluster_to_its_inventory() {
     });
 }
 
-/// The guide has this comparison.
+/// Asserts that the output of `floe cluster diff` matches the example in the guide.
 fn assert_diff_matches_guide(out: &Outcome) {
     let guide = fs::read_to_string(format!("{ROOT}/docs/guide/nixos.md")).unwrap();
     let block = guide.split("    $ floe cluster diff hosts.nix\n").nth(1).expect("the guide shows a comparison");

@@ -1,4 +1,4 @@
-//! Accepted jobs behave as written.
+//! Runtime behaviour of accepted jobs: task environment, restarts, services and `job run` output.
 
 mod environment;
 mod restarts;

@@ -34,7 +34,7 @@ fn id(key: &Value) -> String {
 }
 
 /// Waits until all encrypted items, including the CA key, use the active key and this server can decrypt every root key. Returns the active
-/// key.
+/// key. In the API, `Sealed` counts the items that a key encrypts, and `Closed` is empty if the server can decrypt the key.
 pub(crate) fn wait_keys_settled(agent: &Agent) -> Value {
     eventually(&format!("{} decrypts all keys, and the active key encrypts the CA key", agent.name()), || {
         let keys = keys(agent)?;

@@ -133,7 +133,7 @@ fn lost_allocations_without_a_replacement_keep_their_pids() {
         client.start();
         tasks.iter().for_each(|task| task.assert_still_running(&server, 1));
 
-        // A frozen agent keeps its stream open, and reads it before it registers again.
+        // A frozen agent keeps its stream from the server open. When it resumes, it reads the queued updates before it registers again.
         client.signal(Signal::SIGSTOP);
         wait_lost();
         server.api().delete(&tasks[2].job.path(""));

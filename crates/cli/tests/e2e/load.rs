@@ -1,8 +1,8 @@
 //! Background writers that keep going through server failures and track which writes were acknowledged.
 //!
-//! Each writer repeatedly registers its own jobs, each time with the next edition in the job's metadata. After a write with an unknown
-//! outcome, it abandons that job and uses a new one. So each job has either one known edition or one of two, and the index of its
-//! acknowledged write is known.
+//! Each writer repeatedly registers its own jobs, incrementing a revision counter in the job's `Meta.edition`. After a write with an
+//! unknown outcome, the writer abandons that job and uses a new one. So each job has either one known revision or one of two, and the Raft
+//! index of its last acknowledged write is known.
 
 use crate::{
     agent::Agent,
@@ -27,7 +27,7 @@ use std::{
 const WRITERS: usize = 4;
 /// Number of jobs that each writer cycles through.
 const SLOTS: usize = 12;
-/// Number of acknowledged writes that shows progress.
+/// Number of additional acknowledged writes that count as progress.
 const PROGRESS_WRITES: usize = 4;
 /// Delay after each write, to keep the load moderate.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -35,9 +35,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// The expected state of a job.
 #[derive(Clone, Copy, Debug, Default)]
 struct Expected {
-    /// The last acknowledged edition and the index of that write. Editions start at 1.
+    /// The last acknowledged revision and the index of that write. Revisions start at 1.
     acknowledged: Option<(u64, u64)>,
-    /// Whether the next edition was sent with an unknown outcome.
+    /// Whether the next revision was sent with an unknown outcome.
     in_doubt: bool,
 }
 
@@ -189,18 +189,18 @@ impl Load {
     }
 }
 
-/// The editions of all jobs, and the indexes at which they were written.
+/// The revisions of all jobs, and the indexes at which they were written.
 fn editions(server: &Agent) -> BTreeMap<String, (u64, u64)> {
     server.api().get("/v1/jobs?meta=true").as_array().unwrap().iter().map(|job| (id(job), edition(job))).collect()
 }
 
-/// The edition of a job, and the index of its last change.
+/// The revision of a job, and the index of its last change.
 fn edition(job: &Value) -> (u64, u64) {
     let edition = text(&job["Meta"]["edition"]).parse().unwrap_or_default();
     (edition, job["JobModifyIndex"].as_u64().unwrap())
 }
 
-/// Registers an edition of a job without allocations. An error is the server's rejection message.
+/// Registers a revision of a job without allocations. An error is the server's rejection message.
 fn send(api: Api, job: &str, edition: u64) -> Result<Outcome, String> {
     let job = service(job, "true").copies(0).set(|j| j["Meta"] = json!({ "edition": edition.to_string() }));
     let response = match api.try_send(&Request::new("PUT", "/v1/jobs").body(json!({ "Job": job.json() }).to_string())) {

@@ -118,7 +118,7 @@ fn file_lines(path: &Path) -> Vec<Value> {
     fs::read_to_string(path).unwrap_or_default().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Creates a temporary journald socket in the world and returns the next entry sent to it.
+/// Creates a temporary journald socket in the test's private /run and returns the next entry sent to it.
 fn journal_entry() -> String {
     let path = Path::new("/run/systemd/journal/socket");
     fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -188,7 +188,8 @@ fn lines_lost_to_rotation_during_an_outage_are_reported() {
         assert!(!notes.is_empty() && notes.iter().all(|(_, line)| line.contains("bytes of output were lost here")), "{notes:?}");
         let arrived: usize = lines.iter().map(|(_, line)| line.len() + 1).sum();
         let all = arrived as f64 + lost;
-        // A file that was created and rotated away between two polls is counted at full size, which it nearly had.
+        // A file that was created and rotated away between two polls is counted at its maximum size, slightly more than it held, so allow a
+        // small error.
         assert!((all - 6e6).abs() < 1e4, "{arrived} bytes arrived, {lost} were lost");
     });
 }
@@ -222,8 +223,8 @@ fn symlinked_log_dir_exposes_no_other_logs() {
             "mv /alloc/logs /alloc/own && ln -s {} /alloc/logs; echo $? >/alloc/data/done; exec sleep 10000",
             victim_logs.display()
         );
-        // A task with logs disabled has no mount on the log directory, so it can replace the directory with a link. The other task's logs
-        // are then read.
+        // A task with logs disabled has no mount on the log directory, so it can replace the directory with a symlink. Reading the sibling
+        // task's logs must not follow that link.
         let job = service("thief", "exec sleep 10000").group(|g| {
             let mut linker = g["Tasks"][0].clone();
             linker["Name"] = json!("linker");

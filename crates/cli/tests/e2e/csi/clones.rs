@@ -21,7 +21,7 @@ fn cloning_needs_permission_in_the_namespace_of_the_source() {
             world.floe(&["-token", text(&token["SecretID"]), "volume", "create", "-namespace", "beta", copy.to_str().unwrap()])
         };
         clone_with("beta", "beta").fails(1, &["Permission denied", "in namespace \"default\""]);
-        // This request reaches the plugin, which lacks the capability.
+        // This request passes the ACL check and fails only because the plugin cannot clone volumes.
         clone_with("all", "*").fails(1, &["clone volumes"]);
         agent.api().stop_all_jobs();
         unmount_plugin_directories();

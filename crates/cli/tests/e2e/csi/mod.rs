@@ -1,6 +1,6 @@
-//! CSI volumes, with the plugin of [`plugin`].
+//! CSI volumes, tested against the fake plugin in [`plugin`].
 //!
-//! With `FLOE_CSI_HOSTPATH` set to the binary of kubernetes-csi/csi-driver-host-path, the tests that inject no faults run that instead.
+//! If `FLOE_CSI_HOSTPATH` points to the kubernetes-csi/csi-driver-host-path binary, tests that inject no faults use that driver instead.
 
 mod clones;
 mod plugin;
@@ -30,7 +30,7 @@ capability {
 }
 "#;
 
-/// A storage provider, and its plugin's binary.
+/// A test storage provider: its backing directory and, if `real_driver` is set, the CSI driver that replaces the fake plugin.
 struct Provider<'w> {
     world: &'w World,
     storage: PathBuf,
@@ -61,7 +61,7 @@ impl<'w> Provider<'w> {
     fn job(&self) -> Job {
         let command = Path::new("/plugin").join(self.binary().file_name().unwrap());
         let args = match self.real {
-            // With one node ID and one directory, its instances act as shared storage.
+            // All driver instances use the same node ID and state directory, so they act as shared storage.
             Some(_) => json!(["--endpoint=unix:///csi/csi.sock", "--nodeid=all", "--statedir=/storage"]),
             None => json!(["--exact", "csi::plugin::enforces_the_order_of_calls", "--nocapture"]),
         };
@@ -98,7 +98,7 @@ impl<'w> Provider<'w> {
         fs::read_to_string(self.storage.join("calls")).unwrap()
     }
 
-    /// Runs `job` on n1, with a volume that n2 can take over. Returns the agents and the allocation.
+    /// Starts agents n1 and n2, creates a volume that both can mount, and runs `job` on n1. Returns the agents and the allocation ID.
     fn two_nodes(&self, job: &Job) -> (Arc<Agent>, Arc<Agent>, String) {
         let n1 = self.agent("n1").start();
         self.start(&n1);
@@ -124,7 +124,8 @@ impl<'w> Provider<'w> {
     }
 }
 
-/// A world's mounts are private, so agents make each plugin's directory a shared mount, which stays. A volume's mount must not.
+/// Unmounts the plugin directories, and asserts that no volume is still mounted. Mounts in a test are private, so agents turn each plugin
+/// directory into a shared mount, which outlives the plugin.
 fn unmount_plugin_directories() {
     let mounts = fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
     for point in
@@ -145,7 +146,7 @@ fn with_volume(job: Job) -> Job {
         .task(|t| (t["VolumeMounts"], t["User"]) = (json!([{ "Volume": "v", "Destination": "/data" }]), json!("root")))
 }
 
-/// Appends its node's name to a file on the volume, and prints the file.
+/// A job that appends its node's name to a file on the volume and prints the file.
 fn writer(id: &str) -> Job {
     with_volume(service(id, "echo $NODE >>/data/log; echo $(cat /data/log); exec sleep 10000"))
         .task(|t| t["Env"] = json!({ "NODE": "${node.unique.name}" }))
@@ -242,7 +243,7 @@ fn failures_name_their_cause_and_leak_nothing() {
         wait_event(&agent, &alloc, "NodeStageVolume failed");
         agent.api().wait_output(&alloc, "t", "n1");
 
-        // The claim survives the agent, which is also the leader.
+        // The volume claim survives a crash of the agent, which is also the leader.
         agent.kill();
         agent.start();
         assert_eq!(agent.api().get("/v1/volume/csi/data")["CurrentWriters"], 1);

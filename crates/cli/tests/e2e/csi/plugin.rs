@@ -1,15 +1,15 @@
-//! A CSI plugin that enforces the specification's order of calls. Its task runs this test binary.
+//! A fake CSI plugin that enforces the specification's call order. The plugin task runs this test binary.
 //!
-//! All instances share one directory, which plays the provider:
+//! All instances share one directory, which simulates the storage provider:
 //!
 //! | file | meaning |
 //! |---|---|
 //! | `VOLUME/data` | the volume's content |
-//! | `VOLUME/attached` | the node that has it |
-//! | `VOLUME/staged.NODE`, `VOLUME/published.NODE.*` | its mounts |
+//! | `VOLUME/attached` | the node that the volume is attached to |
+//! | `VOLUME/staged.NODE`, `VOLUME/published.NODE.*` | markers for the volume's mounts |
 //! | `fault.METHOD` | makes the method `fail`, `refuse`, `hang`, or `die` after its work; a text that starts with `failed to` is returned as `Internal` |
-//! | `unsupported` | no capability is confirmed |
-//! | `calls`, `violations` | logs |
+//! | `unsupported` | makes `ValidateVolumeCapabilities` confirm no capability |
+//! | `calls`, `violations` | logs of the calls received and of call order violations |
 
 #[allow(dead_code, reason = "the plugin needs only some messages")]
 #[path = "../../../../storage/src/csi/proto.rs"]
@@ -83,7 +83,7 @@ impl Plugin {
                 return Ok(proto::CreateVolumeResponse { volume }.encode_to_vec());
             }
             "ValidateVolumeCapabilities" if !dir.exists() => return Err((5, "no such volume".to_owned())),
-            // Like Hetzner's driver, it gives no reason.
+            // Like Hetzner's driver, respond without a confirmation or a reason.
             "ValidateVolumeCapabilities" if self.storage.join("unsupported").exists() => {}
             "ValidateVolumeCapabilities" => {
                 return Ok(proto::ValidateResponse { confirmed: Some(proto::Empty {}), message: String::new() }.encode_to_vec());
@@ -217,7 +217,7 @@ impl Plugin {
     }
 }
 
-/// As a task, this is the plugin's entry point.
+/// Tests the plugin's call order checks. When `FLOE_TEST_CSI_NODE` is set, as in the plugin task, runs the plugin instead.
 #[tokio::test]
 async fn enforces_the_order_of_calls() {
     if let Ok(node) = env::var("FLOE_TEST_CSI_NODE") {

@@ -23,7 +23,7 @@ wait";
 fn postgresql_keeps_its_rows_through_a_drain() {
     crate::stack::slow::prepare_example();
     world(|world| {
-        // A new volume belongs to root.
+        // A new volume belongs to root, so a prestart task changes its owner to the PostgreSQL user.
         let job = with_volume(service("db", "chown 999 /data")).group(|g| {
             let mut postgres = g["Tasks"][0].clone();
             (g["Tasks"][0]["Name"], g["Tasks"][0]["Lifecycle"]) = (json!("chown"), json!({ "Hook": "prestart" }));

@@ -21,7 +21,7 @@ mod slow {
 
     const SHOP: &str = "shop.example.com";
 
-    /// A job that leaves the other ingress node without tasks.
+    /// A job pinned to node n1, so that the other ingress node runs no tasks.
     fn on_server(id: &str, hosts: &[String]) -> Job {
         let constraint = json!({ "LTarget": "${node.unique.name}", "Operand": "=", "RTarget": "n1" });
         echo(id, id, json!({ "Hostnames": hosts })).set(|j| j["Constraints"] = json!([constraint]))
@@ -63,7 +63,8 @@ mod slow {
             self.call(&["--data", &json!({ "ip": node.host.ip() }).to_string(), "http://127.0.0.1:8055/set-default-ipv4"]);
         }
 
-        /// Starts two ingress nodes without Caddy. The first has the lower ID, so it becomes the issuer once both run Caddy.
+        /// Starts two ingress nodes without Caddy. The first has the lower ID, so it becomes the issuer (the node that orders certificates)
+        /// once both run Caddy.
         fn nodes(&self) -> [IngressNode<'a>; 2] {
             let directory = format!("https://{}:14000/dir", self.host.ip());
             let settings =
@@ -102,7 +103,7 @@ mod slow {
             let (first, _second) = (issuer.caddy(), other.caddy());
             [&issuer, &other].into_iter().for_each(|node| node.wait_attribute("problem", ""));
 
-            // Each name appears while earlier orders are in progress.
+            // Add each host name while earlier certificate orders are still in progress.
             let names: Vec<_> = (0..6).map(|n| format!("n{n}.example.com")).collect();
             for last in 0..names.len() {
                 issuer.api.run_one(&on_server("shop", &names[..=last]));
@@ -121,7 +122,7 @@ mod slow {
             issuer.wait_attribute("without_certificate", "");
             assert_eq!(ca.count("Issued certificate"), names.len() + 1);
 
-            // A node without tasks serves while its agent is stopped.
+            // A node without tasks keeps serving HTTPS while its agent is stopped.
             let client = [&issuer, &other].into_iter().find(|node| !node.agent.is_server()).unwrap();
             client.agent.terminate();
             thread::sleep(Duration::from_secs(2));
@@ -195,7 +196,7 @@ mod slow {
                 high.agent.start();
                 items = renewed(&items);
 
-                // The CA now reaches only the new issuer.
+                // Start Caddy on the lower-ID node, which becomes the issuer, and point the CA's DNS at that node only.
                 restart_caddy(0);
                 ca.resolve_to(low);
                 items = renewed(&items);

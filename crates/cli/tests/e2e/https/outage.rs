@@ -26,7 +26,7 @@ mod slow {
             n1.wait_for("https://chat.internal/", "from chat");
             let upgrade = ["-kN", "--http1.1", "-HConnection: Upgrade", "-HUpgrade: websocket", "https://chat.internal/"];
             let socket = n1.host.run(|| Running::start(n1.request(&upgrade)));
-            // By then n2 has answered a ping.
+            // Wait long enough for n2 to have responded to a ping.
             socket.wait_for("tick 10\n");
             assert!(fetch_all().contains("n2;"));
 

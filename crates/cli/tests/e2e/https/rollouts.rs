@@ -11,7 +11,7 @@ fn with_canary(job: Job) -> Job {
     })
 }
 
-/// Submits the job, and waits for the deployment of its new version.
+/// Submits the job and waits until the new version's deployment satisfies `predicate`. Returns the deployment ID.
 fn deploy(api: &Api, job: &Job, is_reached: impl Fn(&Value) -> bool) -> String {
     api.evaluate(job);
     let version = api.get(&job.path(""))["Version"].clone();
@@ -45,7 +45,7 @@ fn a_host_name_stays_claimed_while_it_is_served_or_may_be_reverted_to() {
         assert_eq!(served, [json!(["app.localhost"])], "the canary has no host name");
         assert!(rival().text().contains("version 0 of job \"app\" in namespace \"default\", which still runs"), "{}", rival().text());
 
-        // With a paused deployment and no allocations, only the rollback needs the name.
+        // With the deployment paused and the old allocation stopped, the host name stays claimed only because `auto_revert` may need it.
         api.put(&format!("/v1/deployment/pause/{deployment}"), &json!({ "DeploymentID": deployment, "Pause": true }));
         let node = crate::api::id(&api.get("/v1/nodes")[0]);
         let eligibility = |value: &str| api.put(&format!("/v1/node/{node}/eligibility"), &json!({ "NodeID": node, "Eligibility": value }));
@@ -99,7 +99,7 @@ mod slow {
             let socket = node.host.run(|| Running::start(node.request(&upgrade)));
             socket.wait_for("tick 1\n");
 
-            // The new version starts slowly, and only the old one passes meanwhile.
+            // The new version starts slowly. Until then, only the old version passes its health check.
             let wiki = |name: &str| {
                 let check = json!({ "Type": "tcp", "Interval": seconds(1), "Timeout": seconds(5) });
                 let job = echo("wiki", name, json!({ "Name": name, "Hostnames": ["wiki.internal"], "Checks": [check] }));
@@ -115,7 +115,7 @@ mod slow {
                 response.contains("from new").then_some(())
             });
 
-            // A write waits for an instance, and is sent again after a refused connection.
+            // A POST request waits for an instance to become available, and is retried after a refused connection.
             let form = echo("form", "form", json!({ "Hostnames": ["form.internal"] }));
             let alloc = node.api.run_one(&form.script("sleep 2; exec busybox nc -ll -p 8080 -e /bin/sh /local/echo form"));
             node.wait_for("https://form.internal/", "from form");
@@ -124,7 +124,7 @@ mod slow {
             let response = node.get("https://form.internal/", &["--data", "a=1"]);
             assert!(response.ends_with("a=1"), "{response}");
 
-            // A restarted agent finds nothing to change.
+            // A restarted agent leaves Caddy's configuration unchanged.
             node.wait_attribute("without_certificate", "");
             let saved = || node.directory.join("caddy/autosave.json").metadata().unwrap().modified().unwrap();
             let before = saved();

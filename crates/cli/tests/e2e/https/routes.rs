@@ -123,7 +123,7 @@ mod slow {
             ["from light", "from heavy"].into_iter().for_each(|signature| drop(node.wait_for("https://www.internal/", signature)));
             let responses = node.get("https://www.internal/[1-200]", &[]);
             let [heavy, light] = ["from heavy", "from light"].map(|signature| responses.matches(signature).count());
-            // 160 are expected, and the standard deviation is below 6.
+            // With weights 40 and 10, `heavy` should get 160 of the 200 requests. The standard deviation is below 6.
             assert!(heavy + light == 200 && (130..=190).contains(&heavy), "{heavy} and {light}");
 
             let job = service("rpc", "exec sleep 600").network("host").dynamic_port("http", 0).with_service("rpc", &[]);

@@ -1,4 +1,4 @@
-//! The catalog with the real `traefik`, `prometheus` and `consul`, which must be on PATH.
+//! The service catalog, tested with the real `traefik`, `prometheus` and `consul`, which must be on PATH.
 
 mod slow {
     use super::super::programs::{isolated, retry, serve, shell};

@@ -1,4 +1,4 @@
-//! Consumers of the event stream and of search.
+//! The event stream and its consumers, and `floe status` lookups by ID prefix.
 
 use crate::{
     cluster::{three_servers, write_retrying},

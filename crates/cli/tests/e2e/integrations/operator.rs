@@ -1,4 +1,4 @@
-//! Locks and the commands that inspect an agent.
+//! `floe var lock`, and the commands that inspect an agent.
 
 use crate::{command::Running, keyring::kek, world::world};
 use nix::sys::signal::Signal;

@@ -7,8 +7,8 @@ use crate::{
 use serde_json::{Value, json};
 use std::{fs, net::TcpStream, os::unix::fs::PermissionsExt, path::PathBuf, process::Command};
 
-/// A world whose only interface is `lo`, which also has [`HOST`]. Its directory has `cert.pem`, self-signed for [`HOST`] and `service.test`, and
-/// `key.pem`.
+/// Runs `test` in a [`World`] whose only interface is `lo`, which also has the address [`HOST`]. The test directory contains `cert.pem`,
+/// self-signed for [`HOST`] and `service.test`, and its key `key.pem`.
 pub(super) fn isolated(test: impl FnOnce(&World) + Send) {
     world(|world| {
         shell(world, &format!("ip link del up0; ip addr add {HOST}/32 dev lo"));
@@ -21,7 +21,7 @@ pub(super) fn isolated(test: impl FnOnce(&World) + Send) {
     });
 }
 
-/// Proxy settings and credentials of the developer's environment must not reach these programs.
+/// Builds a shell command with a minimal environment, so that the developer's proxy settings and credentials cannot reach it.
 fn command(world: &World, script: &str) -> Command {
     let (path, home) = (format!("PATH={}", std::env::var("PATH").unwrap()), format!("HOME={}", world.dir().display()));
     let mut command = world.program("env", &["-i", &path, &home, &format!("FLOE_E2E={}", world.tag()), "sh", "-ec", script]);
@@ -29,12 +29,12 @@ fn command(world: &World, script: &str) -> Command {
     command
 }
 
-/// Runs a script in the world's directory and returns its output.
+/// Runs a script in the test directory and returns its output.
 pub(super) fn shell(world: &World, script: &str) -> String {
     run(command(world, script)).ok()
 }
 
-/// Repeats a script until the server that it calls is ready.
+/// Retries a script until it succeeds, for example while the server that it calls is starting.
 pub(super) fn retry(world: &World, script: &str) {
     shell(world, &format!("for _ in $(seq 240); do {script} && exit; sleep 0.5; done; exit 1"));
 }
@@ -53,7 +53,8 @@ pub(super) fn secret(world: &World, name: &str, content: &str) -> PathBuf {
     path
 }
 
-/// A configuration block for mutual TLS with a server whose certificate does not name its address.
+/// Adds mutual TLS settings to a configuration block. `tls_server_name` is needed because the server's certificate does not cover
+/// 127.0.0.1.
 pub(super) fn mutual_tls(world: &World, address: &str, mut block: Value) -> Value {
     block["address"] = json!(format!("https://127.0.0.1:{address}"));
     block["tls_server_name"] = json!("service.test");

@@ -1,4 +1,4 @@
-//! Images and artifacts through real proxies, from a registry with a self-signed certificate.
+//! Image pulls and artifact downloads through real proxies. The registry has a self-signed certificate.
 
 use super::programs::{isolated, serve, shell};
 use crate::{
@@ -26,7 +26,7 @@ fn images_and_artifacts_use_the_proxy_except_on_loopback() {
         let local = StubServer::start(|_, _| (200, "local".to_owned()));
         image(world, "web").write_layout(&world.dir().join("layout"), "v1");
         shell(world, &format!("skopeo --insecure-policy copy --dest-tls-verify=false oci:layout:v1 docker://{HOST}:5000/web"));
-        // skopeo's cache, in the world's own /var/lib.
+        // Remove skopeo's cache from the test's private /var/lib.
         std::fs::remove_dir_all(world.dir().join("lib/containers")).unwrap();
         let start = |name: &str, proxy: &str| {
             let trust = json!({ "registry": { format!("{HOST}:5000"): { "ca_cert": world.dir().join("cert.pem") } } });

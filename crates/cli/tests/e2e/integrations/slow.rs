@@ -94,7 +94,7 @@ fn prometheus_is_queried_below_a_prefix_over_plain_http_or_with_a_password() {
             let check = json!({ "source": "prometheus", "query": "vector(3)", "query_window": "1s", "strategy": { "pass-through": {} } });
             let policy = json!({ "cooldown": "0s", "evaluation_interval": "1s", "check": { "three": check } });
             let job = service("s", "").group(|g| g["Scaling"] = json!({ "Min": 1, "Max": 5, "Enabled": true, "Policy": policy }));
-            // The autoscaler would wait for a deployment.
+            // Disable deployments, because the autoscaler would wait for one to finish.
             let job = job.group(|g| g["Update"] = json!({ "MaxParallel": 0 }));
             api.submit(&job);
             api.wait("the group is scaled", &job.path("/scale"), |status| (status["TaskGroups"]["g"]["Desired"] == 3).then_some(()));
@@ -144,7 +144,7 @@ fn minio_takes_encrypted_uploads_under_object_lock_and_lists_abandoned_ones() {
             assert_eq!(store.incomplete_uploads("a-").await.unwrap(), []);
             store.put("large", vec![7; 6 << 20].into()).await.unwrap();
             plain.put("plain", vec![7].into()).await.unwrap();
-            // Adding, changing or removing the key leaves older objects alone.
+            // Adding, changing or removing the SSE-C key must not cause existing objects to be deleted as partial.
             for (store, name) in [(&store, "plain"), (&rotated, "large"), (&plain, "large")] {
                 assert!(!store.remove_if_partial(name).await.unwrap());
             }

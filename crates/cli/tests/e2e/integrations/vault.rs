@@ -91,7 +91,7 @@ mod slow {
             let key = output.lines().find_map(|line| line.strip_prefix("Unseal Key: ")).unwrap();
             vault(world, &format!("operator unseal {key}"));
 
-            // A revoked token is replaced, also with a new signing key, and the default change_mode restarts the task.
+            // A revoked token is replaced, even after the signing key was rotated, and the default `change_mode` restarts the task.
             api.put("/v1/operator/keyring/rotate", &Value::Null);
             retry(world, &format!("VAULT_ADDR=http://127.0.0.1:8200 vault token revoke {token}"));
             let output = api.wait_output(&alloc, "t", " two\n");

@@ -1,4 +1,4 @@
-//! Runtime variables in services and checks, a node's new address, and reloads when a service changes.
+//! Variable interpolation in services and checks, node address changes, and template reloads when a service changes.
 
 use crate::{
     api::{id, text},
@@ -61,7 +61,7 @@ fn reload_needs_no_slot_even_when_a_restart_is_pending() {
     world(|world| {
         let agent = world.start_agent("n1");
         let source = "backends={{ len (nomadService \"backend\") }}\n";
-        // No allocation becomes healthy during the test, so none gets a restart slot.
+        // No allocation becomes healthy during the test, so `max_parallel` blocks every template restart. Signals must still be delivered.
         let update = json!({ "MaxParallel": 1, "MinHealthyTime": seconds(280) });
         let proxy = service("proxy", "trap 'cat /local/upstreams' HUP; echo ready; while :; do sleep 0.1; done");
         let proxy =

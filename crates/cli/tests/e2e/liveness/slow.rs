@@ -35,7 +35,7 @@ fn each_of_three_servers_stalls_and_then_the_quorum() {
             sleep(Duration::from_secs(3));
         }
         stall(&[followers[0], followers[1]], 25);
-        // Longer than a new leader waits for a node.
+        // Sleep for longer than a new leader waits for a node's heartbeat.
         sleep(Duration::from_secs(20));
         tasks.iter().for_each(|task| task.assert_never_missed(&servers[0]));
     });
