@@ -1,9 +1,9 @@
-//! Decides, against the stored job, whether a default disk size is a limit or only a reservation.
+//! Decides whether a group's default disk size is a limit or only a reservation, by comparing the submitted job with the stored one.
 
 use floe_model::{Job, change::spec_changed, group::DEFAULT_DISK_SINCE};
 
-/// Restores `size_is_default` in a job that was read from the API and resubmitted: Nomad's client libraries drop unknown fields.
-/// It runs before the job is made canonical, which clears the index.
+/// Restores `size_is_default` in a job that was read from the API and resubmitted, because Nomad's client libraries drop unknown fields.
+/// Must run before canonicalization, which clears `job_modify_index`.
 pub(crate) fn restore(job: &mut Job, stored: Option<&Job>) {
     let Some(stored) = stored.filter(|_| job.job_modify_index != 0) else { return };
     for group in job.task_groups.iter_mut().filter(|group| stored.group(&group.name).is_some_and(|old| !old.has_disk_limit())) {
@@ -11,8 +11,9 @@ pub(crate) fn restore(job: &mut Job, stored: Option<&Job>) {
     }
 }
 
-/// Keeps the default size as a limit while older servers remain, and in a job that is otherwise unchanged: declared jobs are submitted again
-/// after every upgrade, and a new version would run a finished batch job again. The job must be canonical. Returns a warning.
+/// Turns default disk sizes into limits, and returns a warning, in two cases: while older servers remain, and when the job otherwise equals
+/// the stored one. The second case avoids a new job version: declared jobs are resubmitted after every upgrade, and a new version would
+/// rerun a finished batch job. The job must be canonical.
 pub(crate) fn keep_limits(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Option<String> {
     let group = job.task_groups.iter().find(|group| !group.has_disk_limit())?;
     let (name, size_mb) = (group.name.clone(), group.disk_mb());

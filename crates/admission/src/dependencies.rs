@@ -9,7 +9,8 @@ pub(crate) fn external(job: &Job) -> impl Iterator<Item = &Dependency> {
     job.task_groups.iter().flat_map(|group| &group.depends_on).filter(|dependency| !dependency.job.is_empty())
 }
 
-/// Refuses dependencies that a registered job cannot meet, and warns of unknown jobs, since jobs may be submitted in any order.
+/// Rejects dependencies that the registered target job cannot meet. An unknown target only produces a warning, because jobs may be
+/// submitted in any order.
 pub(crate) fn check(job: &Job, state: &State) -> Result<Vec<String>, String> {
     let mut warnings = BTreeSet::new();
     for dependency in external(job) {

@@ -1,4 +1,4 @@
-//! The part of a job's admission that concerns `ingress` blocks and depends on the cluster's state.
+//! Admission of `ingress` blocks: the defaults and checks that depend on the cluster's state.
 
 use floe_model::{
     Job, NodeStatus,
@@ -9,9 +9,9 @@ use floe_model::{
 };
 use floe_state::State;
 
-/// Keeps public traffic away from the canaries of a canonical job. Returns warnings.
+/// Applies the default that keeps public traffic away from canaries. The job must be canonical. Returns warnings.
 ///
-/// An older server would drop an `ingress` block. While one remains, the block is refused and the default is not applied.
+/// An older server would drop an `ingress` block, so until all servers are upgraded, the block is rejected and the default is not applied.
 pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, state: &State) -> Result<Vec<String>, String> {
     // Version 0 is a new cluster before its first command.
     if (1..INGRESS_ROUTES).contains(&state.cluster_version()) {
@@ -42,7 +42,7 @@ mod tests {
         floe_model::wire::from_value(json!({ "TaskGroups": [group] })).unwrap().value
     }
 
-    /// Whether the service has a block afterwards, and the number of warnings.
+    /// Returns whether the service has an `ingress` block after admission, and the number of warnings.
     fn decided(mut job: Job, stored: Option<&Job>, version: u32) -> Result<(bool, usize), String> {
         let mut state = State::default();
         state.apply(1, &Entry { stamp: Stamp::default(), command: Command::SetClusterVersion { version } });

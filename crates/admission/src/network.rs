@@ -9,13 +9,13 @@ use floe_model::{
 };
 use floe_state::State;
 
-/// How many nodes with network problems a response describes; the rest are counted.
+/// Maximum number of nodes with network problems that a response names; the rest are only counted.
 const MAX_NAMED_NODES: usize = 3;
 
-/// Gives containers their default network. Returns warnings.
+/// Applies the default network mode to containers. Returns warnings.
 ///
-/// While older servers remain, a job must mean the same on all of them, and an older leader would misplace named host networks and single
-/// bridged tasks. So the default is not applied, and those features are refused.
+/// While older servers remain, a job must mean the same on all of them, and an older leader would misplace groups with named host networks
+/// or individually bridged tasks. Until all are upgraded, the default is not applied and those features are rejected.
 pub(crate) fn decide(job: &mut Job, stored: Option<&Job>, cluster_version: u32) -> Result<Vec<String>, String> {
     // Version 0 is a new cluster before its first command.
     if cluster_version == 0 || cluster_version >= HOST_NETWORKS_SINCE {
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// Whether the job was changed, and the number of warnings.
+    /// Returns whether admission changed the job, and the number of warnings.
     fn decided(group: &Value, version: u32) -> Result<(bool, usize), String> {
         let before: Job = floe_model::wire::from_value(json!({"TaskGroups": [group]})).unwrap().value;
         let mut job = before.clone();

@@ -14,7 +14,7 @@ use floe_model::{Job, Task, container_network, ids::DEFAULT_NAMESPACE, service, 
 /// Warnings, or the rejection that ends the pipeline.
 type Outcome = Result<Vec<String>, Rejection>;
 
-/// A stage, by the inputs that it needs.
+/// A pipeline stage. The variant says which inputs the stage needs.
 enum Stage {
     Cluster(fn(&Cluster<'_>) -> Outcome),
     /// Also receives the unknown fields.
@@ -40,7 +40,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::decide(job, cluster.stored(job), cluster.state)?))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::warnings(job, cluster)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(dependencies::check(job, cluster.state)?))),
-    // An earlier version was admitted once and is stored unchanged, but its namespace may have other rules now.
+    // Revert stores a previously admitted version unchanged, but is checked too, because the namespace's rules may have changed.
     (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(scope::check(job, cluster.state, cluster.now)?))),
 ];
 

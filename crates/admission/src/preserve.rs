@@ -1,4 +1,4 @@
-//! Carries parts of the stored job over to a submitted one, on request. This comes before admission.
+//! Copies counts or resources from the stored job into a submitted one, if the submitter requests it. Runs before admission.
 
 use crate::request::key_of;
 use floe_model::Job;

@@ -3,12 +3,12 @@
 use floe_model::{Job, JobKey, Namespace, Timestamp, identity::Issuer, ids::DEFAULT_NAMESPACE};
 use floe_state::State;
 
-/// What is being done with a job.
+/// The job operation to admit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Storing a submitted job.
     Register,
-    /// A dry run of that.
+    /// A dry run of registration.
     Plan,
     /// Checking a job without a cluster.
     Validate,
@@ -22,36 +22,36 @@ pub enum Operation {
 
 /// One operation to admit.
 pub struct Request<'a> {
-    /// It selects the stages.
+    /// The operation, which selects the pipeline stages.
     pub operation: Operation,
-    /// The job, which admission completes in place. `None` for dispatch and scale, which store no specification.
+    /// The job, whose defaults are filled in place. `None` for dispatch and scale, which store no job specification.
     pub job: Option<&'a mut Job>,
     /// The paths of the request's unknown fields.
     pub unknown_fields: &'a [String],
-    /// `None` for validation.
+    /// The cluster context; `None` for validation.
     pub cluster: Option<&'a Cluster<'a>>,
 }
 
-/// What admission reads of the cluster and of the server that received the request.
+/// The inputs that admission needs from the cluster and from the server that received the request.
 pub struct Cluster<'a> {
-    /// It must be linearizable if [`crate::needs_current_state`] says so.
+    /// The cluster state. Must come from a linearizable read if [`crate::needs_current_state`] returns true for the job.
     pub state: &'a State,
     /// The server's clock.
     pub now: Timestamp,
     /// The cluster's region.
     pub region: &'a str,
-    /// The settings of workload identities.
+    /// Workload identity settings.
     pub issuer: &'a Issuer,
     /// Why the server cannot create a root key, if it cannot.
     pub keyring_problem: Option<&'a str>,
-    /// Whether the request has a management token, which `RejectJobRegistration` does not apply to.
+    /// Whether the request has a management token, which is exempt from `RejectJobRegistration`.
     pub is_management: bool,
-    /// Describes the problems of ingress nodes. It is called only for jobs with host names.
+    /// Returns warnings about ingress nodes. Called only for jobs with host names.
     pub ingress_warnings: &'a dyn Fn() -> Vec<String>,
 }
 
 impl<'a> Cluster<'a> {
-    /// The current version of the job.
+    /// Returns the currently stored version of the job.
     pub(crate) fn stored(&self, job: &Job) -> Option<&'a Job> {
         self.state.job(&key_of(job)).map(|stored| &**stored)
     }
@@ -60,13 +60,13 @@ impl<'a> Cluster<'a> {
 /// Why an operation was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// The job is invalid on any cluster. It lists every problem.
+    /// The job is invalid on any cluster. Holds every problem found.
     #[error("{} problem{} in the job:\n{}", .0.len(), if .0.len() == 1 { "" } else { "s" }, list(.0))]
     Invalid(Vec<String>),
-    /// This cluster cannot take the job.
+    /// This cluster cannot accept the job.
     #[error("{0}")]
     Refused(String),
-    /// The cluster takes no new work.
+    /// The scheduler configuration rejects job registration, dispatch and scaling.
     #[error("the scheduler configuration rejects job registration, dispatch and scaling: see floe operator scheduler get-config")]
     Closed,
 }

@@ -7,12 +7,12 @@ use floe_model::{
 };
 use floe_state::{State, tenancy::TENANCY};
 
-/// Fills in the cluster's region and the namespace's node pool. It runs before the job's other defaults.
+/// Defaults the job's region to the cluster's, and its node pool to the namespace's. Runs before the job's other defaults.
 pub(crate) fn fill_defaults(job: &mut Job, state: &State, region: &str) -> Result<(), String> {
     if !["", DEFAULT_REGION, region].contains(&job.region.as_str()) {
         return Err(format!("the job is for region {:?}, but this cluster is region {region:?}; federation is not supported", job.region));
     }
-    // A stored job keeps "global", so that submitting it unchanged makes no new version.
+    // A job stored with region "global" keeps it, so that resubmitting the job unchanged creates no new version.
     let keeps_default = state.job(&job.key()).is_some_and(|stored| stored.region == DEFAULT_REGION);
     if state.cluster_version() >= TENANCY && !keeps_default {
         region.clone_into(&mut job.region);
@@ -42,7 +42,7 @@ pub(crate) fn check(job: &Job, state: &State, now: Timestamp) -> Result<Vec<Stri
     Ok(warnings)
 }
 
-/// Why the job's schedule is invalid on any cluster.
+/// Returns the parse error of the job's periodic schedule, if any. Needs no cluster state.
 pub(crate) fn schedule_problem(job: &Job) -> Option<String> {
     Schedule::parse(job.periodic.as_ref()?).err().map(|problem| format!("periodic: {problem}"))
 }

@@ -1,4 +1,4 @@
-//! The defaults and checks of a job that need no cluster.
+//! Job defaults and checks that need no cluster state.
 
 use floe_model::{Job, Task, canonical, change, group::Constraint, node::store_attribute, support, validate};
 use floe_template::{Delimiters, Store, TemplateError};
@@ -45,11 +45,11 @@ fn template_problems(job: &mut Job) -> Vec<String> {
                 }
             }
             stores.into_iter().for_each(|store| constrain(task, &store_attribute(store.block())));
-            // An older client would run the component as a command.
+            // Exclude older clients, which would run the Wasm component as a command.
             if task.driver == "wasm" && task.config.get("http_port").is_some_and(|port| !port.is_null()) {
                 constrain(task, "driver.wasm.serve");
             }
-            // An older client would start the task without its credentials.
+            // Exclude older clients, which would start the task without its credentials.
             if task.needs_credentials() {
                 constrain(task, floe_model::identity::NODE_ATTRIBUTE);
             }

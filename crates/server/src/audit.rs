@@ -35,10 +35,10 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Opens the file, and starts its thread.
+    /// Opens the file and starts the writer thread.
     ///
     /// # Errors
-    /// When the file cannot be opened.
+    /// If the file cannot be opened.
     pub fn open(config: AuditConfig) -> io::Result<Self> {
         if let Some(directory) = config.path.parent() {
             DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
@@ -86,7 +86,7 @@ impl AuditConfig {
             self.rotate()?;
             (file, length) = (self.open()?, 0);
         }
-        // A partial line would corrupt the next record.
+        // Truncate after a failed write, because a partial line would corrupt the next record.
         file.write_all(text.as_bytes()).inspect_err(|_| drop(file.set_len(length)))
     }
 

@@ -33,7 +33,7 @@ async fn run(consensus: Consensus, config: Config, health_tx: watch::Sender<Opti
             autopilot = Autopilot::new(config.clone());
         }
         let Some(observation) = observe(&consensus) else {
-            // Earlier observations go stale while another server leads.
+            // Not the leader: discard earlier observations, which go stale while another server leads.
             autopilot = Autopilot::new(config.clone());
             health_tx.send_replace(None);
             continue;
@@ -57,7 +57,7 @@ fn observe(consensus: &Consensus) -> Option<Observation<String>> {
         id: peer.server.id.to_string(),
         endpoint: (peer.server.address.name.clone(), peer.server.address.rpc.clone()),
         is_voter: peer.is_voter,
-        // For a leader without peers, openraft reports the time of its last write instead.
+        // The leader's own last contact is always zero. For a leader without peers, openraft would report the time of its last write.
         last_contact: if peer.server.id == status.id { Some(Nanos::ZERO) } else { peer.last_contact.map(nanos) },
         matched: peer.matched.map(|at| at.index),
     });

@@ -90,7 +90,7 @@ pub(crate) async fn run(server: Server, agent: Agent, config: AutoscalerConfig) 
     let scale = async {
         let mut leadership = server.consensus().leadership();
         while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-            // Rebuilt for each term of leadership, because the files may have changed.
+            // Rebuild the Prometheus client on each election win, because its credential and certificate files may have changed.
             let prometheus = config.prometheus.as_ref().map(PrometheusConfig::service);
             let sources = MetricSources { agent: agent.clone(), prometheus };
             let pools: Vec<_> = config.pools.iter().map(|policy| pools::lead(&server, &sources, policy, config.hcloud.as_ref())).collect();

@@ -26,10 +26,10 @@ use tokio::{
 
 /// How often the nodes' health is read from the state.
 const TICK: Duration = Duration::from_millis(250);
-/// The interval between probes of each proxy. The next constant is the time that a proxy has to respond.
+/// The interval between probes of each proxy. A proxy must respond within `PROBE_TIMEOUT`.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the current holder is read from the API while no move is needed.
+/// How often the floating IP's current assignment is read from Hetzner's API while no move is needed.
 const READ_INTERVAL: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const ACTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ pub struct FloatingIpConfig {
     pub hcloud: HcloudConfig,
 }
 
-/// Runs until it is dropped, or Raft stops.
+/// Runs until the future is dropped or Raft stops.
 pub async fn run(server: Server, config: FloatingIpConfig) {
     let mut leadership = server.consensus().leadership();
     while leadership.wait_for(|now| now.is_leader).await.is_ok() {
@@ -83,7 +83,7 @@ async fn probe(server: &Server, config: &FloatingIpConfig, unresponsive: watch::
     }
 }
 
-/// Waits for a response, because the kernel still accepts connections for a hung proxy.
+/// Whether the proxy responds to an HTTP request. Connecting is not enough, because the kernel still accepts connections for a hung proxy.
 async fn responds(address: SocketAddr) -> bool {
     let request = async {
         let mut stream = TcpStream::connect(address).await?;
@@ -109,7 +109,7 @@ async fn lead(server: &Server, config: &FloatingIpConfig, unresponsive: watch::R
     }
 }
 
-/// The line that `floe doctor` shows.
+/// Formats the warning that `floe doctor` shows.
 fn warning(config: &FloatingIpConfig, problem: &str) -> String {
     let (problem, fix) = problem.split_once("; ").unwrap_or((problem, "check the floating_ip block of the servers, and Hetzner's status"));
     format!("the leader cannot keep the floating IP {} on a healthy node: {problem}; {fix}", config.address).replace(char::is_control, " ")
@@ -120,7 +120,7 @@ struct Assigner<'a> {
     config: &'a FloatingIpConfig,
     unresponsive: watch::Receiver<BTreeSet<ServerId>>,
     failover: Failover,
-    /// The server that held the address, and when that was read.
+    /// The Hetzner server that last held the address (`None` if unassigned), and the time of that observation.
     holder: Option<(Option<ServerId>, Instant)>,
 }
 

@@ -42,7 +42,7 @@ impl Api {
             connect_timeout: timeout,
             timeout,
             max_response_bytes: MAX_RESPONSE_BYTES,
-            // A stale connection would leave the outcome of a create request unknown.
+            // Do not reuse connections: a stale one would leave the outcome of a create request unknown.
             keep_alive: false,
         };
         let service = Service::new(config.address.clone(), config.ca_file.as_deref(), &Default::default(), options);

@@ -35,7 +35,7 @@ pub fn max_level() -> Option<Level> {
 
 /// Sends a line to the readers, without waiting for them.
 pub fn publish(line: Line) {
-    // The last reader may just have left.
+    // Ignore the error: the last reader may just have left.
     let _ = LINES.send(Arc::new(line));
 }
 

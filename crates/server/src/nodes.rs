@@ -30,7 +30,7 @@ impl Server {
     pub async fn register(&self, node: Node) -> Result<Option<Lease>, ServerError> {
         let id = node.id.clone();
         let before = self.view().node(&id).filter(|n| n.status.is_unreachable()).cloned();
-        // Count it as a heartbeat now, however long the write takes.
+        // Count the registration as a heartbeat now, because the write may take long.
         self.leader().heartbeat(id.clone()).await;
         self.propose(Command::RegisterNode { node: Box::new(node) }).await?;
         if let Some(before) = before {
@@ -80,7 +80,8 @@ impl SentAllocs {
 
     /// The topics whose changes can produce an update after `state`.
     pub(crate) fn topics(&self, state: &State, node: &NodeId) -> Vec<Topic> {
-        // A successor may be on any node.
+        // Watch every change while this server lags behind the node, or while an allocation waits for its replacement, which may be on any
+        // node.
         if state.index() < self.not_before || state.allocs_of_node(node).any(|alloc| state.awaits_successor(alloc)) {
             return vec![Topic::Index];
         }
@@ -89,8 +90,9 @@ impl SentAllocs {
 
     /// Returns the node's next update, or `None` if it is up to date.
     ///
-    /// A stop is withheld while the allocation may keep running ([`State::may_keep_running`]). A lost allocation is withheld while it can
-    /// still be adopted, because the stream may reach a node before it has registered again.
+    /// A stop is withheld while the allocation may keep running ([`State::may_keep_running`]). The update that marks an allocation lost is
+    /// withheld while the allocation has no replacement and so can resume, because the stream may reach a node before it has registered
+    /// again.
     pub fn next_update(&mut self, state: &State, node: &NodeId, now: Timestamp) -> Option<Desired> {
         if state.index() < self.not_before {
             return None;

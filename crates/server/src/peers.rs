@@ -122,8 +122,8 @@ pub async fn announce(
     stop: CancellationToken,
 ) {
     let mut was_removed = false;
-    // The peers that reported this server as removed. Only they can revoke that: peers removed along with it may still consider it a
-    // member.
+    // The peers that reported this server as removed. Only they can reinstate it, because peers that were removed along with it may still
+    // consider it a member.
     let mut removed_by: BTreeSet<String> = BTreeSet::new();
     let mut last_logged = String::new();
     let mut refused: Option<(String, Instant)> = None;
@@ -141,8 +141,8 @@ pub async fn announce(
             Some((same, since)) if same == *reason => (same, since),
             _ => (reason.clone(), Instant::now()),
         });
-        // Servers that bootstrap together are briefly in different clusters. Also, repeating the message every half second would flood the
-        // log.
+        // Log a refusal only once it has persisted, because servers that bootstrap together are briefly in different clusters. Log it only
+        // once, because repeating it every half second would flood the log.
         if let Some((reason, _)) = refused.as_ref().filter(|(reason, since)| *reason != last_logged && since.elapsed() >= REFUSAL_LOG_DELAY)
         {
             tracing::warn!("cannot join another server: {reason}");
@@ -190,7 +190,7 @@ enum AnnounceOutcome {
     Pending,
     /// The peer refused.
     Refused(String),
-    /// The peer refused permanently.
+    /// The peer reports this server as removed from the cluster.
     Removed(String),
 }
 
@@ -239,7 +239,7 @@ async fn announce_to(consensus: &Consensus, peers: &Peers, target: &str, announc
 enum AnnounceError {
     Unreachable(String),
     Refused(String),
-    /// A permanent refusal.
+    /// The peer reports this server as removed from the cluster.
     Removed(String),
 }
 
@@ -250,7 +250,7 @@ async fn exchange_addresses(peers: &Peers, target: &str, announcement: &HereIsSe
         .body(Full::new(Bytes::from(body)))
         .map_err(|e| unreachable(e.to_string()))?;
     let response = peers.channels.call(target, request, ANNOUNCE_TIMEOUT).await.map_err(|e| match e.is_untrusted_peer() {
-        // Only an operator can fix this.
+        // Report an untrusted peer as a refusal, because only an operator can fix it.
         true => AnnounceError::Refused(e.to_string()),
         false => unreachable(e.to_string()),
     })?;

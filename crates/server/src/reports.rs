@@ -53,7 +53,7 @@ async fn write_batch(consensus: &Consensus, first: (Report, Reply), inbox: &mut 
     let mut next = Some(first);
     while let Some((report, reply)) = next {
         let node_id = report.node_id;
-        // A node may update only its own allocations.
+        // Attribute each update to the reporting node, because a node may update only its own allocations.
         updates.extend(report.allocs.into_iter().map(|a| AllocUpdate { node_id: node_id.clone(), ..a }));
         replies.push(reply);
         next = if updates.len() < MAX_UPDATES { inbox.try_recv().ok() } else { None };

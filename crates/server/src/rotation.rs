@@ -1,4 +1,4 @@
-//! The CA rotation task. On the leader, it advances a rotation to the next step as soon as no agent is pending.
+//! The CA rotation task. On the leader, it advances a rotation to the next step as soon as every agent has completed the current one.
 
 use floe_consensus::Consensus;
 use floe_control::rotation::pending;

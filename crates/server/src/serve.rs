@@ -159,7 +159,7 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
                     () = activity.watch() => tracing::debug!(peer = %peer.0, "closed a stalled or excess connection"),
                 }
             });
-            // An evicted connection releases its file descriptor only when its task runs.
+            // Yield, because an evicted connection releases its file descriptor only when its task runs.
             tokio::task::yield_now().await;
         }
     });
@@ -168,7 +168,7 @@ pub fn serve(listener: Listener, router: Router, acceptor: Acceptor) -> Serving 
 
 async fn handshake(stream: TcpStream, acceptor: &Acceptor, activity: &Activity) -> Option<(Stream, Caller)> {
     let (stream, caller) = acceptor.accept(stream).await.inspect_err(|error| tracing::debug!(%error, "a handshake failed")).ok()?;
-    // API users authenticate later, with a token.
+    // On the RPC port, the handshake authenticates the connection. API users authenticate later, with a token.
     if !acceptor.is_for_users() && caller != Caller::Anonymous {
         activity.authenticate();
     }
@@ -179,7 +179,7 @@ async fn handshake(stream: TcpStream, acceptor: &Acceptor, activity: &Activity) 
 async fn respond(router: Router, request: Request<Incoming>, activity: Arc<Activity>) -> Result<Response, Infallible> {
     activity.note_request();
     let has_body = !request.body().is_end_stream();
-    // Without a certificate the RPC port offers only short calls, so their whole duration counts.
+    // Pause the stall timer while the request is handled, except for RPC callers without a certificate, who can make only short calls.
     let _working = (request.extensions().get::<Caller>() != Some(&Caller::Anonymous)).then(|| activity.work());
     let is_http2 = request.version() == Version::HTTP_2;
     let response = if has_body && is_http2 && request.extensions().get::<Caller>() == Some(&Caller::Trusted) {

@@ -94,7 +94,7 @@ pub struct Server {
     inner: Arc<Inner>,
 }
 
-/// The writes that went through [`Server::propose`].
+/// The number and total duration of the writes that went through [`Server::propose`].
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Writes {
     pub(crate) count: u64,
@@ -177,7 +177,7 @@ impl Server {
         self.inner.tasks.spawn(autoscaler::run(self.clone(), agent, config));
     }
 
-    /// Why this server, as the leader, cannot place the floating IP: a problem and its fix, separated by `; `.
+    /// The reason why this server, as the leader, cannot assign the floating IP: a problem and its fix, separated by `; `.
     pub(crate) fn floating_ip_warning(&self) -> std::sync::MutexGuard<'_, Option<String>> {
         self.inner.floating_ip_warning.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -47,8 +47,8 @@ impl Signers {
         Ok(())
     }
 
-    /// Drops the keys of the CAs that were `trusted` and are no longer `wanted`. A key in neither list stays: it may belong to a rotation that
-    /// this server has just started, and be the only copy.
+    /// Drops the keys of the CAs that are in `trusted` (the previous trust list) but not in `wanted` (the new one). A key in neither list
+    /// stays: it may belong to a rotation that this server has just started, and be the only copy.
     pub fn retire(&self, trusted: &[Vec<u8>], wanted: &[Vec<u8>]) {
         let retired: Vec<Fingerprint> = trusted.iter().filter(|der| !wanted.contains(der)).map(|der| Fingerprint::of(der)).collect();
         self.0.cas.write().unwrap_or_else(PoisonError::into_inner).retain(|ca| !retired.contains(&ca.fingerprint()));

@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 enum EvalOutcome {
     /// The evaluation is complete, or this worker no longer holds it.
     Done,
-    /// It still cannot be placed, and nothing was written.
+    /// The evaluation still cannot be placed, and nothing was written.
     StillBlocked(Arc<Evaluation>),
     /// Processing failed, and the evaluation should be redelivered.
     Retry,
@@ -33,7 +33,7 @@ enum EvalOutcome {
 pub(crate) struct Pool {
     pub(crate) types: Arc<[JobType]>,
     pub(crate) started: Timestamp,
-    /// One for each worker.
+    /// A busy flag for each worker.
     pub(crate) is_busy: Vec<Arc<AtomicBool>>,
     /// Ends the workers once they have finished their evaluations.
     pub(crate) stop: CancellationToken,

@@ -1,4 +1,4 @@
-//! The `hcloud` target: servers at Hetzner Cloud.
+//! The `hcloud` autoscaling target, which creates and deletes Hetzner Cloud servers.
 
 use super::target::{CreateError, CreateRequest, Created};
 use crate::hcloud::{Api, Failure, HcloudConfig};

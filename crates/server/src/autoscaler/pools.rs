@@ -29,7 +29,8 @@ use tokio::time::Instant;
 
 /// How often the state is checked for blocked placements and for progress of the machines.
 const TICK: Duration = Duration::from_millis(250);
-/// How long after its reservation a create request may be sent. A leader that stalled for longer may have been replaced.
+/// Deadline for sending a create request, counted from the machine's reservation in the Raft log. A leader that stalled for longer may have
+/// been replaced.
 const SEND_WITHIN: Nanos = Nanos::from_secs(30);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 const MAX_MESSAGE_CHARS: usize = 1_000;
@@ -61,25 +62,25 @@ struct Pool<'a> {
     policy: &'a PoolPolicy,
     target: Target,
     scaler: Option<PoolScaler>,
-    /// `None` after a failed request. No decisions are made without a listing.
+    /// The target's latest server list; `None` after a failed request. No decisions are made without a listing.
     listing: Option<Listing>,
     next_list: Backoff,
     next_create: Backoff,
-    /// The newest node of the pool's machines, used as the model for new ones.
+    /// The newest node among the pool's machines, used as the template for new ones.
     template: Option<Arc<Node>>,
     /// The results of Prometheus queries since the last listing.
     queried: BTreeMap<String, CheckResult>,
     /// The servers whose deletion was requested since the last listing.
     deleted: BTreeSet<String>,
-    /// Unfinished create actions, by machine.
+    /// IDs of unfinished Hetzner create actions, by machine name.
     actions: BTreeMap<String, Vec<u64>>,
-    /// The conditions that are already recorded.
+    /// Topics already recorded as events, so that a lasting condition is reported only once.
     reported: BTreeSet<String>,
     /// The last recorded error of the target.
     last_error: String,
 }
 
-/// Runs until it is dropped, which the caller does when this server stops leading.
+/// Runs the pool's policy until the future is dropped, which the caller does when this server loses leadership.
 pub(super) async fn lead(server: &Server, sources: &MetricSources, policy: &PoolPolicy, hcloud: Option<&HcloudConfig>) {
     while server.view().cluster_version() < POOL_SCALING {
         tokio::time::sleep(TICK).await;
@@ -164,7 +165,7 @@ impl Pool<'_> {
         }
     }
 
-    /// Reads the target's servers and unfinished actions.
+    /// Refreshes the target's server list and polls unfinished Hetzner actions.
     async fn refresh(&mut self) {
         let at = self.server.now();
         self.queried.clear();
@@ -241,7 +242,7 @@ impl Pool<'_> {
         self.query(&active).await;
         let (template, queried) = (self.template.clone(), self.queried.clone());
         let mut scaler = self.scaler.take().unwrap_or_else(|| PoolScaler::new(now));
-        // Simulated scheduler runs can take a while.
+        // Decide on a blocking thread, because simulated scheduler runs can be slow.
         let decide = move || {
             let limit = record.count(&[MachineState::Booting]) + MAX_STEP;
             let measure = |metric| {

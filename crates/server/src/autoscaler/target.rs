@@ -10,7 +10,7 @@ use tokio::{
     process::Command,
 };
 
-/// Timeout for the program. It must stay below `CREATE_GRACE`.
+/// Timeout for the `exec` target's program. Must stay below `CREATE_GRACE`.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
 /// How many trailing lines of standard error go into an event.
@@ -25,16 +25,16 @@ pub(super) struct CreateRequest {
 
 pub(super) struct Created {
     pub(super) id: String,
-    /// Hetzner's actions, which can still fail.
+    /// IDs of the asynchronous Hetzner actions that set up the server. They can still fail.
     pub(super) actions: Vec<u64>,
-    /// Appended to the event.
+    /// Extra text for the event message.
     pub(super) detail: String,
 }
 
 pub(super) enum CreateError {
     /// The request finished without a usable machine.
     Failed(String),
-    /// A machine may still appear.
+    /// The outcome is unknown: a machine may still appear.
     Unknown(String),
 }
 
@@ -113,7 +113,7 @@ impl Program {
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let feed = async {
             if let Some(mut stdin) = stdin {
-                // A program need not read its input.
+                // Ignore write errors, because the program need not read its input.
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
             Ok(())

@@ -17,7 +17,7 @@ use std::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Maximum time between two listings of the target, from which an operator may have deleted backups.
+/// Maximum time between two listings of the target, so that backups deleted by an operator are noticed.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// How long to wait after a failure, unless the interval is shorter.
 const RETRY_DELAY: Duration = Duration::from_secs(60);

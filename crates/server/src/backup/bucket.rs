@@ -5,8 +5,8 @@ use floe_control::snapshots::Backup;
 use floe_model::Timestamp;
 use floe_s3::Store;
 
-/// Lists the cluster's backups, oldest first. Deletes incomplete ones from the end: the newest backup determines when the next is due, so
-/// it must be valid.
+/// Lists the cluster's backups, oldest first. Deletes the newest backup for as long as it is incomplete: it determines when the next is
+/// due, so it must be valid.
 pub(super) async fn list(store: &Store, scope: &BackupScope) -> Result<Vec<Backup>, TargetError> {
     let objects = store.list(&scope.schedule.stem(&scope.cluster)).await?;
     let mut backups = scope.backups(objects.iter().map(|o| o.name.as_str()));
@@ -28,7 +28,7 @@ pub(super) async fn prune(store: &Store, scope: &BackupScope, now: Timestamp) ->
         store.remove(&old.name).await?;
     }
     backups.retain(|k| !surplus.contains(k));
-    // Not a backup failure: some stores cannot list uploads, and a bucket lifecycle rule can remove them too.
+    // Only log this error: some stores cannot list uploads, and a bucket lifecycle rule can remove them too.
     if let Err(error) = abort_uploads(store, scope).await {
         tracing::info!(%error, "incomplete uploads may remain in the bucket");
     }

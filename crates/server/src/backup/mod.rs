@@ -59,7 +59,7 @@ pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, Save
         servers: consensus.members().into_iter().map(|member| member.id.to_string()).collect(),
         redacted: false,
     };
-    // Encoding and compression are slow and must not delay heartbeats.
+    // Use a blocking thread, because encoding and compression are slow and must not delay heartbeats.
     let encoded = tokio::task::spawn_blocking(move || encode(&state, origin)).await;
     Ok(encoded.map_err(|_| SaveError::Stopping)??)
 }

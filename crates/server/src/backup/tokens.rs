@@ -3,7 +3,8 @@
 use floe_model::{Timestamp, acl::Token};
 use floe_state::State;
 
-/// Lists the unexpired tokens of `restored` that `before` lacks or has with other permissions. `None` if there are none.
+/// Returns a warning that lists the unexpired tokens in `restored` that are missing from `before` or have different permissions there.
+/// `None` if there are none.
 pub fn restored_tokens_warning(before: &State, restored: &State, now: Timestamp) -> Option<String> {
     let is_unchanged = |t: &Token| before.token_by_hash(&t.hash).is_some_and(|old| (&old.kind, &old.policies) == (&t.kind, &t.policies));
     let tokens = restored.tokens().filter(|token| !token.is_expired(now) && !is_unchanged(token));

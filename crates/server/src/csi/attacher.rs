@@ -85,7 +85,7 @@ async fn reconcile(server: &Server, agent: &Agent, key: CsiKey) -> CsiKey {
 }
 
 async fn advance(server: &Server, agent: &Agent, key: &CsiKey, node: NodeId) -> Result<(), String> {
-    // A deposed leader must not attach what its successor has detached.
+    // Use a linearizable read, so that a deposed leader cannot attach a volume that its successor has detached.
     let state = server.consensus().linearizable().await.map_err(|error| error.to_string())?;
     let found = state.csi_volume(key).and_then(|volume| Some((volume, pending(&state, volume).find(|(id, _)| **id == node)?.1)));
     let Some((volume, attachment)) = found else { return Ok(()) };

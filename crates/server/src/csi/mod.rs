@@ -16,8 +16,8 @@ pub(crate) async fn with_secrets(server: &Server, state: &State, volume: &CsiVol
     Ok(volume)
 }
 
-/// The node whose controller handles a volume. The choice is stable, so that one node orders the volume's calls. A node in the volume's
-/// topology is preferred, because a plugin for local storage knows only its own volumes.
+/// Selects the node whose controller plugin handles a volume. The choice is stable, so that one node orders the volume's calls. A node in
+/// the volume's topology is preferred, because a plugin for local storage knows only its own volumes.
 pub(crate) fn controller<'s>(state: &'s State, volume: &CsiVolume) -> Result<&'s Node, CsiError> {
     let id = &volume.plugin_id;
     let is_healthy =

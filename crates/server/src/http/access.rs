@@ -42,7 +42,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Header that a client agent sets when it acts for its own node rather than forwarding a caller's request.
 pub(super) const AS_NODE: &str = "x-floe-as-node";
-/// The callers that may fetch files from the nodes' Nix stores, as named in denials.
+/// Describes, for denial messages, the callers that may fetch files from the nodes' Nix stores.
 const LOCAL_OR_MEMBER: &str = "a cluster agent or a local caller";
 /// The driver whose tasks are not isolated from their node.
 const RAW_EXEC: &str = "raw_exec";
@@ -271,7 +271,7 @@ pub(super) struct RequiredPermission<'r> {
     object: &'r str,
 }
 
-/// The namespace in which a request acts, for the audit log and idempotency tokens. Clones share it.
+/// The namespace in which a request acts, for the audit log and idempotency tokens. Clones share the value that the handler sets.
 #[derive(Clone, Default)]
 pub(super) struct TargetNamespace {
     /// From the query, or from the object in the path. Empty for objects outside namespaces.
@@ -303,13 +303,13 @@ pub(super) fn strip_internal_headers(agent: &Agent, request: &mut Request) {
     }
 }
 
-/// Checks whether a client agent may forward a request from a caller that it cannot authenticate. Some requests would mean something else
-/// on another agent, and some are never accepted from a client. Those are refused without reading the body.
+/// Checks whether a client agent may forward a request from a caller that it cannot authenticate. Requests that would mean something else
+/// on another agent, and requests that servers never accept from a client, are refused without reading the body.
 ///
 /// # Errors
 /// If the request must not be forwarded.
 pub(super) fn check_forwardable(principal: &Principal, route: &Route, request: &Request) -> Result<(), Failure> {
-    // The server checks that the identity belongs to a task on this node.
+    // A workload identity may be forwarded: the server checks that it belongs to a task on this node.
     if principal.is_operator() || identity::for_variables(route, request.headers()).is_some() {
         return Ok(());
     }
@@ -321,7 +321,7 @@ pub(super) fn check_forwardable(principal: &Principal, route: &Route, request: &
         }
         _ => {}
     }
-    // Forwarded, these would describe another agent. A WebSocket cannot be forwarded at all.
+    // Refuse agent and node routes, which would describe another agent if forwarded, and WebSockets, which cannot be forwarded.
     if matches!(spec.served_by, ServedBy::Agent | ServedBy::Node) || spec.options.websocket {
         return Err(forbidden(
             "Permission denied: this agent is a client, and only root on its machine may make this request; use a server agent",
@@ -356,14 +356,14 @@ impl RequiredPermission<'_> {
         TargetNamespace { from_route, from_handler: Arc::default() }
     }
 
-    /// The capability that each row of a list requires as well.
+    /// The capability that the caller also needs in the namespace of each listed row.
     pub(super) fn capability(&self) -> Option<Capability> {
         match &self.permission {
             Permission::Namespace(capability)
             | Permission::Alloc(capability)
             | Permission::Eval(capability)
             | Permission::Deployment(capability) => Some(*capability),
-            // A node's rows are allocations, which belong to jobs.
+            // A node's lists contain allocations, which belong to jobs.
             Permission::Area(Area::Node, Level::Read) => Some(Capability::ReadJob),
             _ => None,
         }
@@ -395,7 +395,7 @@ impl RequiredPermission<'_> {
         match self.permission {
             Permission::Public | Permission::Handler => Ok(()),
             Permission::LocalOrMember if is_local_or_member => Ok(()),
-            // The body may name the namespace, and the handler checks that one.
+            // The body may name the namespace, so accept the capability in any namespace here. The handler checks the actual one.
             Permission::Namespace(
                 capability @ (Capability::RegisterJob
                 | Capability::PlanJob
@@ -438,7 +438,7 @@ pub(super) fn check_exec(agent: &Agent, principal: &Principal, id: &AllocId) -> 
     let alloc = view.alloc(id);
     let namespace = alloc.map_or(DEFAULT_NAMESPACE, |a| a.namespace.as_str());
     let is_raw = |job: &Arc<Job>| job.task_groups.iter().flat_map(|g| &g.tasks).any(|task| task.driver == RAW_EXEC);
-    // A command that runs next to an unisolated task has root privileges on the node.
+    // Also require `alloc-node-exec` for `raw_exec` jobs: a command that runs next to an unisolated task has root privileges on the node.
     let needs_node = alloc.and_then(|a| a.job.as_ref()).is_some_and(is_raw).then_some(Capability::AllocNodeExec);
     let missing = [Some(Capability::AllocExec), needs_node].into_iter().flatten().find(|capability| !principal.may(namespace, *capability));
     missing.map_or(Ok(()), |capability| Err(principal.denied(&format!("{capability} in namespace {namespace:?}"))))
@@ -510,7 +510,7 @@ impl Ctx {
     /// Checks that the submitter may use the job's volumes and plugins.
     ///
     /// # Errors
-    /// Names the first one that is denied.
+    /// Names the first missing permission.
     pub(super) fn check_mounts(&self, job: &Job) -> Result<(), Failure> {
         super::csi::check_job(self, job)?;
         let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values()).filter(|v| v.volume_type == HOST_VOLUME);

@@ -70,7 +70,7 @@ pub(super) async fn policy(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     ctx.read(Change::Policy(name.clone()), POLICY, |state| state.policy(&name).map(|p| (p.modify_index, AclPolicy::from(&**p)))).await
 }
 
-/// The policies of the caller; all for a management token.
+/// Lists the caller's policies. A management token sees all policies.
 pub(super) async fn own_policies(ctx: &Ctx) -> Result<Reply, Failure> {
     require_acls(ctx)?;
     if ctx.principal.is_operator() && ctx.credentials.is_from_client() {
@@ -81,7 +81,7 @@ pub(super) async fn own_policies(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     let state = ctx.current_state().await?;
     let own: Vec<_> = match &ctx.principal {
-        // This path read the policy named "self" before it listed policies.
+        // For compatibility, this path still returns a policy named "self" if one exists.
         Principal::Operator(_) if state.policy("self").is_some() => return policy(ctx, "self".to_owned()).await,
         Principal::Operator(_) => state.policies().collect(),
         Principal::User(_, Some(token)) => {
@@ -104,7 +104,7 @@ pub(super) async fn put_policy(ctx: &Ctx, name: String) -> Result<Reply, Failure
         return Err(Failure::bad(format!("policy {name:?} in the path does not match {:?} in the body", request.name)));
     }
     let job_acl = request.job_acl.map(wire::from_value::<JobAcl>).transpose().map_err(|e| Failure::bad(format!("JobACL: {e}")))?;
-    // A mistyped field would attach the policy to more tasks than intended.
+    // Reject unknown fields, because a mistyped one would attach the policy to more tasks than intended.
     if let Some(field) = job_acl.as_ref().and_then(|decoded| decoded.unknown.first()) {
         return Err(Failure::bad(format!("JobACL: unknown field {field}; use Namespace, JobID, Group and Task")));
     }
@@ -181,7 +181,7 @@ pub(super) async fn bootstrap(ctx: &Ctx) -> Result<Reply, Failure> {
     let request = if ctx.body.is_empty() { AclBootstrapRequest::default() } else { ctx.decode::<AclBootstrapRequest>()?.value };
     let secret = match request.bootstrap_secret.as_str() {
         "" => Uuid::new_v4(),
-        // Nomad's clients compare the whole message.
+        // Nomad's clients match this exact message.
         given => given.parse().map_err(|_| Failure::bad("invalid acl token"))?,
     };
     let (name, created) = ("Bootstrap Token".to_owned(), ctx.server()?.now());
@@ -226,7 +226,7 @@ pub(super) async fn update_token(ctx: &Ctx, accessor: String) -> Result<Reply, F
 
 /// Creates a client token whose accessor and secret come from elsewhere, such as another cluster.
 async fn upload(ctx: &Ctx, state: &State, accessor: String, request: AclToken) -> Result<Reply, Failure> {
-    // A token that was read has an index. Writing it back must not undo its deletion.
+    // Reject a token with a `CreateIndex`: it was read from the API, and writing it back must not undo its deletion.
     if request.secret_id.is_empty() || request.create_index != 0 {
         return Err(Failure::not_found(TOKEN));
     }

@@ -34,7 +34,7 @@ async fn act(ctx: &Ctx, id: String, verb: &str, task: String, action: TaskAction
     let task = Some(task).filter(|task| !task.is_empty());
     match node.act(ActRequest { alloc: id, task, action }).await {
         Ok(()) => Reply::plain(&serde_json::json!({})),
-        // The allocation is on another node, and a server knows which.
+        // The allocation is on another node: forward to a server, which knows where.
         Err(ActError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
             proxy::call_server(ctx, Method::PUT, &path).await.map(Reply::Raw)
         }

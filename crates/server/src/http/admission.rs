@@ -31,7 +31,7 @@ impl Ctx {
         })
     }
 
-    /// Admits a submitted job. The warnings include those of a trial run of the scheduler, about data that the job would leave behind.
+    /// Admits a submitted job. Also dry-runs the scheduler, to warn about data that the job would leave behind.
     pub(super) async fn admit_submitted(
         &self,
         operation: Operation,

@@ -80,7 +80,7 @@ pub(super) async fn of_deployment(ctx: &Ctx, id: String) -> Result<Reply, Failur
     .await
 }
 
-/// Lists a node's allocations in full.
+/// Lists a node's allocations as full objects, not stubs.
 pub(super) async fn of_node(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let id = NodeId::from(id);
     let rows = |state: &State| Ok(state.allocs_of_node(&id).filter(|a| ctx.may_see_alloc(a)).cloned().collect());

@@ -88,12 +88,12 @@ impl Record {
         self.fields.insert("caller".to_owned(), caller);
     }
 
-    /// The record gets the value that the namespace has when the request ends.
+    /// Attaches the shared target namespace. Its value is read when the request ends, because the handler may still set it.
     pub(super) fn namespace(&mut self, namespace: &TargetNamespace) {
         self.namespace = namespace.clone();
     }
 
-    /// Takes the object from the body, unless the path names it. Only the field that the handler reads counts.
+    /// Records the object named in the body, unless the path already names one. Uses the same field as the route's handler.
     pub(super) fn body(&mut self, route: &Route, body: &[u8]) {
         let is_needed = self.log.is_some() && self.should_log && !self.fields.contains_key("object");
         let Some(named) = is_needed.then(|| wire::from_slice::<Named>(body).ok()).flatten().map(|decoded| decoded.value) else { return };
@@ -106,7 +106,7 @@ impl Record {
         self.set("object", object);
     }
 
-    /// A second record of the same request, for a WebSocket whose caller authenticates after the upgrade.
+    /// Creates a second record of the same request, for a WebSocket whose caller authenticates after the upgrade.
     pub(super) fn fork(&self) -> Self {
         Self { log: self.log.clone(), fields: self.fields.clone(), namespace: self.namespace.clone(), should_log: false }
     }

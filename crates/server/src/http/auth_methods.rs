@@ -32,7 +32,7 @@ impl Row for Arc<BindingRule> {
     }
 }
 
-/// A mistyped field would drop a restriction, so unknown fields are errors.
+/// Decodes the request body. Unknown fields are errors, because a mistyped field would silently drop a restriction.
 fn decode<T: DeserializeOwned>(ctx: &Ctx) -> Result<T, Failure> {
     require_acls(ctx)?;
     if ctx.body.len() > MAX_RULES_BYTES {
@@ -91,7 +91,7 @@ pub(super) async fn put(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     Reply::written(server.view().auth_method(&name).ok_or_else(|| Failure::not_found(METHOD))?, index)
 }
 
-/// The provider is not called: it may not exist yet.
+/// Validates an auth method without contacting its provider, which may not exist yet.
 fn check_method(method: &AuthMethod) -> Result<(), String> {
     method.check()?;
     let config = &method.config;

@@ -59,7 +59,7 @@ impl Ctx {
         let deadline = self.received + wait + jitter(wait);
         let mut state = if stale { server.view() } else { linearizable(server).await? };
         loop {
-            // Every row counts as changed at a restore, even one that is older than what the client has seen.
+            // A snapshot restore counts as a change to every row, even a row whose own index is older than the client's.
             let index = index_of(&state).max(state.restored().index);
             if index > min_index || min_index == 0 || tokio::time::Instant::now() >= deadline {
                 let meta = self.meta(index.max(min_index))?;
@@ -84,7 +84,7 @@ impl Ctx {
     pub(super) fn meta(&self, index: u64) -> Result<Meta, Failure> {
         let consensus = self.server()?.consensus();
         let last_contact_ms = u64::try_from(consensus.last_contact().as_millis()).unwrap_or(u64::MAX);
-        // Clients treat index zero as "do not block".
+        // Report at least index 1, because clients treat index zero as "do not block".
         Ok(Meta { index: index.max(1), known_leader: consensus.leadership().borrow().leader.is_some(), last_contact_ms })
     }
 }

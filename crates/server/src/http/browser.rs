@@ -27,7 +27,7 @@ use std::net::IpAddr;
 const CROSS_ORIGIN: &str = "cross-origin requests from browsers are not allowed: use the web UI at /ui/";
 const UNVERIFIED_HOST: &str = "Permission denied: over plain HTTP, a browser needs an ACL token unless the host is localhost or a \
     loopback address; sign in, use HTTPS, or forward the port with ssh -L";
-/// The body of this request is its credential.
+/// The one-time token exchange. It needs no token header, because its body is the credential.
 const EXCHANGE_PATH: &str = "/v1/acl/token/onetime/exchange";
 
 /// Marks a WebSocket request that has no permissions until its first frame presents a token.
@@ -44,8 +44,8 @@ enum Source {
 
 fn is_browser(headers: &HeaderMap) -> bool {
     let agent = headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    // A page can change the user agent, but not drop Accept-Language. Node.js sends that too, along with Sec-Fetch-Mode, which a
-    // browser never sends without Sec-Fetch-Site.
+    // Check Accept-Language, because a page can change the user agent but cannot drop that header. Node.js sends it too, but is recognized
+    // by Sec-Fetch-Mode, which a browser never sends without Sec-Fetch-Site.
     headers.contains_key("sec-fetch-site")
         || headers.contains_key(header::ORIGIN)
         || headers.contains_key(header::ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode")
@@ -73,12 +73,13 @@ fn source(request: &Request) -> Source {
         Some(Some((scheme, authority))) if authority.eq_ignore_ascii_case(host) => scheme,
         Some(_) => return Source::CrossOrigin,
     };
-    // An HTTPS page can submit a form over plain HTTP, but cannot open a WebSocket without TLS.
+    // Trust an `https` origin only for WebSockets: an HTTPS page can submit a form over plain HTTP, but cannot open a WebSocket without
+    // TLS.
     let is_secure_websocket = scheme == "https" && headers.contains_key(header::SEC_WEBSOCKET_KEY);
     if is_secure_websocket || is_loopback(host) { Source::SameOrigin } else { Source::UnverifiedHost }
 }
 
-/// Probes and public keys, which monitors that imitate a browser may read.
+/// Whether the request reads a health probe or public keys. These stay open to monitoring tools that imitate a browser.
 fn is_unrestricted(request: &Request) -> bool {
     let path = request.uri().path();
     matches!(*request.method(), Method::GET | Method::HEAD)
@@ -94,7 +95,7 @@ async fn require_token(agent: &Agent, request: &mut Request) -> Result<(), Failu
         return Ok(());
     }
     match request_token(request.headers()).map(str::to_owned) {
-        // A client agent cannot check tokens.
+        // Refuse on a client agent, which cannot check tokens.
         Some(token) if matches!(Principal::from_token(agent, Some(&token)).await?, Principal::Unknown) => Err(refusal()),
         Some(_) => Ok(()),
         None if request.method() == Method::GET
@@ -120,7 +121,7 @@ pub(super) async fn guard(State(agent): State<Agent>, mut request: Request, next
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
     };
-    // Task files and logs share the UI's origin, and must never run as a page or a script.
+    // Keep responses from running as a page or a script, because task files and logs share the UI's origin.
     let headers = response.headers_mut();
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'"));
@@ -131,7 +132,7 @@ pub(super) async fn guard(State(agent): State<Agent>, mut request: Request, next
 /// Refuses browsers on routes that the UI does not use, such as a plaintext RPC port.
 pub fn refuse_browsers<S: Clone + Send + Sync + 'static>(router: Router<S>) -> Router<S> {
     router.layer(from_fn(|request: Request, next: Next| async move {
-        // Agents forward a browser's headers over HTTP/2, which browsers do not speak in plaintext.
+        // Allow HTTP/2: agents use it to forward a browser's headers, and browsers do not speak it in plaintext.
         if request.version() != Version::HTTP_2 && is_browser(request.headers()) {
             return (StatusCode::FORBIDDEN, "requests from browsers are not allowed here").into_response();
         }

@@ -1,4 +1,4 @@
-//! Queries each server's build. Builds differ during an upgrade, and only the server itself knows its own.
+//! Queries each server for its build version. Versions differ during an upgrade, and each is known only to the server itself.
 
 use super::{Ctx, proxy};
 use floe_api::{CLOCK_TAG, INGRESS_WARNINGS_TAG, SNAPSHOT_TAG, types::AgentSelf};
@@ -19,7 +19,7 @@ pub(super) async fn versions(ctx: &Ctx, peers: &[Peer], own_id: &ServerId) -> BT
     tags_of(ctx, peers, own_id).await.into_iter().filter_map(|(id, mut tags)| Some((id, tags.remove("build")?))).collect()
 }
 
-/// The member tags that each of these servers reports about itself; none for one that does not respond.
+/// Returns the member tags that each peer reports about itself. Peers that do not respond are omitted.
 pub(super) async fn tags_of(ctx: &Ctx, peers: &[Peer], own_id: &ServerId) -> BTreeMap<ServerId, StringMap> {
     let channels = ctx.agent.servers.channels();
     let query = async |peer: &Peer| {

@@ -1,4 +1,4 @@
-//! The results of an allocation's checks, from its node.
+//! Fetches an allocation's health check results from its node.
 
 use super::{
     Ctx,
@@ -19,7 +19,7 @@ pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     match node.alloc_checks(id).await {
         Ok(checks) => Reply::plain(&checks),
-        // A server knows which node has it.
+        // The allocation is on another node: forward to a server, which knows where.
         Err(NodeError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
             proxy::call_server(ctx, Method::GET, &path).await.map(Reply::Raw)
         }

@@ -1,4 +1,4 @@
-//! Dispatches and forced periodic launches.
+//! Endpoints that launch child jobs: dispatches of parameterized jobs, and forced periodic launches.
 
 use super::{
     Ctx,
@@ -78,13 +78,13 @@ async fn launch(ctx: &Ctx, id: &str, cause: LaunchCause) -> Result<Reply, Failur
     let server = ctx.server()?;
     ctx.admit(Operation::Dispatch, None, &[], &server.view())?;
     let launch = LaunchChild { parent: ctx.job_key(id), cause };
-    // A flood of refused launches must not reach the log.
+    // Check before proposing, so that a flood of refused launches does not reach the Raft log.
     if server.view().check_launch(&launch).is_err() {
         linearizable(server).await?.check_launch(&launch).map_err(ServerError::from)?;
     }
     let is_dispatch = matches!(launch.cause, LaunchCause::Dispatch(_));
     let command = Command::LaunchChild(Box::new(launch));
-    // A dispatch keeps its idempotency token in the child.
+    // Propose a dispatch directly, because its idempotency token is stored in the child job.
     let (index, outcome) = if is_dispatch { server.propose(command).await? } else { ctx.write(command).await? };
     let Outcome::Child { id, eval_id, create_index } = outcome else {
         return Err(Failure::text(StatusCode::INTERNAL_SERVER_ERROR, format!("unexpected outcome of a launch: {outcome:?}")));

@@ -20,10 +20,10 @@ pub(super) const TOKEN_HEADER: &str = "x-consul-token";
 /// Consul's default datacenter name. It is unrelated to the datacenters of nodes.
 const DEFAULT_DATACENTER: &str = "dc1";
 
-/// Consul parameters that would change the result or carry a token.
+/// Consul query parameters that are rejected, because they would change the result or carry a token.
 const UNSUPPORTED: [&str; 6] = ["node-meta", "near", "peer", "partition", "sameness-group", "token"];
 
-/// A request's query. On these routes `ns` is renamed, so that access control sees the namespace.
+/// Returns a request's query string. On Consul routes, renames `ns` to `namespace`, so that access control sees it.
 pub(super) fn query(uri: &Uri) -> Cow<'_, str> {
     let query = uri.query().unwrap_or_default();
     if !["/v1/catalog/", "/v1/health/"].iter().any(|prefix| uri.path().starts_with(prefix)) {
@@ -99,7 +99,7 @@ fn datacenter<'a>(state: &State, requested: Option<&'a str>) -> Result<Option<&'
     }
 }
 
-/// Adds Consul's names for the index headers, without which its clients fail.
+/// Builds the response, and repeats the index headers under Consul's names, which Consul clients require.
 fn reply(ctx: &Ctx, value: &impl Serialize, meta: Meta) -> Result<Reply, Failure> {
     let mut response = Reply::read(value, meta)?.into_response(ctx.query.flag("pretty").map_err(Failure::bad)?);
     let headers = response.headers_mut();

@@ -1,4 +1,4 @@
-//! `depends_on` between jobs.
+//! The endpoint that reports a job's `depends_on` dependencies.
 
 use super::{
     Ctx,

@@ -100,7 +100,7 @@ struct Stream {
     credentials: RequestCredentials,
     viewer: Viewer,
     reader: Reader,
-    /// The unsent part of one line. Its events are shared with other streams.
+    /// The unsent parts of the current line. The event buffers are shared with other streams.
     output: VecDeque<Bytes>,
     is_caught_up: bool,
     heartbeat_at: Instant,
@@ -116,7 +116,7 @@ impl Stream {
                     return None;
                 }
             }
-            // Permissions are at least as new as the events that they filter.
+            // Take the index before re-authenticating, so that the permissions are at least as new as the events that they filter.
             let limit = self.server.view().index();
             self.viewer.principal = Box::pin(Principal::authenticate(&self.agent, self.credentials.clone())).await.ok()?;
             authorize(&self.viewer, &self.reader.selection).ok()?;

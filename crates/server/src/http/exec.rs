@@ -96,7 +96,7 @@ pub(super) async fn handle(
         return Ok(upgrade.on_upgrade(move |socket| run_handshake(socket, agent, (exec, grant, record), (input_tx, input))));
     }
     if agent.server.as_ref().is_some_and(|server| server.view().alloc(&exec.alloc).is_none()) {
-        // Nomad's clients expect this in a close frame.
+        // Upgrade anyway, because Nomad's clients expect this error in a close frame.
         let message = format!("Unknown allocation {:?}", exec.alloc.as_str());
         return Ok(upgrade.on_upgrade(async move |socket| close(socket, &message).await));
     }
@@ -189,7 +189,7 @@ fn decode_frames<T: DeserializeOwned + Send + 'static>(body: Body) -> impl futur
         let line = line.map_err(|e| format!("read a frame: {e}"))?;
         serde_json::from_str(&line).map_err(|e| format!("read a frame: {e}"))
     });
-    // Nothing that follows a broken frame can be trusted.
+    // Stop after the first invalid frame, because nothing that follows it can be trusted.
     frames.scan(false, |broken, frame| {
         let was_broken = std::mem::replace(broken, frame.is_err());
         std::future::ready((!was_broken).then_some(frame))
@@ -255,7 +255,7 @@ async fn relay(socket: WebSocket, input_tx: mpsc::Sender<ExecInput>, output: Out
     let failure = {
         let send_output = async {
             forward_output(&mut to_user, output).await;
-            // The user may still be reading, and disconnects when done. Closing while the user is sending would reset the connection and
+            // Wait for the user, who may still be reading, to disconnect. Closing while the user is sending would reset the connection and
             // lose the data in flight.
             std::future::pending().await
         };
@@ -307,7 +307,7 @@ async fn forward_input(
         // An invalid frame ends the session, and the process must not outlive it.
         let Ok(frame) = frame else { return };
         if frame != ExecInput::default() {
-            // A process that no longer reads input may still produce output.
+            // Ignore send errors: a process that no longer reads input may still produce output.
             let _ = input_tx.send(frame).await;
         }
     }

@@ -26,7 +26,7 @@ pub(super) async fn answer(ctx: &Ctx, action: FileAction, id: String) -> Result<
     }
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     match request.execute(node.as_ref()).await {
-        // The allocation is on another node, and a server knows which.
+        // The allocation is on another node: forward to a server, which knows where.
         Err(NodeError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
             proxy::call_server(ctx, Method::GET, &path).await.map(Reply::Raw)
         }

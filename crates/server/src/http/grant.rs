@@ -29,7 +29,7 @@ pub(super) struct Grant {
     query: Query,
     is_local_or_member: bool,
     pub(super) principal: Principal,
-    /// `principal` reflects every change up to this index.
+    /// The state index up to which `principal` reflects every change.
     index: u64,
 }
 
@@ -46,7 +46,7 @@ impl Grant {
         query: Query,
     ) -> Result<Self, Failure> {
         let index = applied_index(agent);
-        // Health must be readable also when no server can check a token.
+        // Skip authentication on public routes, so that health stays readable when no server can check a token.
         let principal = if route.spec().permission == Permission::Public {
             Principal::Unknown
         } else {
@@ -60,12 +60,12 @@ impl Grant {
         (RequestCredentials::from_request(request), is_local_or_member(request))
     }
 
-    /// The same caller, running a command in `alloc`.
+    /// Converts the grant into one for running a command in `alloc`, with the same caller.
     pub(super) fn for_exec(self, alloc: &AllocId) -> Self {
         Self { route: Route::ExecAllocation(alloc.to_string()), ..self }
     }
 
-    /// The same request, with a token that arrived after its headers.
+    /// Re-authenticates the request with a token that arrived after its headers.
     pub(super) async fn with_token(self, token: &str) -> Result<Self, Failure> {
         Self::authenticate(&self.agent, (RequestCredentials::from_token(token), self.is_local_or_member), self.route, self.query).await
     }
@@ -89,7 +89,8 @@ impl Grant {
         matches!(self.principal, Principal::Operator(Some(_)) | Principal::User(..) | Principal::Workload(..))
     }
 
-    /// Catches up with the state. Returns whether the caller's permissions changed, and fails if they no longer cover the request.
+    /// Re-authenticates the caller if the state has advanced. Returns whether its permissions changed, and fails if they no longer cover
+    /// the request.
     pub(super) async fn refresh(&mut self) -> Result<bool, Failure> {
         if self.is_revocable() && applied_index(&self.agent) != self.index { self.check_again().await } else { Ok(false) }
     }
@@ -139,7 +140,8 @@ impl Grant {
         if !self.is_revocable() || response.body().size_hint().exact().is_some() {
             return response;
         }
-        // A stream of records may end after any of them. A file that is cut short must not look complete.
+        // A stream of records may end cleanly after any record. Other bodies end with an error, so that a truncated file does not look
+        // complete.
         let ends_cleanly = matches!(self.route, Route::EventStream | Route::Monitor);
         let (parts, body) = response.into_parts();
         let start = Some((body.into_data_stream(), Box::pin(self.revoked())));

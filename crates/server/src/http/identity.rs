@@ -40,7 +40,7 @@ pub(super) async fn verify(server: &Server, token: &str) -> Result<Verified, Fai
     };
     let mut state = server.view();
     let mut claims = claims_in(&state);
-    // A follower may not have the key or the allocation yet.
+    // Retry with a linearizable read, because a follower may not have the key or the allocation yet.
     if claims.as_ref().is_none_or(|claims| state.alloc(&claims.nomad_allocation_id).is_none()) {
         state = linearizable(server).await?;
         claims = claims_in(&state);
@@ -54,7 +54,7 @@ pub(super) async fn verify(server: &Server, token: &str) -> Result<Verified, Fai
     Ok(Verified { state, workload, node })
 }
 
-/// The workload identity of a request for variables, which a client forwards for its own tasks.
+/// Returns the workload identity token of a variables request. A client agent forwards such requests for its own tasks.
 pub(crate) fn for_variables<'h>(route: &Route, headers: &'h HeaderMap) -> Option<&'h str> {
     let is_for_variables = matches!(route, Route::Variables) || matches!(route.spec().permission, Permission::Variable(_));
     request_token(headers).filter(|token| is_for_variables && is_jwt(token))
@@ -70,7 +70,8 @@ pub(crate) async fn check_node(server: &Server, token: &str, node: &str) -> Resu
 
 pub(super) async fn jwks(ctx: &Ctx) -> Result<Reply, Failure> {
     let server = ctx.server()?;
-    // A verifier fetches this when it sees a new key. Without a leader no key is new, so the local state will do.
+    // Prefer a linearizable read, because verifiers fetch the key set when they see a new key. Without a leader no key can be created, so
+    // the local state is enough.
     let state = linearizable(server).await.unwrap_or_else(|_| server.view());
     let keys = state.root_keys().filter_map(|root| {
         let (x, y) = jwt::coordinates(root.signing.as_ref()?)?;

@@ -32,7 +32,8 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     if version == current.version {
         return Err(Failure::bad(format!("version {version} is already the current version")));
     }
-    // A repeated request only fetches its earlier outcome, and may have pushed its target out of the history.
+    // A retried request only fetches its earlier outcome. Its first attempt may have pushed the target version out of the history, so fall
+    // back to the current one.
     let target = state.job_version(&key, version).or(is_repeated.then_some(current));
     let mut job = Job { version_tag: None, ..(**target.ok_or_else(|| Failure::bad(RolloutRefusal::NoVersion(version)))?).clone() };
     // The caller's permissions and the current namespace rules must allow what the old version uses.

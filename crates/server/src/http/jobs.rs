@@ -132,7 +132,7 @@ pub(super) fn parse(ctx: &Ctx) -> Result<Reply, Failure> {
         canonical::mark_default_disks(&mut job);
         canonical::canonicalize(&mut job);
     }
-    // Clients distinguish unset fields from their defaults by `null`.
+    // Send empty fields as `null`, by which clients tell unset fields from defaults.
     let mut json = serde_json::json!(job);
     for field in ["Namespace", "Region", "NodePool"] {
         json.get_mut(field).filter(|value| **value == "").map(serde_json::Value::take);

@@ -55,7 +55,7 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     let read_failed = |e: floe_consensus::ReadError| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, e.to_string());
     server.consensus().linearizable().await.map_err(read_failed)?;
     if activation == Activation::Full {
-        // A prepublished key is as exposed as the keys that a full rotation retires, and would become active later.
+        // Delete prepublished keys: they are as exposed as the keys that a full rotation retires, and would become active later.
         let is_prepublished = |key: &&std::sync::Arc<WrappedKey>| matches!(key.state, KeyState::Prepublished { .. });
         let ids: Vec<KeyId> = server.view().root_keys().filter(is_prepublished).map(|key| key.id.clone()).collect();
         for id in ids {

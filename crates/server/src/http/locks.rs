@@ -66,7 +66,7 @@ fn new_lock(ctx: &Ctx, key: VariableKey, requested: VariableLock) -> Result<Lock
     }
     let id = match &ctx.request_id {
         _ if !requested.id.is_empty() => requested.id,
-        // A repeated request must get the same ID.
+        // Derive the lock ID from the request ID, so that a retried request gets the same one.
         Some(request) => super::access::hash(&request.id),
         None => uuid::Uuid::new_v4().to_string(),
     };

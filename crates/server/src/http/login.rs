@@ -163,7 +163,7 @@ fn check_id_token(claims: &Value, client_id: &str, nonce: &str) -> Result<(), &'
     if claims.get("nonce").and_then(Value::as_str) == Some(nonce) { Ok(()) } else { Err("the ID token belongs to another login") }
 }
 
-/// The claims of the ID token take precedence.
+/// Merges the provider's user info into the ID token's claims, which take precedence. Returns `None` unless both have the same subject.
 fn with_user_info(claims: Value, user: Value) -> Option<Value> {
     let (Value::Object(claims), Value::Object(mut merged)) = (claims, user) else { return None };
     if claims.get("sub")? != merged.get("sub")? {

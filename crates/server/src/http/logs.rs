@@ -24,7 +24,7 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let plain = ctx.query.flag("plain").map_err(Failure::bad)?;
     let chunks = match node.logs(request).await {
         Ok(chunks) => chunks,
-        // The allocation is on another node, and a server knows which.
+        // The allocation is on another node: forward to a server, which knows where.
         Err(LogError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
             return proxy::call_server(ctx, Method::GET, &format!("/v1/client/fs/logs/{}", floe_api::client::escape(id.as_str())))
                 .await

@@ -29,7 +29,7 @@ pub(super) async fn read(ctx: &Ctx) -> Result<Reply, Failure> {
         None | Some("" | "json") => false,
         Some(other) => return Err(Failure::bad(format!("metrics format {other:?} must be json or prometheus"))),
     };
-    // The route is public, so a token that cannot be checked only hides the workloads.
+    // The route is public, so a failed authentication is not an error. It only hides the workload metrics.
     let principal = Principal::authenticate(&ctx.agent, ctx.credentials.clone()).await.unwrap_or(Principal::Unknown);
     let is_visible = |namespace: &Namespace| {
         ctx.agent.access.public_workload_metrics || principal.has(|permissions| permissions.allows(namespace.as_str(), Capability::ReadJob))
@@ -151,7 +151,7 @@ fn summary_samples(state: &State, is_visible: impl Fn(&Namespace) -> bool) -> Ve
     samples
 }
 
-/// Name segments that Nomad's dotted names join to the next one with an underscore.
+/// Name segments that are followed by an underscore instead of a dot in Nomad's dotted metric names.
 const COMPOUNDS: [&str; 6] = ["job.", "total.", "used.", "inodes.", "throttled.", "nomad.blocked."];
 
 fn dotted(name: &str) -> String {
@@ -186,7 +186,7 @@ fn render(samples: Vec<Sample>) -> Result<String, std::fmt::Error> {
     Ok(text.lines().map(without_empty_labels).fold(String::new(), |text, line| text + &line + "\n"))
 }
 
-/// A family without labels renders as `name{} value`. That is valid, but operators grep for `name value`.
+/// Rewrites `name{} value`, which a family without labels renders, as `name value`. Both are valid, but operators grep for the latter.
 fn without_empty_labels(line: &str) -> std::borrow::Cow<'_, str> {
     match line.split_once("{} ") {
         Some((name, value)) if !name.contains(['#', '{']) => format!("{name} {value}").into(),

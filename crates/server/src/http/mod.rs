@@ -130,7 +130,7 @@ pub struct Agent {
 
 /// Builds the router of the HTTP API.
 pub fn router(agent: Agent) -> Router {
-    // A followed log must not be held back in the compressor's buffer.
+    // Do not compress `application/octet-stream`, so that a followed log is not held back in the compressor's buffer.
     let compress = CompressionLayer::new()
         .gzip(true)
         .compress_when(DefaultPredicate::new().and(NotForContentType::const_new("application/octet-stream")));
@@ -156,7 +156,7 @@ pub(crate) struct Ctx {
     /// Whether another agent forwarded the request to this one.
     pub(crate) forwarded: bool,
     principal: Principal,
-    /// Kept so that a stream can authenticate its caller again.
+    /// The caller's credentials, kept so that a stream can re-authenticate.
     credentials: RequestCredentials,
     /// The namespace capability that the route requires.
     capability: Option<Capability>,
@@ -187,7 +187,7 @@ async fn dispatch(agent: Agent, mut request_id: Request, record: &mut audit::Rec
     let required = required_permission(&route);
     let query = Query::parse(&consul::query(&uri));
     let lenient_query = query.clone().unwrap_or_default();
-    // A client agent does not read what it forwards, so it cannot know the namespace.
+    // Record the namespace only on a server. A client agent forwards requests without reading them, so it cannot know the namespace.
     record.namespace(&agent.server.as_ref().map(|server| required.namespace(&server.view(), &lenient_query)).unwrap_or_default());
     let grant = Grant::authenticate(&agent, Grant::origin(&request_id), route.clone(), lenient_query).await?;
     let principal = grant.principal.clone();
@@ -198,7 +198,7 @@ async fn dispatch(agent: Agent, mut request_id: Request, record: &mut audit::Rec
     }
     if agent.server.is_none() && !(serves_locally(&agent, &route) && required.is_met_without_state(&principal, &request_id)) {
         if request_id.headers().contains_key(proxy::FORWARDED) {
-            // Forwarding it again could loop forever.
+            // Refuse an already forwarded request, because forwarding it again could loop forever.
             let message = format!("this agent does not serve {} {} (yet)", request_id.method(), uri.path());
             return Err(Failure::text(StatusCode::SERVICE_UNAVAILABLE, message));
         }
@@ -211,7 +211,7 @@ async fn dispatch(agent: Agent, mut request_id: Request, record: &mut audit::Rec
         return Ok(response);
     }
     if let Route::ExecAllocation(id) = route {
-        // The body, if any, streams for as long as the command runs.
+        // Hand off before reading the body, which streams for as long as the command runs.
         return exec::handle(agent, request_id, id, grant, record.fork()).await;
     }
     let query = query.map_err(Failure::bad)?;
@@ -219,7 +219,8 @@ async fn dispatch(agent: Agent, mut request_id: Request, record: &mut audit::Rec
     let mut namespace = TargetNamespace::default();
     if let Some(server) = &agent.server {
         let mut view = server.view();
-        // A lagging follower must not assume that a newly created object is in the default namespace.
+        // Retry a missing object with a linearizable read, so that a lagging follower does not assume that a newly created object is in the
+        // default namespace.
         if (!principal.is_operator() || token.is_some()) && required.lacks_object(&view) {
             view = blocking::linearizable(server).await?;
         }
@@ -254,7 +255,7 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Respons
     let pretty = ctx.query.flag("pretty").map_err(Failure::bad)?;
     let is_read = route.spec().method == Method::Get || route.spec().options.blocking;
     let may_block = route.spec().options.blocking && ctx.query.get("index").is_some();
-    // The body may have taken a minute to arrive.
+    // Recheck permissions, because the body may have taken up to a minute to arrive.
     grant.refresh().await?;
     loop {
         ctx.principal = grant.principal.clone();
@@ -275,7 +276,7 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant) -> Result<Respons
     }
 }
 
-/// There is only one region. A request for a different one must not be served here.
+/// Refuses a request for any region other than this cluster's, which is the only one.
 fn check_region(agent: &Agent, requested: Option<&str>) -> Result<(), Failure> {
     let own = agent.server.as_ref().map(|s| s.config().region.as_str());
     match (requested, own) {
@@ -287,7 +288,7 @@ fn check_region(agent: &Agent, requested: Option<&str>) -> Result<(), Failure> {
     }
 }
 
-/// Probes for load balancers.
+/// Serves the plain-text health probes for load balancers. Returns `None` for other paths.
 fn plain_health(agent: &Agent, path: &str) -> Option<Response> {
     match path {
         "/livez" => Some("ok\n".into_response()),
@@ -331,7 +332,7 @@ async fn run(ctx: &Ctx, route: Route) -> Result<Reply, Failure> {
     floe_api::call_handler!(ctx, route)
 }
 
-/// `dispatch` takes over WebSocket routes before it reads a body.
+/// Fallback handler for WebSocket routes, which `dispatch` normally handles before it reads a body.
 fn websocket_only(_: &Ctx, _id: String) -> Result<Reply, Failure> {
     Err(Failure::bad("exec requires a websocket"))
 }

@@ -52,6 +52,6 @@ pub(super) fn stream(ctx: &Ctx) -> Result<Reply, Failure> {
         Some((Ok::<_, Infallible>(chunk), (reader, HEARTBEAT_INTERVAL)))
     });
     let kind = if is_plain { "text/plain; charset=utf-8" } else { "application/json" };
-    // The encoding keeps the lines out of the compressor's buffer.
+    // Setting the encoding bypasses the compressor, which would buffer the lines.
     Ok(Reply::Raw(([(header::CONTENT_TYPE, kind), (header::CONTENT_ENCODING, "identity")], Body::from_stream(chunks)).into_response()))
 }

@@ -41,7 +41,7 @@ pub(super) async fn drain(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     change(
         ctx,
         match request.drain_spec {
-            // MarkEligible applies only when a drain is cancelled, but Nomad's CLI always sends it.
+            // Ignore MarkEligible here: it applies only when a drain is cancelled, but Nomad's CLI always sends it.
             Some(spec) => {
                 DrainChange::Begin { node, deadline: spec.deadline, ignore_system_jobs: spec.ignore_system_jobs, meta: request.meta }
             }

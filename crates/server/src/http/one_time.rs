@@ -1,6 +1,6 @@
-//! One-time tokens, with which a browser gets an ACL token that never appears in a URL.
+//! One-time tokens, which let a browser get an ACL token without that token appearing in a URL.
 //!
-//! The servers store no token secrets. The row holds the secret masked with a pad that only the one-time secret yields.
+//! The servers store no token secrets. The stored row holds the ACL token's secret, XORed with a pad derived from the one-time secret.
 
 use super::{
     Ctx,
@@ -24,7 +24,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 const LIFETIME: Nanos = Nanos::from_mins(10);
-/// The lifetime of the token issued in place of root's local token, which only one agent knows.
+/// Lifetime of the management token that is issued in place of root's local token, which only one agent accepts.
 const ROOT_SESSION: Nanos = Nanos::from_hours(12);
 
 /// Masks a secret, or unmasks a masked one.

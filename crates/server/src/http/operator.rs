@@ -80,7 +80,7 @@ pub(super) async fn remove(ctx: &Ctx) -> Result<Reply, Failure> {
     let member = selected_member(ctx)?.ok_or_else(|| Failure::bad("specify the id or address of the server to remove"))?;
     let consensus = ctx.server()?.consensus();
     let status = consensus.status();
-    // Only the leader knows which servers are reachable.
+    // Forward to the leader, because only the leader knows which servers are reachable.
     if !ctx.forwarded && status.leader.as_ref().is_some_and(|leader| leader.id != status.id) {
         let response = proxy::to_leader(ctx, Method::DELETE, "/v1/operator/raft/peer").await?;
         if member.id != status.id {
@@ -136,7 +136,8 @@ pub(super) async fn add(ctx: &Ctx) -> Result<Reply, Failure> {
     // Add before lifting the revocation: a member is accepted even while revoked, and a failed request can be retried as long as the server
     // is revoked.
     if member.is_none() {
-        // The server reports its name and version when it connects. One with an outdated build shuts itself down.
+        // Use the ID as a placeholder name: the server reports its name and version when it connects, and shuts itself down if its build is
+        // outdated.
         let address = ServerAddress::new(id.clone(), rpc);
         server.consensus().add_learner(ServerId::from(id.clone()), address).await.map_err(failure)?;
         wait_for_change(server.consensus()).await;
@@ -170,7 +171,7 @@ pub(super) async fn transfer(ctx: &Ctx) -> Result<Reply, Failure> {
     };
     let from = current_leader();
     consensus.transfer_leadership(to.map(|m| m.id)).await.map_err(failure)?;
-    // This server may be the last to learn of the new leader.
+    // Wait for the new leader, because this server may be the last to learn of it.
     let mut leadership = consensus.leadership();
     let _ = tokio::time::timeout(LEADER_TIMEOUT, leadership.wait_for(|l| l.leader.is_some())).await;
     let to = current_leader();
@@ -213,7 +214,7 @@ pub(super) async fn health(ctx: &Ctx) -> Result<Reply, Failure> {
     if status.leader.as_ref().is_some_and(|leader| leader.id != status.id) {
         return proxy::to_leader(ctx, Method::GET, "/v1/operator/autopilot/health").await.map(Reply::Raw);
     }
-    // A new leader polls the servers within its first second.
+    // Wait briefly for the first health poll, which a new leader runs within a second.
     let polled = tokio::time::timeout(LEADER_TIMEOUT, server.wait_for_servers_health()).await.ok().flatten();
     let health = polled.ok_or_else(|| Failure::text(StatusCode::INTERNAL_SERVER_ERROR, "No cluster leader"))?;
     let builds = builds::versions(ctx, &status.peers, &status.id).await;

@@ -154,8 +154,8 @@ pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 }
 
 impl Ctx {
-    /// Serves a list of `rows`, each converted by `render`. Its index is the highest among `tables`, because a deleted row leaves no other
-    /// trace.
+    /// Serves a list of `rows`, each converted by `render`. The response index is the highest index of `tables`, because row indexes would
+    /// not reflect a deletion.
     pub(crate) async fn list<T: Row, U: Serialize>(
         &self,
         tables: &[Table],
@@ -166,7 +166,8 @@ impl Ctx {
         let page = Page::parse(&self.query, order)?;
         let topics = tables.iter().copied().map(Topic::Table).collect();
         let (state, mut meta) = self.state_after(topics, |state| tables.iter().map(|t| state.table_index(*t)).max().unwrap_or(0)).await?;
-        // Nomad reports zero before the first evaluation or allocation. A caller that may block gets 1, with which its next request waits.
+        // Like Nomad, report index 0 before the first evaluation or allocation exists. A caller that may block gets 1 instead, so that its
+        // next request waits.
         if let [table @ (Table::Evals | Table::Allocs)] = tables
             && state.table_index(*table) == 0
             && ["index", "wait"].iter().all(|name| self.query.get(name).is_none())

@@ -44,7 +44,7 @@ pub(super) async fn to_server(agent: &Agent, request: Request, principal: &Princ
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     headers.remove(AS_NODE);
     if principal.is_operator() && !super::access::request_token(&headers).is_some_and(floe_model::identity::is_jwt) {
-        // Root's token is valid only on this machine.
+        // Replace root's token, which is valid only on this machine, with the header that makes this agent act for its own node.
         headers.remove(floe_api::TOKEN_HEADER);
         headers.remove(super::consul::TOKEN_HEADER);
         headers.remove(header::AUTHORIZATION);
@@ -193,7 +193,7 @@ async fn send_to_servers(agent: &Agent, forward: &ForwardedRequest) -> Result<Re
                 agent.servers.mark_failed(&server);
                 last_error = format!("cannot reach server {server}: {error}");
                 if !error.is_certainly_unsent() {
-                    // The server may have accepted a write, so it must not be sent to another.
+                    // Do not try another server, because this one may already have accepted the write.
                     reason = Some(floe_api::Reason::InDoubt);
                     break;
                 }

@@ -83,7 +83,7 @@ impl Reply {
     }
 }
 
-/// Pretty-prints JSON, with a trailing newline. It parses the body again, so that other requests pay nothing for this feature.
+/// Pretty-prints JSON, with a trailing newline. Reparses the body, so that requests without `pretty` pay nothing for this feature.
 fn pretty_print(json: Vec<u8>) -> Vec<u8> {
     match serde_json::from_slice::<serde_json::Value>(&json) {
         Ok(value) => format!("{value:#}\n").into_bytes(),

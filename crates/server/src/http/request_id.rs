@@ -8,9 +8,10 @@ use floe_state::{
     requests::{MAX_REQUEST_ID_BYTES, RequestId},
 };
 
-/// From this cluster version on, a token is stored with its namespace. Before it, a retry may reach a server that does not add one.
+/// The cluster version from which a token is stored with its namespace. Before that version, a retry may reach an older server that does
+/// not add the namespace.
 const SCOPED_TOKENS: u32 = 14;
-/// Separates the namespace from the token.
+/// Separates the namespace from the token in a stored ID.
 const SEPARATOR: char = '\0';
 
 /// Reads the token from the query, or from the `Idempotency-Key` header, whose RFC draft puts it in quotes.
@@ -33,14 +34,14 @@ pub(super) fn build(id: String, route: &Route, request_line: &str, body: &[u8]) 
     Ok(RequestId { id, digest: Digest::of_bytes(&[request_line.as_bytes(), body].concat()) })
 }
 
-/// The token of a stored ID, as the caller sent it.
+/// Strips the namespace from a stored ID, leaving the token that the caller sent.
 pub(super) fn unscoped(id: &str) -> &str {
     id.split_once(SEPARATOR).map_or(id, |(_, token)| token)
 }
 
 /// The ID under which a write is stored. `namespace` is empty for objects outside namespaces.
 fn scoped(request: &RequestId, namespace: &str, state: &State) -> RequestId {
-    // The first attempt may have been made before the cluster was upgraded.
+    // Keep an ID that is already stored without a namespace: the first attempt may predate the cluster's upgrade.
     let is_stored_unscoped = state.request(&request.id).is_some_and(|known| known.request == *request);
     if is_stored_unscoped || (1..SCOPED_TOKENS).contains(&state.cluster_version()) {
         return request.clone();

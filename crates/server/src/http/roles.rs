@@ -19,7 +19,7 @@ impl Row for Arc<AclRole> {
 }
 
 impl Ctx {
-    /// Writes a change, and returns its index and the ID of the role or rule, if it wrote one.
+    /// Proposes an auth change. Returns its index, and the ID of the role or binding rule that it stored (empty if none).
     pub(super) async fn change_auth(&self, change: AuthChange) -> Result<(u64, String), Failure> {
         require_acls(self)?;
         Ok(match self.write(Command::Auth(Box::new(change))).await? {

@@ -12,7 +12,7 @@ use floe_state::{
 };
 use std::collections::BTreeMap;
 
-/// An ID in the body is optional, but must match the one in the path, for which permissions were checked.
+/// Checks that the optional ID in the body matches the one in the path, for which permissions were checked.
 pub(super) fn check_id(field: &str, in_body: &str, in_path: &str) -> Result<(), Failure> {
     if in_body.is_empty() || in_body == in_path { Ok(()) } else { Err(Failure::bad(format!("{field} does not match the ID in the path"))) }
 }
@@ -60,7 +60,7 @@ pub(super) async fn set_health(ctx: &Ctx, id: String) -> Result<Reply, Failure> 
     apply(ctx, id, DeploymentAction::SetHealth(verdicts.into_iter().collect())).await
 }
 
-/// Only multi-region deployments are ever blocked.
+/// Always fails, because only multi-region deployments are ever blocked, and federation is not supported.
 pub(super) async fn unblock(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let status = ctx.current_state().await?.deployment(&id.into()).ok_or_else(|| Failure::not_found("deployment"))?.status;
     Err(Failure::bad(format!(

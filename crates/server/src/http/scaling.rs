@@ -59,7 +59,7 @@ impl GroupPolicy {
     }
 }
 
-/// A job with the IDs and targets of its policies, which are derived and not stored.
+/// Returns the job with the IDs and targets of its scaling policies filled in. They are derived, not stored.
 pub(super) fn with_policies(job: &Arc<Job>) -> Arc<Job> {
     let mut result = job.clone();
     for (position, row) in
@@ -96,7 +96,7 @@ pub(super) async fn policy(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let check = |namespace: &Namespace| ctx.check_capability(namespace, Capability::ReadScalingPolicy);
     let found = GroupPolicy::all(&ctx.server()?.view()).find(|row| row.id == id);
     check(&found.map_or_else(|| Namespace::from(DEFAULT_NAMESPACE), |row| row.job.namespace.clone()))?;
-    // During a blocking read the policy may appear later, in another namespace.
+    // Recheck the permission on each lookup: during a blocking read, the policy may appear later, in another namespace.
     let find = |state: &State| GroupPolicy::all(state).find(|row| row.id == id && check(&row.job.namespace).is_ok());
     ctx.read_across(&[Table::Jobs], "scaling policy", |state| find(state).map(|row| (row.job.modify_index, row.policy))).await
 }

@@ -103,7 +103,7 @@ pub(super) async fn prefix(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::read(&response, ctx.meta(scope.state.index())?)
 }
 
-/// Sorts by the position of the text, then by the length of the name, the name and the scope.
+/// A fuzzy match. Matches sort by the position of the search text in the name, then by name length, name and scope.
 type Ranked = (usize, usize, String, Vec<String>);
 
 struct Ranking {

@@ -63,7 +63,7 @@ fn save_failure(error: SaveError) -> Failure {
 pub(super) async fn restore(ctx: &Ctx) -> Result<Reply, Failure> {
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let server = ctx.server()?;
-    // Without a leader the restore fails too, with its own message.
+    // Ignore a failed read: without a leader, the restore below fails too and reports its own error.
     let before = server.consensus().linearizable().await.unwrap_or_else(|_| server.view());
     let restored = backup::restore(server.consensus(), ctx.body.clone(), force).await.map_err(restore_failure)?;
     let tokens = backup::restored_tokens_warning(&before, &server.view(), server.now());
@@ -75,10 +75,10 @@ pub(super) async fn restore(ctx: &Ctx) -> Result<Reply, Failure> {
 
 /// Returns a warning about restored root keys that this server cannot decrypt; empty if there are none.
 async fn undecryptable_keys_warning(server: &Server) -> String {
-    // A key that fails after the timeout is reported in the log and in the server's health.
+    // Ignore a timeout: a key that fails to decrypt later is reported in the log and in the server's health.
     let _ = tokio::time::timeout(DECRYPT_TIMEOUT, server.root_keys().wait_for_attempts(&server.view())).await;
     let mut undecryptable = server.root_keys().undecryptable();
-    // Keys from before the restore may still be listed.
+    // Skip keys from before the restore, which may still be listed.
     undecryptable.retain(|id, _| server.view().root_key(id).is_some());
     undecryptable.iter().next().map_or_else(String::new, |(id, reason)| {
         format!(

@@ -16,7 +16,7 @@ use std::{
 
 struct JobRow {
     job: Arc<Job>,
-    /// Includes the namespace, because one log entry can modify jobs with the same ID in several namespaces.
+    /// The pagination ID. Includes the namespace, because one log entry can modify jobs with the same ID in several namespaces.
     id: String,
     children: Vec<JobStatus>,
 }

@@ -15,7 +15,7 @@ use floe_model::{
 use floe_state::{Command, State, Table, tenancy::TenancyChange};
 use std::sync::Arc;
 
-/// Includes nodes, because a node creates its pool implicitly by naming it.
+/// The tables that node pools are derived from. Includes nodes, because a node creates its pool implicitly by naming it.
 const POOL_TABLES: &[Table] = &[Table::NodePools, Table::Nodes];
 
 impl Row for Arc<NamespaceSpec> {

@@ -49,7 +49,7 @@ pub fn user_router(agent: Agent, has_ui: bool) -> Router {
 async fn redirect_root(request: Request, next: Next) -> Response {
     let wants_page = request.headers().get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
     if request.uri().path() == "/" && request.method() == Method::GET && wants_page {
-        // `nomad ui -authenticate` opens `/?ott=SECRET`.
+        // Keep the query string, because `nomad ui -authenticate` opens `/?ott=SECRET`.
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
         return Redirect::temporary(&format!("/ui/{query}")).into_response();
     }

@@ -1,6 +1,6 @@
 //! Nomad routes that have no meaning in floe, each with the reason.
 
-/// By path prefix, below `/v1/`.
+/// Why each route is unsupported, by path prefix below `/v1/`.
 const REASONS: &[(&str, &str)] = &[
     ("agent/join", "servers join with a token: see floe server token, and server.retry_join"),
     ("agent/force-leave", "floe has no gossip protocol: use floe operator raft remove-peer"),
@@ -20,7 +20,7 @@ const REASONS: &[(&str, &str)] = &[
     ("sentinel", "floe has no Sentinel: restrict jobs with namespaces and ACL policies"),
     ("system/reconcile/summaries", "job summaries are derived from allocations, and need no reconciliation"),
 ];
-/// Nomad's clients migrate ephemeral disks through `client/allocation/ID/snapshot`.
+/// The reason for `client/allocation/ID/snapshot`, through which Nomad's clients migrate ephemeral disks.
 const DISK_SNAPSHOT: &str = "nodes migrate ephemeral disks over RPC: to read an allocation's files, use floe alloc fs";
 
 /// The text of the 501 response.

@@ -19,7 +19,7 @@ pub(super) async fn of_alloc(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let node = ctx.agent.node.get().ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, "this agent runs no tasks"))?;
     match node.alloc_usage(id).await {
         Ok(usage) => Reply::plain(&usage),
-        // The allocation is on another node, and a server knows which.
+        // The allocation is on another node: forward to a server, which knows where.
         Err(NodeError::UnknownAlloc(_)) if ctx.agent.server.is_none() && !ctx.forwarded => {
             proxy::call_server(ctx, Method::GET, &path).await.map(Reply::Raw)
         }

@@ -51,7 +51,7 @@ pub(super) fn metadata(row: &Variable) -> VariableMetadata {
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let rows = |state: &State| {
         let selected = state.variables().filter(|v| ctx.selects_namespace(&v.key.namespace) && ctx.matches_prefix(&v.key.path));
-        // Variables without a namespace are internal.
+        // Hide variables without a namespace, which are internal.
         let selected = selected.filter(|v| !v.key.namespace.is_empty() && ctx.may_list_variable(&v.key.namespace, &v.key.path));
         Ok(selected.cloned().collect())
     };
@@ -190,7 +190,8 @@ async fn conflict(ctx: &Ctx, key: &VariableKey, failure: Failure) -> Result<Repl
         Some(row) => decrypt(server, row).await.map_err(|_| failure)?,
         None => types::Variable { namespace: key.namespace.clone(), path: key.path.clone(), ..types::Variable::default() },
     };
-    // An empty lock distinguishes a held lock from a wrong index, without revealing its ID.
+    // If the variable is locked, include an empty lock object. That distinguishes a lock conflict from an index conflict without revealing
+    // the lock ID.
     let lock = server.view().lock(key, server.now()).map(|_| serde_json::json!(VariableLock::default()));
     Ok(Reply::plain(&types::Variable { lock, ..current })?.with_status(StatusCode::CONFLICT))
 }

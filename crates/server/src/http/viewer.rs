@@ -19,7 +19,7 @@ pub(super) const READ_JOB: Guard = Guard::Capability(Capability::ReadJob);
 
 pub(super) struct Viewer {
     pub(super) principal: Principal,
-    /// Variables and ACL objects never pass through a client agent.
+    /// Whether the request came through a client agent. Variables and ACL objects are never sent through one.
     via_client: bool,
 }
 
@@ -57,14 +57,14 @@ impl Viewer {
             Guard::Node => "node:read".to_owned(),
             Guard::Plugin => "plugin:list".to_owned(),
             Guard::Management => "a management token".to_owned(),
-            // The rest are granted by name, so any policy may allow some.
+            // Namespaces, node pools and variables are granted by name, so accept any caller that has some permission.
             _ if self.principal.has(|permissions| *permissions != Default::default()) => return Ok(()),
             _ => "a token with a policy".to_owned(),
         };
         Err(self.principal.denied(&missing))
     }
 
-    /// Like [`Viewer::check`], where one of several kinds is enough.
+    /// Like [`Viewer::check`], but succeeds if any of `guards` passes.
     pub(super) fn check_any(&self, guards: impl Iterator<Item = Guard>, namespace: &str) -> Result<(), Failure> {
         let mut refusal = None;
         for guard in guards {

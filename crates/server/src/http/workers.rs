@@ -9,7 +9,7 @@ use floe_api::types::{Worker, WorkerConfig, Workers};
 use floe_model::JobType;
 use std::sync::atomic::Ordering;
 
-/// Nomad's scheduler for garbage collection, which its clients always list. In floe the leader does that itself.
+/// The name of Nomad's garbage collection scheduler, which its clients always list. In floe, the leader collects garbage itself.
 const CORE: &str = "_core";
 const MAX_WORKERS: usize = 1_024;
 
@@ -41,7 +41,7 @@ pub(super) fn config(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) fn configure(ctx: &Ctx) -> Result<Reply, Failure> {
     let request = ctx.decode::<WorkerConfig>()?.value;
-    // Nomad's clients compare the whole message.
+    // Nomad's clients match this exact message.
     let count = usize::try_from(request.count).map_err(|_| Failure::bad("Invalid request"))?;
     let is_known = |name: &String| name == CORE || JobType::NAMES.contains(&name.as_str());
     if count > MAX_WORKERS || request.schedulers.is_empty() || !request.schedulers.iter().all(is_known) {

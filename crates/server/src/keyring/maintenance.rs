@@ -153,7 +153,7 @@ async fn reencrypt(server: &Server, id: &KeyId) -> Result<(), KeyringError> {
                 break;
             }
             let context = variable.key.context();
-            // A variable that cannot be decrypted must not hold up the others.
+            // Skip a variable that cannot be decrypted, so that it does not hold up the others.
             let plaintext = match key.decrypt(&context, &variable.items) {
                 Ok(plaintext) => plaintext,
                 Err(error) => {

@@ -35,7 +35,8 @@ pub(crate) const NO_KEK: &str = "this server has no key-encryption key, so it ca
 #[derive(Clone, Debug)]
 struct DecryptFailure {
     reason: String,
-    /// The modify index of the row that was tried. A changed row may have a usable wrap.
+    /// The modify index of the key's row at the attempt. A changed row is retried at once, because it may now be wrapped with a usable
+    /// key-encryption key.
     modify_index: u64,
     attempted_at: Instant,
 }

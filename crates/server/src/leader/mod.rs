@@ -81,8 +81,8 @@ impl LeaderHandle {
     pub(crate) async fn heartbeat(&self, node: NodeId) -> Option<u64> {
         self.call(|reply| Request::Heartbeat { node, reply }).await
     }
-    /// Requests permission for an allocation to apply a change that affects its whole group. Returns `None` if this server is not the
-    /// leader.
+    /// Requests a rolling-update slot, which an allocation needs before it applies a change that affects its whole group. Returns `None` if
+    /// this server is not the leader.
     pub(crate) async fn rolling_permit(&self, view: State, request: AskTurn) -> Option<Turn> {
         self.call(|reply| Request::RollingPermit { view: Box::new(view), request, reply }).await
     }

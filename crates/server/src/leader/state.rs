@@ -37,16 +37,16 @@ pub(super) struct LeaderState {
     idle_workers: VecDeque<(Arc<[JobType]>, oneshot::Sender<Delivery>)>,
     commands: mpsc::Sender<Command>,
     nodes: usize,
-    /// The origin of [`LeaderState::steady`].
+    /// The zero point of the monotonic clock; see [`LeaderState::monotonic_now`].
     started: Instant,
     clock: StallAwareClock,
     wall_clock: ClockWatch,
-    /// Stall time that has yet to be credited to `progress`.
+    /// How long this server was stalled, not yet added to the deployments' grace period in `progress`.
     stalled: Option<Nanos>,
     progress: ProgressGrace,
     /// The time by which nodes have had a chance to reach this leader, after its election or its last stall.
     reachable_at: Timestamp,
-    /// Pseudo-random sequence that spreads heartbeats. Its quality does not matter.
+    /// State of the pseudo-random sequence that spreads heartbeat TTLs. Its quality does not matter.
     jitter: u16,
 }
 
@@ -75,11 +75,11 @@ impl LeaderState {
     }
 
     /// Returns the monotonic time, excluding stalls of this server. Node and worker timeouts use it, so that neither a wall clock step nor
-    /// a stall counts as their silence.
+    /// a stall makes them expire.
     fn steady(&mut self) -> Timestamp {
         if let Some(stall) = self.clock.advance(Nanos::from_std(self.started.elapsed())) {
             tracing::warn!(duration_ms = stall.as_millis(), "the leader was stalled; extending heartbeat deadlines");
-            // Clients have timed out meanwhile, and need time to reconnect.
+            // Extend the heartbeat deadlines: clients have timed out during the stall, and need time to reconnect.
             self.reachable_at = self.reachable_at.max(self.clock.now().plus(stall.min(FAILOVER_TTL)));
             self.heartbeats.postpone(self.reachable_at);
             self.stalled = Some(self.stalled.unwrap_or_default().saturating_add(stall));
@@ -89,7 +89,7 @@ impl LeaderState {
 
     /// Rebuilds everything from the state: after an election, after missed entries, or after a snapshot restore.
     pub(super) fn rebuild(&mut self, view: &State, now: Timestamp) {
-        // Outstanding deliveries are void, and their tokens must not collide with new ones.
+        // Clear the broker instead of replacing it: outstanding deliveries are void, but their tokens must not collide with new ones.
         self.broker = self.broker.cleared();
         self.blocked = Blocked::default();
         self.child_queues = ChildQueues::default();
@@ -103,7 +103,7 @@ impl LeaderState {
             self.eval_changed(view, &eval.id, now);
         }
         let steady = self.steady();
-        // The length of the leaderless period is unknown.
+        // Give deployments the maximum grace period, because the length of the leaderless period is unknown.
         self.progress.grant(view, Nanos::MAX, steady);
         for node in view.nodes().filter(|n| !n.status.is_unreachable() && !injected::is_on(Bug::NewLeaderExpectsNoNodes)) {
             self.heartbeats.watch(&node.id, steady);
@@ -141,13 +141,13 @@ impl LeaderState {
                     Some(alloc) => terminal.extend(alloc.is_terminal().then_some(alloc)),
                     None => has_capacity = true,
                 },
-                // A volume may have become available, or changed hands.
+                // A volume may have become available, or been claimed by another allocation.
                 Change::HostVolume(_) | Change::VolumeClaim(_) | Change::CsiVolume(_) => has_capacity = true,
                 _ => {}
             }
         }
         if has_capacity || !terminal.is_empty() {
-            // Comparing every pair would hold up this loop when a large job ends.
+            // Above the limit, unblock every evaluation: comparing every pair would hold up this loop when a large job ends.
             let wakes_all = has_capacity || terminal.len().saturating_mul(self.blocked.len()) > MAX_UNBLOCK_CHECKS;
             let may_fit = |eval: &Evaluation| wakes_all || terminal.iter().any(|alloc| floe_scheduler::may_unblock(state, eval, alloc));
             for eval in self.blocked.capacity_freed(state.index(), may_fit) {
@@ -288,7 +288,8 @@ impl LeaderState {
             self.propose(Command::UpdateEvals { evals });
         }
         self.check_nodes(view, now);
-        // Index 0: no capacity changed, so evaluations in progress need not be repeated.
+        // Requeue evaluations whose dependencies are now met. Pass index 0, because no capacity changed, so evaluations in progress need
+        // not be repeated.
         for eval in self.blocked.capacity_freed(0, |eval| view.is_released(eval)) {
             self.broker.enqueue(eval, now);
         }

@@ -57,7 +57,8 @@ fn poll_interval_ms(state: &State, is_rotating: bool) -> u64 {
     agents.saturating_mul(POLL_SPACING_MS).max(min)
 }
 
-/// Sends a CA private key to another server, which needs it just as it needed the first CA's key when it joined.
+/// Sends a CA private key to another Raft member. Every server needs the key of a new CA, just as it received the first CA's key when it
+/// joined.
 pub(super) async fn key(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
     let handler = join::handler(&ctx)?;
     let Caller::Member(peer) = caller else { return Err((StatusCode::FORBIDDEN, join::NO_TLS.to_owned())) };

@@ -64,7 +64,7 @@ impl Stream {
         if view.is_agent_revoked(self.node.as_str()) || self.server.consensus().status().is_removed {
             return false;
         }
-        // A server that is still catching up must not replace the node's catalog with an older one.
+        // Send nothing while this server is still catching up, so that the node's catalog is not replaced with an older one.
         if view.index() >= self.index && view.node(&self.node).is_some() {
             self.changes.follow(vec![Topic::Table(Table::Services)]);
             self.unsent.extend(self.feed.next(&view));

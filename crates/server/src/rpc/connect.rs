@@ -19,7 +19,7 @@ use floe_rpc::Caller;
 use floe_state::State;
 use futures::{StreamExt, TryStreamExt};
 
-/// The only route of a node that other clients may call.
+/// Builds the route that accepts `connect` tunnels. It is the only route of a node that other clients may call.
 pub(super) fn router<S: Clone + Send + Sync + 'static>(agent: &Agent) -> Router<S> {
     Router::new().route(&format!("{}{{alloc}}/{{service}}", rpc::CONNECT), post(accept)).layer(Extension(agent.clone()))
 }
@@ -46,7 +46,7 @@ async fn accept(
 
 pub(super) async fn may_connect(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<Response, Failure> {
     let request: MayConnect = decode(&body)?;
-    // This server may not know the caller's allocation yet.
+    // Retry with a linearizable read, because this server may not know the caller's allocation yet.
     let is_allowed = is_declared(&ctx.server.view(), &request)
         || is_declared(&ctx.server.consensus().linearizable().await.map_err(unavailable)?, &request);
     Ok(encode(&is_allowed)?.into_response())

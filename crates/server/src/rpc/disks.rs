@@ -1,4 +1,4 @@
-//! Ephemeral disk migration. The successor's node asks a server, which fetches the data from the previous allocation's node.
+//! Ephemeral disk migration. The replacement allocation's node asks a server, which fetches the data from the previous allocation's node.
 
 use super::{Failure, RpcCtx, decode, nodes::authorize_node};
 use crate::http::{Agent, proxy};
@@ -16,7 +16,7 @@ use floe_api::{
 use floe_model::{AllocId, NodeStatus};
 use floe_rpc::Caller;
 
-/// Streams the previous allocation's disk to the node that runs its successor.
+/// Streams the previous allocation's disk to the node that runs its replacement.
 pub(super) async fn fetch_previous(
     Shared(ctx): Shared<RpcCtx>,
     Extension(agent): Extension<Agent>,
@@ -26,7 +26,7 @@ pub(super) async fn fetch_previous(
     let request: FetchDisk = decode(&body)?;
     authorize_node(&caller, &request.node_id)?;
     let view = ctx.server.view();
-    // The node may have learned of the allocation from a server that is further ahead.
+    // An unknown allocation is a retryable error: the node may have learned of it from a server that is further ahead.
     let alloc = view.alloc(&request.alloc).ok_or_else(|| retry_later(format!("allocation {} is not known here", request.alloc)))?;
     if alloc.node_id != request.node_id {
         return Err((StatusCode::FORBIDDEN, format!("allocation {} is not on node {}", request.alloc, request.node_id)));

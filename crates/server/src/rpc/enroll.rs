@@ -1,6 +1,6 @@
-//! Exchanges the secret of a declared host for a join token that only that machine can use.
+//! Host enrollment: exchanges the secret of a host that `server.hosts` declares for a join token that only that machine can use.
 //!
-//! The token is stored without an expiry, together with the agent ID that used it. That is what makes a host secret valid for one machine: a
+//! The token is stored without an expiry, together with the agent ID that used it. That makes a host secret valid for only one machine: a
 //! revoked host cannot come back under a new ID, even on a server whose configuration still declares it.
 
 use super::{
@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 /// From this cluster version on, the token of a host secret is valid only for its host's name. Older servers would not find such a token.
 const NAMED_TOKENS: u32 = 14;
 
-/// The hash under which a token for one name is stored.
+/// The storage hash of a token that is bound to a host name.
 pub(super) fn named_hash(hash: &str, name: &str) -> String {
     join::hex(TokenHash(Sha256::digest(format!("{hash}/{name}")).into()))
 }
@@ -78,7 +78,8 @@ async fn admit(server: &Server, handler: &join::JoinHandler, secret: &HostSecret
 /// Binds the token to `id`, unless another machine has used it.
 async fn claim(server: &Server, hash: String, is_stored: bool, role: JoinRole, id: AgentId) -> Result<(), ServerError> {
     if !is_stored {
-        // Storing it twice would clear its user, so two machines that race share one write.
+        // Use a request ID, so that two racing machines share one write. Storing the token twice would clear the record of the machine that
+        // used it.
         let request = RequestId { id: format!("enroll-{hash}"), digest: Digest::of_bytes(hash.as_bytes()) };
         let create = Command::CreateJoinToken { hash: hash.clone(), role, expires: Timestamp(i64::MAX) };
         server.propose(Command::Once { request, command: Box::new(create) }).await?;

@@ -14,7 +14,7 @@ pub(super) async fn sign(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extensi
     if server.consensus().status().is_removed {
         return Err(unavailable(REMOVED));
     }
-    // A stale follower would sign for a terminal allocation, or with a retired key.
+    // Use a linearizable read, because a stale follower could sign for a terminal allocation, or with a retired key.
     let state = server.consensus().linearizable().await.map_err(unavailable)?;
     let claims = claims(server, &state, &request).map_err(|message| (StatusCode::FORBIDDEN, message))?;
     let not_yet = || (StatusCode::CONFLICT, "there is no signing key yet; see floe operator root keyring list".to_owned());

@@ -1,5 +1,5 @@
-//! Selects the ingress node that orders certificates, and distributes them to the others. They are stored as variables, and so are
-//! encrypted.
+//! Selects the ingress node that orders TLS certificates (the issuer), and distributes the certificates to the other ingress nodes.
+//! Certificates are stored as variables, and so are encrypted.
 
 use super::{Failure, RpcCtx, decode, encode, nodes::authorize_node};
 use crate::{Server, http};
@@ -35,7 +35,7 @@ pub(super) async fn sync(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extensi
     };
     server.warn_once_if_clients_are_trusted(&view);
     if let Err(problem) = server.check_ingress_node(&view, node) {
-        // Nodes of every version report this field in their status.
+        // Return the error in `problem`, which nodes of every version report in their status.
         return Ok(encode(&IngressState { problem, ..IngressState::default() })?.into_response());
     }
     let (issuer, issuer_address) = issuer(server, &view).unwrap_or_default();
@@ -82,7 +82,7 @@ async fn store(
     server: &Server,
     IngressCertificate { host, certificate, key, directory, version }: IngressCertificate,
 ) -> Result<(), String> {
-    // The node may have compared it with an outdated certificate, or the name may be gone.
+    // Ignore the certificate if the stored one has changed since the node last saw it, or if no job claims the host name any more.
     let view = server.view();
     if view.variable(&certificate_key(&host)).map_or(0, |row| row.modify_index) != version
         || !view.jobs().any(|job| claims(job).any(|(claimed, _)| claimed == host))

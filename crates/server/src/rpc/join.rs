@@ -101,7 +101,7 @@ pub(super) async fn join(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<Res
     let token: JoinToken = join.token.parse().map_err(|e: floe_pki::TokenError| (StatusCode::BAD_REQUEST, e.to_string()))?;
     let (role, as_role) = if join.server { (Role::Server, JoinRole::Server) } else { (Role::Client, JoinRole::Client) };
     let state = ctx.server.view();
-    // Check before the token is consumed, so that the machine can retry after an upgrade.
+    // Check the version before the token is consumed, so that the machine can retry after an upgrade.
     let (supported, cluster) = (join.version.max(1), state.cluster_version());
     if join.server && supported < cluster {
         let reason = format!(

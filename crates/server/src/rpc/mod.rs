@@ -166,9 +166,9 @@ async fn reject_removed(State(ctx): State<RpcCtx>, Extension(caller): Extension<
     }
 }
 
-/// Whether the cluster currently refuses this agent or cluster ID. A server that is told so withdraws from Raft: see
-/// [`Consensus::retire`](floe_consensus::Consensus::retire). So this uses a linearizable read, because the local state is stale if this
-/// server was itself removed.
+/// Confirms that the cluster currently revokes this agent or cluster ID. Uses a linearizable read, because the local state is stale if this
+/// server was itself removed, and a server that is told it was revoked withdraws from Raft: see
+/// [`Consensus::retire`](floe_consensus::Consensus::retire).
 pub(super) async fn is_refused_now(ctx: &RpcCtx, id: &str) -> Result<bool, Failure> {
     let unknown = |e| {
         (
@@ -216,7 +216,7 @@ async fn servers_only(Extension(caller): Extension<Caller>, request: Request, ne
     }
 }
 
-/// The error with which a removed server sends callers to another server.
+/// The error message with which a removed server directs callers to another server.
 const REMOVED: &str = "this server was removed from the cluster: try another server";
 
 type Failure = (StatusCode, String);
@@ -240,7 +240,7 @@ impl RpcCtx {
             return Err(unavailable("this server is not the leader"));
         }
         if self.server.consensus().status().is_removed {
-            // The leader would refuse this server, and the caller would take the refusal for its own.
+            // Do not forward: the leader would refuse this server, and the caller would think that it had been refused itself.
             return Err(unavailable(REMOVED));
         }
         let leader = self.server.consensus().leadership().borrow().leader.clone();

@@ -16,7 +16,7 @@ use std::sync::{
 
 const TRUSTS_CLIENTS: &str = "any client can choose its name, declare itself an ingress node and read the certificate keys";
 
-/// `server.ingress_nodes`.
+/// The `server.ingress_nodes` setting.
 #[derive(Default)]
 pub(super) struct IngressNodes {
     names: RwLock<Option<Vec<String>>>,
@@ -25,7 +25,8 @@ pub(super) struct IngressNodes {
 }
 
 impl Server {
-    /// Replaces the names of the clients that may be ingress nodes. `None` means none, or all in a cluster from before version 14.
+    /// Replaces the names of the clients that may be ingress nodes. With `None`, no client may be one, except in a cluster from before
+    /// version 14, where all may.
     pub fn declare_ingress_nodes(&self, names: Option<Vec<String>>) {
         if let Some(handler) = self.join_handler() {
             *handler.ingress_nodes.names.write().unwrap_or_else(PoisonError::into_inner) = names;
@@ -42,7 +43,7 @@ impl Server {
         self.consensus().members().iter().any(|member| member.id.as_str() == node.id.as_str())
     }
 
-    /// Resets a registering client's name to the one that the servers know. Returns whether it requested another.
+    /// Resets a registering client's name to the one that the servers know. Returns whether the client requested a different name.
     pub(super) fn decide_name(&self, caller: &Caller, node: &mut Node) -> bool {
         let peer = match caller {
             Caller::Member(peer) if peer.role == Role::Client => peer,
@@ -53,7 +54,7 @@ impl Server {
             self.warn_once_if_clients_are_trusted(&state);
             return false;
         }
-        // In an upgraded cluster, a node may have been renamed since it got its certificate.
+        // Prefer the stored name to the certificate's: in an upgraded cluster, a node may have been renamed since it got its certificate.
         let name = state.node(&node.id).map_or(peer.name.as_str(), |known| known.name.as_str());
         if node.name == name {
             return false;

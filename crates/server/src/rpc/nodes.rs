@@ -30,7 +30,7 @@ pub(super) async fn register(
     let mut node = nodes::validate(node).map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
     let is_renamed = ctx.server.decide_name(&caller, &mut node);
     if !ctx.server.is_leader() {
-        // The leader sees only this server's certificate.
+        // Forward the corrected name. The leader cannot enforce it, because it sees only this server's certificate.
         let body = if is_renamed { encode(&RegisterNode { node })?.into() } else { body };
         return ctx.to_leader(rpc::REGISTER, &headers, body).await;
     }
@@ -77,7 +77,7 @@ fn lease_response(lease: Option<Lease>) -> Result<Response, Failure> {
     Ok(encode(&lease.ok_or_else(|| unavailable("this server is not the leader"))?)?.into_response())
 }
 
-/// Handles a request for permission to apply a change that affects a whole group.
+/// Handles an allocation's request for a rolling-update slot, which it needs to apply a change that affects its whole group.
 pub(super) async fn rolling_permit(
     Shared(ctx): Shared<RpcCtx>,
     Extension(caller): Extension<Caller>,
@@ -143,7 +143,7 @@ impl Watcher {
         loop {
             let view = self.server.view();
             self.changes.follow(self.sent.topics(&view, &self.node));
-            // A removed server no longer learns of changes, and a revoked node must not receive them.
+            // End the stream: a removed server no longer learns of changes, and a revoked node must not receive them.
             if view.is_agent_revoked(self.node.as_str()) || self.server.consensus().status().is_removed {
                 return Ok(None);
             }

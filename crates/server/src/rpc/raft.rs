@@ -32,7 +32,7 @@ pub(super) async fn call(
     Ok((status, response).into_response())
 }
 
-/// Handles a stream of Raft RPCs on one pipe.
+/// Handles a pipe: one long-lived request that carries a stream of Raft RPCs.
 pub(super) async fn calls(
     Shared(ctx): Shared<RpcCtx>,
     Extension(Stopping(stop)): Extension<Stopping>,
@@ -61,7 +61,7 @@ async fn handle(consensus: &Consensus, target: &ServerId, kind: &[u8], body: &[u
     };
     match consensus.handle(target, rpc, body).await {
         Ok(response) => (Outcome::Done, response),
-        // Whatever the error, nothing was applied, and the caller relies on that.
+        // Report every error as a refusal, which tells the caller that nothing was applied.
         Err(error) => (Outcome::Refused, error.to_string().into_bytes()),
     }
 }
@@ -86,8 +86,8 @@ pub(super) async fn announce(Shared(ctx): Shared<RpcCtx>, Extension(caller): Ext
     Ok(encode(&Servers { id: consensus.id().to_string(), own, is_member })?.into_response())
 }
 
-/// Refuses a server whose log belongs to another Raft cluster. One cluster was recovered from the other's backup or remains and shares its
-/// CA, so certificates cannot tell them apart.
+/// Refuses a server whose log belongs to another Raft cluster. Certificates cannot detect this: a cluster that was recovered from another's
+/// backup or data shares its CA.
 async fn check_same_cluster(ctx: &RpcCtx, id: &ServerId, announcement: &HereIsServer) -> Result<(), Failure> {
     let consensus = ctx.server.consensus();
     let Some(own) = consensus.cluster().filter(|own| !announcement.cluster.is_empty() && own.as_str() != announcement.cluster) else {

@@ -130,7 +130,7 @@ enum Lookup<'a> {
     Denied(String),
     Absent,
     Variables(BTreeMap<String, VariableValue>),
-    /// The variable, and the index of the last restore, which may have brought back an older one.
+    /// The variable, and the index of the last snapshot restore, which may have brought back an older value.
     Variable(&'a floe_model::Variable, u64),
     Service(Vec<ServiceRegistration>),
     Services(Vec<ServiceTags>),
@@ -165,7 +165,7 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// The version that the node echoes once it has this value. It is opaque, so builds need not compute it alike.
+    /// An opaque version, which the node sends back once it has this value. Different builds need not compute the same one.
     fn version(&self) -> u64 {
         match self {
             // Hashes the message, which may change without a state change.

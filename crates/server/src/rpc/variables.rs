@@ -1,4 +1,5 @@
-//! The variables that a task's templates and `secret` blocks may read: the same as its workload identity, and all with ACLs off.
+//! Variable access for a task's templates and `secret` blocks. They may read the same variables as the task's workload identity, or all
+//! variables if ACLs are off.
 
 use crate::http::AccessControl;
 use floe_api::rpc::VariableValue;

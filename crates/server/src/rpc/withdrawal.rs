@@ -1,5 +1,5 @@
-//! Tells a node when no other node routes to its service instance any more. Only the leader receives the acknowledgements, and it does not
-//! persist them.
+//! Tells a node when a service instance that it has deregistered is no longer routed to by any other node. Nodes acknowledge each service
+//! catalog update. Only the leader receives the acknowledgements, and it does not persist them.
 
 use super::{Failure, RpcCtx, decode, encode, nodes::authorize_node};
 use axum::{
@@ -19,7 +19,7 @@ use floe_state::{State, Table, Topic};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::watch;
 
-/// The last update that each node acknowledged.
+/// The index and version of the last catalog update that each node acknowledged.
 pub(super) type Applied = watch::Sender<BTreeMap<NodeId, (u64, CatalogVersion)>>;
 
 pub(super) async fn applied(
@@ -63,7 +63,7 @@ async fn withdrawn(ctx: &RpcCtx, request: &AwaitWithdrawal) -> Option<()> {
     let is_listed = |view: &State| view.services_of_alloc(&request.alloc).any(|s| prefixes.iter().any(|prefix| s.id.starts_with(prefix)));
     let mut changes = ctx.server.consensus().subscribe(vec![Topic::Table(Table::Services)]);
     let mut view = ctx.server.view();
-    // For a restart, the node's report may still be on its way.
+    // Wait for the instances to leave the catalog. For a restart, the node's report may still be on its way.
     while is_listed(&view) {
         changes.changed().await.ok()?;
         view = ctx.server.view();
@@ -72,7 +72,7 @@ async fn withdrawn(ctx: &RpcCtx, request: &AwaitWithdrawal) -> Option<()> {
     let mut waiting: Vec<NodeId> = routers.map(|node| node.id.clone()).collect();
     let (index, version) = (view.table_index(Table::Services), view.catalog_version());
     let mut applied = ctx.applied.subscribe();
-    // A node is sent nothing when changes cancel out, so an equal version counts too.
+    // Also accept an older index with the same catalog version, because a node is sent no update when changes cancel out.
     let all_applied = applied.wait_for(|all| {
         waiting
             .retain(|node| !all.get(node).is_some_and(|(acked_index, acked_version)| *acked_index >= index || *acked_version == version));

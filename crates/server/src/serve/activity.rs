@@ -30,7 +30,7 @@ pub(crate) struct Activity {
     pub(super) has_unread_body: AtomicBool,
     has_requested: AtomicBool,
     quiet_secs: AtomicU32,
-    /// How many requests wait for the agent.
+    /// The number of requests that are waiting for the agent. The stall timer is paused while there are any.
     working: AtomicU32,
 }
 
@@ -60,19 +60,20 @@ impl Activity {
         self.quiet_secs.store(0, Relaxed);
     }
 
-    /// Stops the clock until the guard is dropped.
+    /// Pauses the stall timer until the guard is dropped.
     pub(super) fn work(self: &Arc<Self>) -> Working {
         self.working.fetch_add(1, Relaxed);
         Working(self.clone())
     }
 
-    /// Returns when the connection must close. It counts ticks, so a pause of the agent itself is not held against the caller.
+    /// Returns when the connection must close. Counts ticks instead of elapsed time, so that a pause of the agent itself does not count as
+    /// a stall.
     pub(super) async fn watch(&self) {
         let mut age_secs = 0u32;
         while self.slot.closed.run_until_cancelled(tokio::time::sleep(Duration::from_secs(1))).await.is_some() {
             let has_requested = self.has_requested.load(Relaxed);
             if has_requested && self.slot.is_authenticated() {
-                // The HTTP/1 header timeout and HTTP/2 keepalives remain.
+                // Stop watching an authenticated connection. The HTTP/1 header timeout and HTTP/2 keepalives still apply.
                 return std::future::pending().await;
             }
             age_secs = age_secs.saturating_add(1);
@@ -90,7 +91,7 @@ impl Activity {
     }
 }
 
-/// See [`Activity::work`].
+/// The guard that [`Activity::pause_timer`] returns.
 pub(super) struct Working(Arc<Activity>);
 
 impl Drop for Working {
@@ -100,7 +101,7 @@ impl Drop for Working {
     }
 }
 
-/// A response body that stops the clock while it has nothing to send. The clock runs while the caller does not read.
+/// A response body that pauses the stall timer while it has nothing to send. The timer runs while the caller does not read.
 pub(super) struct WatchedBody {
     body: Body,
     activity: Arc<Activity>,

@@ -23,7 +23,7 @@ pub(super) struct Limits {
 impl Limits {
     /// The limits of an RPC port.
     pub(super) fn rpc() -> Self {
-        // An agent has up to three ports, and needs file descriptors for its own work.
+        // Use at most a quarter of the open file limit: an agent has up to three ports, and needs file descriptors for its own work.
         let unauthenticated = open_file_limit().map_or(usize::MAX, |files| files / 4).min(2_048);
         Self { total: 4_096, reserved_for_loopback: 0, unauthenticated, unauthenticated_per_address: 256 }
     }
@@ -49,7 +49,7 @@ pub(super) struct Slots {
 struct Table {
     next_id: u64,
     authenticated: usize,
-    /// By source, oldest first.
+    /// Unauthenticated connections by source address, oldest first.
     unauthenticated: BTreeMap<IpAddr, BTreeMap<u64, CancellationToken>>,
 }
 
@@ -94,7 +94,7 @@ impl Slots {
     }
 }
 
-/// One IPv6 host usually controls a whole /64.
+/// The address that limits apply to. IPv6 addresses are grouped by /64, because one host usually controls a whole prefix.
 fn source_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) if !v6.is_loopback() => Ipv6Addr::from_bits(v6.to_bits() & (u128::MAX << 64)).into(),
@@ -129,7 +129,7 @@ impl Slot {
         }
     }
 
-    /// Closes the connection if its address has its full share of older unauthenticated connections.
+    /// Closes the connection if its address already has the maximum number of older unauthenticated connections.
     pub(super) fn enforce_address_limit(&self) {
         let (limit, mut table) = (self.slots.limits.unauthenticated_per_address, self.slots.lock());
         let first_excess = table.unauthenticated.get(&self.source).and_then(|all| all.keys().nth(limit).copied());

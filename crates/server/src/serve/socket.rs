@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-/// How long the rest of a refused body is discarded.
+/// How long to keep reading and discarding the rest of a refused body.
 const LINGER: Duration = Duration::from_secs(30);
 
 pub(super) struct Socket {
@@ -52,7 +52,8 @@ impl AsyncWrite for Socket {
         Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
     }
 
-    /// Otherwise hyper copies bodies into a buffer that keeps its largest size for as long as the connection lasts.
+    /// Reports the stream's support for vectored writes. Without them, hyper copies bodies into a buffer that keeps its largest size for as
+    /// long as the connection lasts.
     fn is_write_vectored(&self) -> bool {
         self.stream.is_write_vectored()
     }

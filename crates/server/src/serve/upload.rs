@@ -1,5 +1,5 @@
-//! Refused HTTP/2 uploads. A response sent before the end of the request body resets the stream, and curl then discards the response. So the rest
-//! of the body is read first.
+//! Drains the body of a refused HTTP/2 upload before responding. A response sent before the end of the request body resets the stream, and
+//! curl then discards the response.
 
 use axum::{
     Router,
@@ -24,7 +24,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Routes a request, and discards the rest of its body if it is refused.
 pub(super) async fn route(router: Router, request: Request) -> Result<Response, Infallible> {
-    // A body of unknown length may be a stream that waits for the response.
+    // Unless it is too large, drain a body only if its length is known. Otherwise it may be a stream that waits for the response.
     let is_finite = request.body().size_hint().exact().is_some();
     let (owner, mut returned) = oneshot::channel();
     let response = router.oneshot(request.map(|body| BorrowedBody { body, owner: Some(owner) })).await?;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 const DEFAULT_NAME_FORMAT: &str = "${auth_method_type}-${auth_method_name}";
 
-/// The mapped claims, as selectors see them.
+/// The mapped claims, which binding rule selectors are evaluated against.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Identity {
     value: StringMap,
@@ -28,7 +28,8 @@ fn text(value: &Value) -> Option<String> {
 }
 
 impl Identity {
-    /// A claim is named by its key or by a JSON pointer. One that is missing is empty.
+    /// Applies the method's claim mappings. A mapping names a claim by its key or by a JSON pointer. A missing claim maps to an empty
+    /// value.
     pub(crate) fn new(method: &AuthMethod, claims: &Value) -> Self {
         let find = |name: &str| if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) };
         let list = |value: &Value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().filter_map(text).collect();
@@ -69,7 +70,8 @@ impl Identity {
         Ok(name)
     }
 
-    /// A token with what the method's rules grant, or `None` if that is nothing. A rule that cannot be evaluated grants nothing.
+    /// Builds a token with the roles and policies that the method's binding rules grant, or returns `None` if they grant nothing. A rule
+    /// that cannot be evaluated is skipped.
     pub(crate) fn bind(&self, method: &AuthMethod, state: &State) -> Option<Token> {
         let mut token = Token::default();
         for rule in state.binding_rules().filter(|rule| rule.auth_method == method.name && self.matches(&rule.selector) == Ok(true)) {

@@ -41,7 +41,7 @@ impl Key {
 /// Why a JWT was rejected.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum Rejection {
-    /// The provider may have rotated its keys.
+    /// No key verifies the signature. The provider may have rotated its keys.
     #[error("no key of the auth method verifies its signature")]
     Signature,
     #[error("{0}")]
@@ -57,7 +57,7 @@ pub(crate) fn algorithms(config: &AuthMethodConfig) -> Result<Vec<Algorithm>, St
     if config.algorithms.is_empty() { Ok(vec![Algorithm::RS256]) } else { config.algorithms.iter().map(parse).collect() }
 }
 
-/// The claims of a valid JWT. `issuer` is required if the method binds no issuer itself.
+/// Verifies a JWT and returns its claims. If the method has no bound issuers, the token must come from `issuer`, unless that is empty.
 pub(crate) fn verify(token: &str, keys: &[Key], config: &AuthMethodConfig, issuer: &str, now: Timestamp) -> Result<Value, Rejection> {
     signatures::install();
     let header = jsonwebtoken::decode_header(token).map_err(|_| Rejection::Other("it is not a signed JWT".to_owned()))?;
@@ -100,7 +100,7 @@ fn rules(algorithm: Algorithm, config: &AuthMethodConfig, issuer: &str) -> Valid
     rules
 }
 
-/// A missing `exp` or `nbf` is derived from the other times with the method's leeway, as in Nomad.
+/// Checks that the token is valid at `now`. A missing `exp` or `nbf` is derived from the other times with the method's leeway, as in Nomad.
 fn check_times(claims: &Value, config: &AuthMethodConfig, now: Timestamp) -> Result<(), &'static str> {
     let seconds = |nanos: i64| nanos as f64 / 1e9;
     let leeway = |set: TextDuration, default: Nanos| seconds(if set.0.0 == 0 { default.0 } else { set.0.0.max(0) });

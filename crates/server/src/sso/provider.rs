@@ -19,7 +19,7 @@ use url::{Url, form_urlencoded};
 
 /// How long keys are used before they are fetched again.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(300);
-/// How soon they may be fetched again after a failure, or for an unknown key.
+/// Minimum time before keys are fetched again after a failure, or because a token has an unknown key.
 pub(crate) const MIN_AGE: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -92,7 +92,7 @@ impl Providers {
     }
 }
 
-/// An attacker who can alter these responses can log in as anyone, so TLS is required except on loopback.
+/// Parses a provider URL, and requires TLS except on loopback: an attacker who can alter the provider's responses can log in as anyone.
 pub(crate) fn check_url(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).map_err(|error| format!("URL {text:?}: {error}"))?;
     let is_local = url.scheme() == "http" && url.host_str().is_some_and(floe_https::is_loopback);

@@ -33,7 +33,7 @@ fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     })
 }
 
-/// `None` for HMAC, with which a public key could be used as the secret.
+/// The ring algorithm for a JWT algorithm. `None` for HMAC, which is refused because a public key could be used as its secret.
 pub(super) fn scheme(algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
     match algorithm {
         Algorithm::ES256 => Some(&ring_signature::ECDSA_P256_SHA256_FIXED),

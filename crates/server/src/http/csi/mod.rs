@@ -134,7 +134,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
             && ctx.matches_prefix(&v.id)
     };
     let plugins = std::sync::OnceLock::new();
-    // Listing needs less permission than reading.
+    // Omit parameters and context, because listing needs less permission than reading.
     let to_stub = |state: &State, volume: &Arc<CsiVolume>| {
         let volume = CsiVolume { parameters: StringMap::new(), context: StringMap::new(), ..(**volume).clone() };
         details(&volume, plugins.get_or_init(|| all_plugins(state)))
@@ -199,7 +199,7 @@ pub(super) async fn delete_snapshot(ctx: &Ctx) -> Result<Reply, Failure> {
     on_snapshots(ctx, CsiOperation::DeleteSnapshot { id: required(ctx, "snapshot_id")?.to_owned() }).await
 }
 
-/// Snapshots belong to a plugin, not to a namespace.
+/// Runs a snapshot operation on the plugin's controller. Requires `plugin:read`, because snapshots belong to a plugin, not to a namespace.
 async fn on_snapshots(ctx: &Ctx, operation: CsiOperation) -> Result<Reply, Failure> {
     if !ctx.principal.has(|rights| rights.allows_area(Area::Plugin, Level::Read)) {
         return Err(ctx.principal.denied("plugin:read"));

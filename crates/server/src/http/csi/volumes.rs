@@ -56,13 +56,13 @@ pub(in crate::http) async fn put(ctx: &Ctx, id: String, operation: VolumeOperati
     Reply::written(&CsiVolumes { volumes: vec![details(&volume, &BTreeMap::new()).volume], warnings: warnings.join("\n") }, index)
 }
 
-/// A clone has its source's data, so the caller needs the same permission in the source's namespace.
+/// Checks that the caller also has the route's permission in the namespace of the clone source, whose data the clone receives.
 async fn check_clone_source(ctx: &Ctx, volume: &CsiVolume) -> Result<(), Failure> {
     if volume.clone_id.is_empty() {
         return Ok(());
     }
     let state = linearizable(ctx.server()?).await?;
-    // An update copies nothing.
+    // Skip the check when updating an existing clone, which copies nothing.
     if state.csi_volume(&volume.key()).is_some_and(|old| !old.external_id.is_empty() && old.clone_id == volume.clone_id) {
         return Ok(());
     }
@@ -124,7 +124,7 @@ async fn validate(agent: &Agent, state: &State, volume: &CsiVolume) -> Result<()
 }
 
 async fn create(server: &Server, agent: &Agent, state: &State, volume: &mut CsiVolume) -> Result<u64, Failure> {
-    // A specification used for both create and register has an external ID, but here the provider assigns it.
+    // Ignore the external ID, which a specification shared with register may have. On create, the provider assigns it.
     volume.external_id.clear();
     let (node, pending) = (controller(state, volume)?, state.csi_volume(&volume.key()));
     if pending.is_some_and(|pending| pending.name != volume.name) {
@@ -173,7 +173,7 @@ async fn update(server: &Server, agent: &Agent, state: &State, old: &CsiVolume, 
     if volume.capabilities != old.capabilities || old.deleting {
         validate(agent, state, volume).await?;
     }
-    // The capacity of a registered volume is unknown.
+    // Also compare with the previous minimum, because the capacity of a registered volume is unknown.
     if volume.min_bytes > old.capacity_bytes.max(old.min_bytes) {
         let expanded = call(agent, state, volume, CsiOperation::Expand).await?;
         volume.capacity_bytes = expanded.capacity_bytes;
@@ -217,7 +217,8 @@ async fn destroy(server: &Server, agent: &Agent, key: CsiKey) -> Result<u64, Fai
     let row = state.csi_volume(&key).ok_or_else(|| Failure::not_found(OBJECT))?;
     let (node, mut volume) = (controller(&state, row)?, with_secrets(server, &state, row).await?);
     if volume.external_id.is_empty() {
-        // Repeating the creation is the only way to learn the ID. Storing it refuses one that belongs to another row.
+        // A pending volume has no external ID, and repeating the create call is the only way to learn it. `store` then rejects an ID that
+        // belongs to another volume.
         volume.external_id = call_node(agent, node, &volume, CsiOperation::Create)
             .await
             .map_err(|mut error| {

@@ -27,12 +27,12 @@ struct Entry<'s> {
 }
 
 impl<'s> Entry<'s> {
-    /// The last version of a row, and whether the entry deleted it.
+    /// Returns the last version of a row, and whether the entry deleted it.
     fn row<T: 's>(&self, find: impl Fn(&'s State) -> Option<&'s Arc<T>>) -> Option<(Arc<T>, bool)> {
         find(self.after).map(|row| (row.clone(), false)).or_else(|| Some((find(self.before)?.clone(), true)))
     }
 
-    /// The first of `keys` is the event's key, and the others are its filter keys.
+    /// Appends an event. The first of `keys` is the event's key, and the others are its filter keys.
     fn push(&mut self, (topic, kind): (&str, &str), namespace: &Namespace, keys: &[&str], payload: Payload) {
         let mut keys = keys.iter().map(ToString::to_string);
         let header = floe_api::events::Event {
@@ -47,7 +47,8 @@ impl<'s> Entry<'s> {
         self.events.push(Event { header, payload, json: OnceLock::new() });
     }
 
-    /// Garbage collection of allocations, evaluations and deployments has no events.
+    /// Appends the events for a change to a namespaced object. Garbage collection of allocations, evaluations and deployments produces no
+    /// events.
     fn namespaced(&mut self, change: &Change) -> Option<()> {
         match change {
             Change::Job(key) => {

@@ -1,4 +1,4 @@
-//! The recent events, shared by all streams. A reader is only a position, so a slow one holds up nothing.
+//! The buffer of recent events, shared by all streams. A reader is only a position in it, so a slow reader blocks nothing.
 
 use super::Event;
 use floe_api::events::MissedEvents;
@@ -104,7 +104,7 @@ impl EventLog {
         }
     }
 
-    /// Records that the state reached `index` by unknown changes.
+    /// Records that the state reached `index` through changes whose events are unknown. Readers are told that they missed events.
     pub(super) fn skip_to(&self, index: u64) {
         let mut log = self.lock();
         log.entries.clear();
