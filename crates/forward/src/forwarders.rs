@@ -89,7 +89,7 @@ impl Forwarders {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
-        // No user of the map leaves it inconsistent on a panic.
+        // A panic cannot leave the map inconsistent, so lock poisoning is ignored.
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

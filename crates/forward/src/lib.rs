@@ -52,7 +52,7 @@ pub struct LogSource {
 }
 
 impl LogSource {
-    /// The identifying fields, under the names that the sinks share.
+    /// The field names and values that identify the task. The file, journald and Loki sinks use these names.
     fn fields(&self) -> [(&'static str, &str); 6] {
         [
             ("node", &self.node),

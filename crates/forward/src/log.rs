@@ -30,7 +30,7 @@ pub(crate) struct Log {
     stem: String,
     /// Size assumed for files that were removed before any scan saw them.
     max_file_bytes: u64,
-    /// The files from `read` onwards.
+    /// Growth history of each file from position `read` onwards, by file number.
     files: BTreeMap<u64, FileHistory>,
     /// Where the next read starts.
     read: Position,
@@ -194,7 +194,8 @@ impl Log {
         Ok(lines)
     }
 
-    /// Returns a marker line for lost output, if there is any, like the one in a task's own log after a full disk.
+    /// Returns a marker line that reports lost output, if any was lost. It resembles the marker written to a task's own log when the disk
+    /// was full.
     fn take_loss_marker(&mut self, now: Timestamp) -> Vec<Line> {
         let time = self.files.first_key_value().map_or(now, |(_, history)| history.time_at(0));
         let text =

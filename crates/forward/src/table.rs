@@ -38,13 +38,13 @@ pub(crate) struct LogTable {
     pub(crate) finished: BTreeSet<AllocId>,
     path: PathBuf,
     checkpoint: Checkpoint,
-    /// There was no checkpoint, and no scan has run yet.
+    /// Whether this is a new forwarder: there was no checkpoint, and no scan has run yet.
     is_new: bool,
     /// The log to read first in the next batch, so that no log starves the others.
     next: Option<(AllocId, String)>,
     /// Bytes removed before they were read.
     pub(crate) lost_bytes: u64,
-    /// A failure to write the checkpoint has been logged.
+    /// Whether a failure to write the checkpoint has already been logged.
     save_error_logged: bool,
 }
 

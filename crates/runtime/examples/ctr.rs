@@ -55,8 +55,8 @@ fn bench(runs: usize, only: &str) -> Result<()> {
     let mut times: Vec<(&str, Vec<Duration>)> = runtimes.map(|name| (name, Vec::new())).collect();
     for run in 0..=runs {
         for (name, samples) in &mut times {
-            // A move between cgroups synchronizes all CPUs, unless it closely follows another one. The pause gives each runtime an idle
-            // host.
+            // Pause so that each runtime starts on an idle host: a move between cgroups synchronizes all CPUs, unless it closely follows
+            // another move.
             std::thread::sleep(PAUSE);
             let start = Instant::now();
             match *name {

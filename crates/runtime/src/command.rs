@@ -53,7 +53,7 @@ pub(crate) fn candidates(spec: &TaskSpec) -> Vec<PathBuf> {
     if spec.command.contains('/') {
         return vec![root.join(command)];
     }
-    // An image provides its own executables.
+    // Image tasks search only `PATH`, because the image provides its own executables.
     let in_task_dir = match spec.driver {
         Driver::Image => Vec::new(),
         Driver::Exec | Driver::RawExec | Driver::External => vec![spec.visible_dirs().local.join(command), root.join(command)],
@@ -94,8 +94,8 @@ pub(crate) fn prepare(spec: &TaskSpec, probe: impl Fn(&Path) -> io::Result<Optio
     }
 }
 
-/// Adds mode 0555 to a file in the task's or the allocation's directory; `None` if nothing changed. The task controls these directories, so
-/// symbolic and hard links are left alone.
+/// Adds mode 0555 to a file in the task or allocation directory. Returns `None` if nothing changed. Skips symlinks and hard links, because
+/// the task controls these directories.
 fn make_executable(spec: &TaskSpec, path: &Path) -> Option<()> {
     let visible = spec.visible_dirs();
     if spec.driver == Driver::Image || path.starts_with(&visible.secrets) {

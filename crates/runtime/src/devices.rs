@@ -12,7 +12,8 @@ use crate::spec::ID_RANGE_SIZE;
 pub struct DeviceEdits {
     /// Device nodes. The container has only these and the standard ones.
     pub nodes: Vec<DeviceNode>,
-    /// Host files and directories to mount anywhere in the container. Mount points are created inside the host view too.
+    /// Host files and directories to mount anywhere in the container. Mount points are created even below host directories that the
+    /// container sees (the host view).
     pub mounts: Vec<DeviceMount>,
     /// Host programs run as root, in order, after the container's file system is built and before the task starts.
     pub hooks: Vec<Hook>,

@@ -1,7 +1,7 @@
 //! How a container's user and group IDs map to the host's.
 //!
-//! IDs up to 65535 map to the task's ID range. Larger ones cannot follow them, because that is where `/etc/subuid`, systemd and LDAP
-//! allocate host IDs. They map to the upper half of the ID space, which those leave unused.
+//! IDs up to 65535 map to the task's host ID range. Larger IDs cannot map to the host IDs directly after that range, because `/etc/subuid`,
+//! systemd and LDAP allocate from there. They map to the upper half of the ID space instead, which is otherwise unused.
 
 use crate::spec::ID_RANGE_SIZE;
 
@@ -9,7 +9,7 @@ use crate::spec::ID_RANGE_SIZE;
 pub(crate) const MAX_ID: u32 = UPPER_HALF - 2;
 const UPPER_HALF: u32 = 1 << 31;
 
-/// The map of a container whose root has this host ID. With 0, every ID maps to itself.
+/// A container's ID mapping, given by the host ID of its root user. With 0, every ID maps to itself.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct IdMap(pub(crate) u32);
 

@@ -198,7 +198,7 @@ impl Root {
         let inside = if inside.as_os_str().is_empty() { Path::new(".") } else { inside };
         loop {
             match openat2(self.fd.as_fd(), inside, how) {
-                // A rename or mount anywhere on the node raced with the resolution of `..`.
+                // Retry: a rename or mount anywhere on the node raced with the resolution of `..`.
                 Err(Errno::EAGAIN) => {}
                 found => return found,
             }
@@ -297,7 +297,7 @@ mod tests {
         let (own, other) = (inode("task/root/own"), inode("task/root/other"));
         let root = Root::open(&at("task/root")).unwrap();
         while_swapped(&at("task/root/own"), &at("task/root/link"), || {
-            // The new directory may already have been swapped away.
+            // Ignore the result, because the new directory may already have been swapped away.
             drop(root.ensure_dir(Path::new("/own/made")));
             let found = fstat(root.find(Path::new("/own")).unwrap()).unwrap().st_ino;
             assert!(found == own || found == other);

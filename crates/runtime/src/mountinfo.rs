@@ -36,7 +36,7 @@ impl MountInfo {
         self.propagation.iter().any(|p| p.starts_with("master:"))
     }
 
-    /// Whether mounts below it reach its peers.
+    /// Whether mounts created below this one propagate to its peer group.
     pub(crate) fn is_shared(&self) -> bool {
         self.propagation.iter().any(|p| p.starts_with("shared:"))
     }

@@ -13,29 +13,30 @@ pub struct ContainerOptions {
     pub terminal: bool,
     /// Reading the standard input blocks instead of returning end of file.
     pub open_stdin: bool,
-    /// No system call filter.
+    /// Disables the seccomp filter.
     pub no_seccomp: bool,
-    /// No masked or read-only paths in `/proc` and `/sys`.
+    /// Disables the masking and write protection of paths in `/proc` and `/sys`.
     pub unmasked: bool,
-    /// The node's cgroup namespace, with a read-only view of all cgroups.
+    /// Uses the node's cgroup namespace, with a read-only view of all cgroups.
     pub host_cgroups: bool,
-    /// A privileged task sees the node's own `/dev`, and so devices that are attached later.
+    /// Gives a privileged task the node's own `/dev`, so that it also sees devices attached later.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub host_dev: bool,
     /// Destinations of binds and volumes below which the task's mounts propagate to the host.
     pub shared_mounts: Vec<PathBuf>,
-    /// Sources of binds that are created if they are missing, each with the image directory that fills it.
+    /// Host paths of named volumes, which are created if missing. Each maps to the image directory that provides its initial content, if
+    /// any.
     pub named_volumes: BTreeMap<PathBuf, Option<PathBuf>>,
-    /// Where a copy of the output goes.
+    /// Journal that receives a copy of the task's output.
     pub journal: Option<JournalSpec>,
 }
 
 /// A journald destination.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalSpec {
-    /// The socket of the native protocol.
+    /// Path of journald's native protocol socket.
     pub socket: PathBuf,
-    /// Fields of every entry.
+    /// Fields added to every entry.
     pub fields: BTreeMap<String, String>,
 }
 

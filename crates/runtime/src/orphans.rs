@@ -1,7 +1,7 @@
 //! Finds and stops the tasks of a node that has lost its state. Never touches the tasks of another agent on the machine.
 //!
-//! A task whose records are gone is found through its shim: the command line names the agent's shim directory, and standard error is the log file in
-//! the task's own directory.
+//! A task whose state files (`handle.json` and others) are gone is found through its shim process: the shim's command line contains the
+//! agent's shim directory, and its standard error is a log file in a subdirectory named after the task ID.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,10 +21,11 @@ use crate::records::{SHIM_LOG, TaskHandle};
 use crate::signal::Signal;
 use crate::task::{Attached, Leftovers, reattach};
 
-/// How long tasks have to exit by themselves. Their `kill_timeout` was lost with the state.
+/// How long tasks have to exit after being signalled. The value is fixed, because their `kill_timeout` was lost with the state.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Sends every task that has records below `root` its kill signal, and waits up to ten seconds. [`crate::reap_leftovers`] kills the rest.
+/// Sends the configured kill signal to every task that has state files below `root`, and waits up to ten seconds. [`crate::reap_leftovers`]
+/// kills the tasks that remain.
 pub fn stop_gracefully(root: &Path) {
     let handles = fs::read_dir(root).into_iter().flatten().flatten().filter_map(|entry| TaskHandle::load(&entry.path()).ok().flatten());
     let mut signalled = Vec::new();
@@ -41,11 +42,11 @@ pub fn stop_gracefully(root: &Path) {
     }
 }
 
-/// Stops the tasks that were started below `root` and whose records were deleted or moved, except those in `known_ids`. `is_in_use` says whether
-/// another agent now runs on the shim directory that records were moved to.
+/// Stops the tasks that were started below `root` and whose state files were deleted or moved, except those in `known_ids`. If the files
+/// were moved, `is_in_use` reports whether another agent now uses their new shim directory, in which case the task is left running.
 ///
 /// # Errors
-/// When `/proc` or the cgroup trees cannot be read.
+/// If `/proc` or the cgroup hierarchies cannot be read.
 pub fn stop_orphans(
     root: &Path,
     cgroup_parent: &Path,
@@ -79,7 +80,7 @@ fn kill_at(deadline: Instant, shim: &OwnedFd, cgroup: &Cgroup) -> Result<(), Sys
     cgroup.remove()
 }
 
-/// The task ID and a pidfd, if this process is an orphaned shim of `root`.
+/// Returns the task ID and a pidfd for the shim, if `pid` is an orphaned shim that was started for `root`.
 fn orphan(pid: i32, root: &Path, is_in_use: impl Fn(&Path) -> bool) -> Option<(String, OwnedFd)> {
     let proc = Path::new("/proc").join(pid.to_string());
     if fs::read(proc.join("comm")).ok()? != b"floe-shim\n" {
@@ -88,14 +89,14 @@ fn orphan(pid: i32, root: &Path, is_in_use: impl Fn(&Path) -> bool) -> Option<(S
     let shim = ProcessId::of(pid).ok()?;
     let command = fs::read(proc.join("cmdline")).ok()?;
     let names_root = command.split(|byte| *byte == 0).skip(1).take(2).eq([b"shim".as_slice(), root.as_os_str().as_bytes()]);
-    // An agent in a container can have the same path, and any user can imitate a command line.
+    // Also check the PID namespace and the user: an agent in a container can have the same path, and any user can imitate a command line.
     let shares_namespace = fs::read_link(proc.join("ns/pid")).ok()? == fs::read_link("/proc/self/ns/pid").ok()?;
     let is_root = fs::read_to_string(proc.join("status")).ok()?.contains("\nUid:\t0\t");
     if !(names_root && shares_namespace && is_root) {
         return None;
     }
     let (log_path, log) = (fs::read_link(proc.join("fd/2")).ok()?, fs::metadata(proc.join("fd/2")).ok()?);
-    // The kernel appends " (deleted)" to the name.
+    // Match only a prefix, because the kernel appends " (deleted)" to the name of a deleted file.
     let dir = log_path.parent().filter(|_| log_path.file_name().is_some_and(|name| name.as_bytes().starts_with(SHIM_LOG.as_bytes())))?;
     let (current_root, id) = (dir.parent()?, dir.file_name()?.to_str()?);
     let is_visible = fs::metadata(&log_path).is_ok_and(|m| (m.dev(), m.ino()) == (log.dev(), log.ino()));

@@ -50,7 +50,7 @@ pub fn image_preflight() -> Option<Problem> {
 
 /// Mounts an overlay in a private namespace, which also loads the kernel module if needed.
 fn check_overlay() -> Option<Problem> {
-    // Another agent may be probing at the same time.
+    // The path includes the PID, because another agent may be probing at the same time.
     let probe_dir = format!("/run/floe/probe-{}", std::process::id());
     let path = probe_dir.clone();
     let probe = move || -> Result<(), SystemError> {

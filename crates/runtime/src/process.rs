@@ -99,7 +99,7 @@ pub(crate) fn pidfd_open(pid: i32) -> io::Result<Option<OwnedFd>> {
     if fd < 0 {
         let error = io::Error::last_os_error();
         return match error.raw_os_error() {
-            // The other two mean that the ID belongs to a thread; which one depends on the kernel's version.
+            // ENOENT or EINVAL, depending on the kernel version, means that the ID belongs to a thread.
             Some(libc::ESRCH | libc::ENOENT | libc::EINVAL) => Ok(None),
             _ => Err(error),
         };
@@ -138,8 +138,8 @@ pub(crate) fn wait_for_exit(pidfd: BorrowedFd<'_>, timeout: Duration) -> Result<
     }
 }
 
-/// Creates a pipe for a task's standard stream. Mode 0666 lets the task reopen it by name (`/dev/stdout`) as any user. It can only be
-/// reached by inspecting a process that holds it.
+/// Creates a pipe for a task's standard stream. Mode 0666 lets the task reopen it by name (`/dev/stdout`) as any user. That is safe because
+/// the pipe is reachable only through `/proc/<pid>/fd` of a process that holds it.
 pub(crate) fn stdio_pipe() -> nix::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
     nix::sys::stat::fchmod(&read, nix::sys::stat::Mode::from_bits_truncate(0o666))?;

@@ -1,4 +1,4 @@
-//! The files through which a shim and successive agents communicate. Each is written atomically.
+//! The state files (records) through which a shim communicates with the agent, across agent restarts. Each is written atomically.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -134,8 +134,9 @@ pub(crate) fn reserve(path: &Path) -> Result<(), SystemError> {
     attempt().context(|| format!("reserve disk space for {}", path.display()))
 }
 
-/// Writes an exit status. A success waits for free space, which a copy-on-write file system cannot reserve: without the record, the task
-/// would run again. A failure does not wait, because stopping that task may be what frees the space.
+/// Writes an exit status. If the disk is full (a copy-on-write file system cannot reserve space), a successful status is retried until
+/// there is space, because without the record the task would run again. A failed status is not retried, because stopping that task may be
+/// what frees the space.
 pub(crate) fn write_exit(path: &Path, status: &ExitStatus) -> Result<(), SystemError> {
     let is_full = |error: &SystemError| matches!(error.io().raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
     loop {
@@ -146,7 +147,7 @@ pub(crate) fn write_exit(path: &Path, status: &ExitStatus) -> Result<(), SystemE
     }
 }
 
-/// Does not truncate, which would release what [`reserve`] allocated.
+/// Opens the temporary file for `path`. Does not truncate it, which would release the space that [`reserve`] allocated.
 fn open_temporary(path: &Path) -> io::Result<(File, PathBuf)> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");

@@ -39,7 +39,7 @@ mod tests {
         let timeout = Duration::from_millis(20);
         assert_eq!(connect(&path, timeout).unwrap_err().kind(), io::ErrorKind::NotFound);
         let listener = UnixListener::bind(&path).unwrap();
-        // The default backlog exceeds the process's open file limit.
+        // Shrink the backlog, because filling the default one would exceed the process's open file limit.
         listen(&listener, Backlog::new(1).unwrap()).unwrap();
         let mut waiting = Vec::new();
         let full = loop {

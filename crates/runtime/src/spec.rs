@@ -221,8 +221,8 @@ impl TaskDirs {
 pub struct Bind {
     /// Path on the host.
     pub source: PathBuf,
-    /// A directory in which `source` is resolved as if it were `/`, and created if it is missing. Used for the task's own directories,
-    /// where it may have placed escaping symlinks.
+    /// If set, a base directory in which `source` is resolved as if the base were `/`, and created if it is missing. Used for the task's
+    /// own directories, where the task may have placed symlinks that point outside.
     #[serde(default)]
     pub below: Option<PathBuf>,
     /// Absolute path in the container.
@@ -302,7 +302,7 @@ impl Default for Resources {
 pub struct LogSpec {
     /// The directory.
     pub dir: PathBuf,
-    /// The task's name.
+    /// File name prefix: the task's name.
     pub stem: String,
     /// Files kept per stream, 1 to [`MAX_LOG_FILES`].
     pub max_files: u32,

@@ -19,7 +19,7 @@ use std::{
 /// Network and cluster file systems.
 const NETWORK: &str = "afs beegfs ceph cifs gfs2 gpfs lustre nfs nfs4 ocfs2 smb3 fuse.ceph fuse.ceph-fuse fuse.gcsfuse fuse.glusterfs \
     fuse.juicefs fuse.mfs fuse.rclone fuse.s3fs fuse.seaweedfs fuse.sshfs";
-/// Local file systems with ID-mapped mounts.
+/// Local file systems that support ID-mapped mounts.
 const MAPPABLE: &str = "bcachefs btrfs erofs exfat ext2 ext3 ext4 f2fs hugetlbfs ntfs3 squashfs tmpfs vfat xfs zfs";
 
 fn has_type_in(list: &str, mount: &MountInfo) -> bool {
@@ -27,12 +27,12 @@ fn has_type_in(list: &str, mount: &MountInfo) -> bool {
 }
 
 impl MountInfo {
-    /// Whether a server or a daemon provides it.
+    /// Whether this is a network share: a file system provided by a server, a hypervisor or a FUSE daemon.
     pub(crate) fn is_share(&self) -> bool {
         has_type_in(NETWORK, self) || has_type_in("9p fuse fuseblk virtiofs", self) || self.fs_type.starts_with("fuse.")
     }
 
-    /// Whether it has kernel interfaces or runtime state instead of stored files.
+    /// Whether the mount holds kernel interfaces or runtime state instead of stored files.
     pub(crate) fn is_volatile(&self) -> bool {
         ["/proc", "/sys", "/dev"].iter().any(|dir| self.point.starts_with(dir))
             || (self.point.starts_with("/run") && has_type_in("nsfs ramfs tmpfs", self))
@@ -89,7 +89,8 @@ impl MountTable {
     }
 
     fn unmapped_at(&self, source: &Path, read_only: bool) -> Result<Vec<UnmappedPath>, SystemError> {
-        // A missing source is created, or reported, by the shim. Opening a directory triggers its automount.
+        // If the source is missing, check its nearest existing ancestor; the shim later creates the source or reports an error. Try
+        // O_DIRECTORY first, because that triggers an automount.
         let open = |path: &Path, flags| File::options().read(true).custom_flags(libc::O_PATH | flags).open(path);
         let Some(file) = source.ancestors().find_map(|path| open(path, libc::O_DIRECTORY).or_else(|_| open(path, 0)).ok()) else {
             return Ok(Vec::new());

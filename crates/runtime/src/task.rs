@@ -83,7 +83,8 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
     destroy(dir)?;
     DirBuilder::new().recursive(true).mode(0o700).create(dir).context(|| format!("create {}", dir.display()))?;
     records::write(&dir.join(TASK), spec)?;
-    // These two are written after the program has started. If either were lost to a full disk, it would run again.
+    // Reserve space for the two records that are written after the program has started. If either were lost to a full disk, the program
+    // would run again.
     [STARTED, EXIT].into_iter().try_for_each(|record| records::reserve(&dir.join(record)))?;
     if !wait_ready(&zygote.fork_shim(dir)?)? {
         destroy(dir)?;
@@ -102,7 +103,8 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
     }
 }
 
-/// Waits for the shim to close its end, which it does when the task is running or by exiting. Returns `false` on timeout.
+/// Waits for the shim to close its end of the `ready` pipe, which happens when the task is running or the shim exits. Returns `false` on
+/// timeout.
 fn wait_ready(ready: &OwnedFd) -> Result<bool, SystemError> {
     let timeout = PollTimeout::try_from(START_TIMEOUT).unwrap_or(PollTimeout::MAX);
     loop {
@@ -139,8 +141,9 @@ pub enum Attached {
     },
 }
 
-/// Reattaches to a task. If its shim was killed, the task is killed too, because its exit status and output would be lost. The kernel
-/// normally does that immediately; it happens here if an image's own init has changed its user.
+/// Reattaches to a task. If its shim was killed, the task is killed too, because its exit status and output would be lost. Normally the
+/// kernel has already done that through the parent-death signal; this function does it if an image's own init cleared that signal by
+/// changing its user.
 ///
 /// # Errors
 /// If the task's state cannot be determined, or a dead task's processes cannot be killed.
@@ -150,7 +153,7 @@ pub fn reattach(handle: &TaskHandle) -> Result<Attached, SystemError> {
         return Ok(Attached::Running(TaskProcess { handle: handle.clone(), shim, cgroup }));
     }
     let exit = records::read::<ExitStatus>(&handle.dir.join(EXIT));
-    // If the directory was reused, the cgroup belongs to the task that runs there now.
+    // Skip the cleanup if the directory was reused, because the cgroup then belongs to the task that runs there now.
     let is_current = TaskHandle::load(&handle.dir).ok().flatten().is_none_or(|current| current.shim == handle.shim);
     if is_current {
         cgroup.kill_all(TrackedProcesses::default(), || ())?;
@@ -341,7 +344,7 @@ pub fn reap_leftovers(root: &Path, known_ids: &BTreeSet<String>) -> Result<Lefto
     Ok(leftovers)
 }
 
-/// Result of `reap_leftovers`.
+/// Result of cleaning up tasks that the agent no longer knows.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Leftovers {
     /// IDs of the destroyed tasks.

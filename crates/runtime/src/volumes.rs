@@ -70,7 +70,7 @@ pub fn open_volume(path: &Path) -> Result<OwnedFd, VolumeError> {
 /// # Errors
 /// If the path is unsuitable. The error says how to fix it.
 pub fn open_volume_source(path: &Path) -> Result<OwnedFd, VolumeError> {
-    // Only opening it as a directory triggers an automount.
+    // Try to open the path as a directory first, because only that triggers an automount.
     let fd = match open_volume(path) {
         Err(VolumeError::NotDirectory(_)) => open(path, OFlag::empty())?,
         opened => return opened,

@@ -35,8 +35,8 @@ struct Running {
 }
 
 impl Zygote {
-    /// `exe` must call [`crate::shim::main`] when run as `<exe> shim <dir>`. `dir` only marks the command line with the agent that owns the
-    /// shims.
+    /// Creates a handle without starting the process. `exe` must call [`crate::shim::main`] when run as `<exe> shim <dir>`. `dir` appears
+    /// only in the command line, where it identifies the agent that owns the shims.
     pub fn new(exe: impl Into<PathBuf>, dir: impl Into<PathBuf>) -> Self {
         Self { exe: exe.into(), dir: dir.into(), running: Mutex::default() }
     }
@@ -54,7 +54,8 @@ impl Zygote {
         if running.as_ref().is_none_or(|running| request(running).is_err()) {
             *running = None;
             match request(running.insert(self.start()?)) {
-                // It has already exited. The caller sees the closed pipe, as it would if the exit had come after the request.
+                // The new zygote has already exited. The caller sees the closed pipe, as it would if the zygote had exited after the
+                // request.
                 Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {}
                 sent => sent.context(|| "ask for a shim")?,
             }

@@ -37,7 +37,7 @@ pub(crate) struct Http {
     requests: Requests,
     /// The last response was 429.
     is_throttled: bool,
-    /// The server's `Retry-After`; otherwise zero if the last attempt made progress.
+    /// Overrides the retry backoff: the server's `Retry-After`, or zero if the last attempt completed part of the batch.
     pub(super) retry_after: Option<Duration>,
     /// Created lazily, and again after a failure because the CA file may have changed.
     client: Option<Client>,
@@ -71,7 +71,7 @@ impl Http {
         self.requests.finish()
     }
 
-    /// Sends one request. `None` means that it was too large, and smaller ones can follow at once.
+    /// Sends one request. Returns `None` if it was too large and can be retried immediately as smaller requests.
     async fn attempt(&mut self, body: String, lines: u64) -> Option<SendResult> {
         let bytes = body.len();
         let result = tokio::time::timeout(REQUEST_TIMEOUT, self.post(body.into())).await;
@@ -82,7 +82,8 @@ impl Http {
                 return Some(SendResult::Unavailable(reason));
             }
         };
-        // Loki always responds 429 to a request above its burst size, however long the sender waits.
+        // Shrink the requests after two consecutive 429s: Loki always responds 429 to a request above its burst size, however long the
+        // sender waits.
         let was_throttled = std::mem::replace(&mut self.is_throttled, status == StatusCode::TOO_MANY_REQUESTS);
         if was_throttled && self.is_throttled {
             self.requests.shrink(bytes, lines);
@@ -111,7 +112,7 @@ impl Http {
         let status = response.status();
         let requested = response.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?, jiff::Timestamp::now()));
         self.retry_after = requested.or(self.retry_after);
-        // An oversized body is not a valid response from such a server and is ignored; the status still counts.
+        // Ignore an oversized body, which is not a valid Loki or OTLP response. The status code is still used.
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
         Ok((status, body))
     }
@@ -136,7 +137,8 @@ fn retry_after(value: &str, now: jiff::Timestamp) -> Option<Duration> {
     value.parse().ok().map(Duration::from_secs).or_else(until_date).map(|delay| delay.min(MAX_RETRY_AFTER))
 }
 
-/// Classifies an unsuccessful response. Invalid lines stay invalid and are dropped; a request that an operator can fix is retried.
+/// Classifies an unsuccessful response. Invalid lines are dropped, because a retry cannot help; failures that an operator can fix are
+/// retried.
 fn classify_failure(protocol: Protocol, status: StatusCode, body: &[u8], lines: u64) -> SendResult {
     let excerpt: String =
         String::from_utf8_lossy(body).trim().chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_EXCERPT_CHARS).collect();
@@ -260,7 +262,7 @@ mod tests {
         assert!(matches!(http.send(&batch, &labels).await, SendResult::Unavailable(_)), "the server has stopped");
     }
 
-    /// A Loki that responds `status` to requests above `limit` bytes, and reports the timestamps of the lines that it accepts.
+    /// Starts a fake Loki that responds `status` to requests above `limit` bytes, and reports the timestamps of the lines that it accepts.
     async fn limited_loki(status: u16, limit: usize) -> (String, std::sync::mpsc::Receiver<i64>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -284,7 +286,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_batch_above_the_server_limit_arrives_once_and_in_order() {
-        // 1 KB of text is 73 KB with its labels.
+        // The 1 KB of text grows to 73 KB once it is encoded with its labels.
         let mut batch = vec![part("a1", crate::Stream::Stdout, &[b"x".as_slice(); 1000])];
         batch[0].lines.iter_mut().for_each(|line| line.time.0 = START_TIME);
         for (status, batch_bytes, retries) in [(429, 20_000, 0), (413, 1 << 20, 0), (429, 1 << 20, 3)] {

@@ -27,8 +27,8 @@ pub(super) fn encode(batch: &Batch, labels: &BTreeMap<String, String>) -> Value 
     json!({ "streams": streams.collect::<Vec<_>>() })
 }
 
-/// Gives each line of a stream its own timestamp, because Loki keeps only the first of equal lines at one moment. This covers the whole batch,
-/// before it is divided into requests.
+/// Gives each line of a stream a distinct timestamp, because Loki deduplicates identical lines with the same timestamp. Applied to the
+/// whole batch before it is split into requests.
 pub(super) fn with_distinct_times(mut batch: Batch) -> Batch {
     let mut streams: BTreeMap<_, Vec<&mut i64>> = BTreeMap::new();
     for Part { source, stream, lines } in &mut batch {

@@ -48,7 +48,7 @@ impl Sink {
         }
     }
 
-    /// The pause that the last failed attempt calls for in place of the usual backoff.
+    /// The delay to use instead of the usual backoff before retrying the last failed attempt, if the sink specifies one.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Http(http) => http.retry_after,

@@ -1,4 +1,4 @@
-//! Divides a batch into requests that the server accepts, and remembers which of them are done. Does no I/O.
+//! Splits a batch into requests small enough for the server, and tracks which of them are complete. Does no I/O.
 
 use super::SendResult;
 use crate::{Batch, Part, line_count};
@@ -44,7 +44,7 @@ impl Requests {
         }
     }
 
-    /// Lowers the limit to half of a request that was too large. False if that request cannot be divided.
+    /// Lowers the size limit to half the size of a request that was too large. Returns `false` if that request cannot be split.
     pub(super) fn shrink(&mut self, bytes: usize, lines: u64) -> bool {
         let is_divisible = lines > 1 && bytes > MIN_REQUEST_BYTES;
         if is_divisible {
@@ -71,7 +71,7 @@ impl Requests {
     }
 }
 
-/// The same lines in the same order, at most `size` to a batch.
+/// Splits `batch` into batches of at most `size` lines, preserving their order.
 fn chunks(batch: Batch, size: usize) -> Vec<Batch> {
     let (mut chunks, mut current, mut free) = (Vec::new(), Batch::new(), size);
     for Part { source, stream, lines } in batch {

@@ -31,7 +31,7 @@ pub(super) fn v1(resources: &Resources) -> Vec<Setting> {
     let hard = hard_limit(resources);
     let mut settings = vec![
         required("memory", "memory.limit_in_bytes", hard),
-        // Swap is not extra memory; kernels without swap accounting lack the file.
+        // Cap memory plus swap at the same limit, so that swap adds no extra memory. Kernels without swap accounting lack this file.
         optional("memory", "memory.memsw.limit_in_bytes", hard),
         required("memory", "memory.soft_limit_in_bytes", resources.memory_bytes),
         required("cpu", "cpu.shares", resources.cpu_shares.clamp(V1_SHARES.0, V1_SHARES.1)),

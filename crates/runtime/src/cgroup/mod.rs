@@ -136,7 +136,7 @@ impl Cgroup {
         self.protecting_parent().map_or(Ok(()), |parent| protection::update(&parent))
     }
 
-    /// The parent's directory, if it has to cover a `memory.low` of this cgroup.
+    /// The parent's directory, if this cgroup sets `memory.low` (v2 only), so that the parent's `memory.low` must be updated as well.
     fn protecting_parent(&self) -> Option<PathBuf> {
         let Layout::V2 { root } = self.layout else { return None };
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty())?;
@@ -234,8 +234,8 @@ impl Cgroup {
         }
     }
 
-    /// Kills until all processes in the cgroup and in `tracked` are gone. `reap` is called between rounds, for callers that are the parent
-    /// process.
+    /// Sends SIGKILL repeatedly until all processes in the cgroup and in `tracked` are gone. `reap` is called between rounds, so that a
+    /// caller that is their parent can reap them.
     ///
     /// # Errors
     /// If processes remain after [`KILL_TIMEOUT`].
@@ -259,7 +259,8 @@ impl Cgroup {
             }
             std::thread::sleep(KILL_POLL);
         }
-        // Cgroup v2 unlists a process when it starts to exit, shortly before its memory and files are released.
+        // Wait on the pidfds as well: cgroup v2 stops listing a process when it starts to exit, shortly before its memory and files are
+        // released.
         let deadline = Instant::now() + DYING_TIMEOUT;
         for pidfd in tracked.0.values() {
             process::wait_for_exit(pidfd.as_fd(), deadline.saturating_duration_since(Instant::now()))?;
@@ -284,7 +285,7 @@ impl Cgroup {
                 std::thread::sleep(KILL_POLL);
             }
         }
-        // A sum that stays too high is corrected by the next update.
+        // Lower the parent's `memory.low`. Errors are ignored: the next update corrects a value that is too high.
         drop(parent.map(|parent| protection::update(&parent)));
         Ok(())
     }
@@ -303,8 +304,8 @@ impl Cgroup {
     }
 }
 
-/// Whether a hierarchy without controllers places the process somewhere other than its root or `own`. Lines have the form
-/// `number:controllers:path`.
+/// Whether the process is in a service manager's unit: a hierarchy without controllers places it in a cgroup other than the root or `own`.
+/// `cgroups` is the content of `/proc/self/cgroup`, whose lines have the form `number:controllers:path`.
 fn is_in_unit(cgroups: &str, own: &Path) -> bool {
     cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':')).any(|(controllers, path)| {
         (controllers.is_empty() || controllers.starts_with("name=")) && path != "/" && Path::new(path) != Path::new("/").join(own)
@@ -340,7 +341,7 @@ fn create_v2(root: &Path, path: &Path) -> Result<(), SystemError> {
 }
 
 fn kill_pid(pid: i32) {
-    // PID 0 stands for a process in another PID namespace, and kill(0) would signal our own process group.
+    // Skip PID 0: it stands for a process in another PID namespace, and kill(0) would signal our own process group.
     if pid > 0 {
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }

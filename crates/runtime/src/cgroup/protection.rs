@@ -1,7 +1,7 @@
-//! `memory.low` of the cgroup that contains all tasks.
+//! Maintains `memory.low` (protection from memory reclaim) on the parent cgroup of all tasks.
 //!
-//! The kernel caps a cgroup's protection at its parent's, so the parent gets the sum of its children's. It must not get more: with
-//! `memory_recursiveprot`, which systemd enables, the surplus would protect memory that no task reserved.
+//! The kernel caps a cgroup's `memory.low` at its parent's, so the parent is set to the sum of its children's values. It must not be
+//! higher: with `memory_recursiveprot`, which systemd enables, the surplus would protect memory that no task reserved.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -17,10 +17,11 @@ pub(super) fn protected_bytes(dir: &Path) -> u64 {
     fs::read_to_string(dir.join(FILE)).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
-/// Sets a cgroup's protection to the sum of its children's.
+/// Sets the `memory.low` of `parent` to the sum of its children's values.
 pub(super) fn update(parent: &Path) -> Result<(), SystemError> {
     let operation = || format!("update {}", parent.join(FILE).display());
-    // Shims do this concurrently, and an older sum must not be written last. No other user can open this write-only file to hold the lock.
+    // Take a lock, because shims update the value concurrently and a stale sum must not be written last. `cgroup.kill` serves as the lock
+    // file: it is write-only, so no other user can open it and hold the lock.
     let file = File::options().write(true).open(parent.join("cgroup.kill")).ok();
     let _lock = file.and_then(|file| Flock::lock(file, FlockArg::LockExclusive).ok());
     let sum = super::child_dirs(parent).iter().map(|child| protected_bytes(child)).fold(0, u64::saturating_add);

@@ -58,11 +58,11 @@ impl Filter {
         for call in capabilities.iter().flat_map(|name| profile::allowed_by(name)) {
             builder.if_equal(number(*call), &[(Test::Always, ALLOW)]);
         }
-        // A filter cannot inspect clone3's argument struct. C libraries fall back to clone on ENOSYS.
+        // Fail clone3 with ENOSYS, because a filter cannot inspect its argument struct. C libraries then fall back to clone.
         builder.if_equal(number(libc::SYS_clone3), &[(Test::Always, NOT_IMPLEMENTED)]);
         builder.if_equal(number(libc::SYS_clone), &[(Test::AnyBit(NAMESPACE_FLAGS), NOT_PERMITTED), (Test::Always, ALLOW)]);
-        // vsock reaches a hypervisor past the network namespace. AF_ALG has let processes modify the page cache of read-only files
-        // (CVE-2026-31431), and `exec` tasks read the host's programs.
+        // Deny two socket families. vsock reaches the hypervisor regardless of the network namespace. AF_ALG has let processes modify the
+        // page cache of read-only files (CVE-2026-31431), and `exec` tasks can read the host's executables.
         let deny = |family: i32| (Test::Equal(family.unsigned_abs()), NOT_PERMITTED);
         builder.if_equal(number(libc::SYS_socket), &[deny(libc::AF_VSOCK), deny(libc::AF_ALG), (Test::Always, ALLOW)]);
         let mut personalities: Vec<(Test, u32)> = PERSONALITIES.iter().map(|value| (Test::Equal(*value), ALLOW)).collect();
@@ -157,8 +157,8 @@ impl Builder {
         self.finish(verdict);
     }
 
-    /// Emits the rules for one call; the first matching test decides. The last test must be `Always`, because the call number is no longer
-    /// loaded afterwards.
+    /// Emits the rules for one system call; the first matching condition decides. The last condition must be `Always`, because the call
+    /// number is no longer loaded afterwards.
     fn if_equal(&mut self, call: u32, tests: &[(Test, u32)]) {
         let mut block = Self::default();
         block.load(OFFSET_FIRST_ARGUMENT);

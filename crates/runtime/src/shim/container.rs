@@ -120,7 +120,8 @@ pub(super) fn start(
     }
 }
 
-/// Programs in images expect `HOSTNAME` and `HOME`; only the image knows the latter.
+/// Adds `HOSTNAME` and `HOME`, which programs in images expect, to an image task's environment. This happens here because the home
+/// directory comes from the image.
 fn with_home(spec: &TaskSpec, identity: &Identity) -> TaskSpec {
     let mut spec = spec.clone();
     if spec.image.is_some() {
@@ -138,7 +139,8 @@ fn allow_ulimits(spec: &TaskSpec) -> Result<(), StartError> {
         let resource = ulimit(&limit.name).ok_or_else(|| StartError::UnknownUlimit(limit.name.clone()))?;
         let number = rlimit_number(resource);
         let (_, max) = number.map(nix::sys::resource::getrlimit).transpose().context(|| "read the node's limits")?.unwrap_or((0, u64::MAX));
-        // These only consume resources that the task's cgroup already limits. The container inherits them and could not raise them itself.
+        // Only these limits may be raised, because the task's cgroup already caps the resources they cover. The container inherits them and
+        // could not raise them itself.
         let may_raise = |number: &Resource| matches!(number, Resource::RLIMIT_NOFILE | Resource::RLIMIT_MEMLOCK | Resource::RLIMIT_NPROC);
         let raise = |number| nix::sys::resource::setrlimit(number, limit.hard, limit.hard).is_ok();
         if limit.hard > max && !number.filter(may_raise).is_some_and(raise) {
@@ -225,7 +227,7 @@ fn capabilities(spec: &TaskSpec, identity: &Identity) -> Result<LinuxCapabilitie
     let names = if spec.is_privileged() { &privileged::capabilities()? } else { &spec.capabilities };
     let set: Capabilities = names.iter().map(|name| parse_capability(name)).collect::<Result<_, _>>()?;
     if spec.image.is_some() {
-        // As programs in images expect: root has the capabilities, and other users have none.
+        // Root gets the capabilities and other users get none, as programs in images expect.
         let granted = if identity.uid == 0 { set.clone() } else { Capabilities::default() };
         return Ok(LinuxCapabilitiesBuilder::default()
             .bounding(set)
@@ -235,7 +237,7 @@ fn capabilities(spec: &TaskSpec, identity: &Identity) -> Result<LinuxCapabilitie
             .ambient(Capabilities::default())
             .build()?);
     }
-    // Also ambient, because a non-root task would lose the other sets on exec.
+    // Set the ambient capabilities too, because a non-root task would lose the other sets on exec.
     Ok(LinuxCapabilitiesBuilder::default()
         .bounding(set.clone())
         .effective(set.clone())
@@ -252,7 +254,8 @@ fn parse_capability(name: &str) -> Result<oci_spec::runtime::Capability, StartEr
 }
 
 fn linux(spec: &TaskSpec, cgroup: &Cgroup, nodes: &[CreatedNode<'_>], user_namespace: &OwnedFd) -> Result<Linux, StartError> {
-    // Other devices already cannot be created or opened (user namespace, nodev mounts); on v1 the device controller enforces that as well.
+    // Deny all devices except the task's own, unless it is privileged. The user namespace and nodev mounts already prevent creating or
+    // opening others; on cgroup v1 the device controller enforces that as well.
     let mut rules = vec![LinuxDeviceCgroupBuilder::default().allow(spec.is_privileged()).access("rwm").build()?];
     for device in nodes.iter().filter(|device| device.node.read || device.node.write) {
         rules.push(device.rule()?);
@@ -262,7 +265,7 @@ fn linux(spec: &TaskSpec, cgroup: &Cgroup, nodes: &[CreatedNode<'_>], user_names
         let sysctls = image.sysctls.iter().filter(|(name, _)| !name.starts_with("net."));
         builder = builder.sysctl(sysctls.map(|(name, value)| (name.clone(), value.clone())).collect::<HashMap<_, _>>());
     }
-    // If these lists are left unset, the library applies its own defaults.
+    // Always set both lists, even if empty, because the library applies its own defaults otherwise.
     let restricted = |paths: &[&str]| {
         paths.iter().filter(|_| !spec.is_privileged() && !spec.options.unmasked).map(|path| (*path).to_owned()).collect::<Vec<String>>()
     };
@@ -285,7 +288,8 @@ fn namespaces(spec: &TaskSpec, user_namespace: &OwnedFd) -> Result<Vec<LinuxName
         .filter(|(_, is_private)| *is_private)
         .map(|(kind, _)| kind)
         .map(|kind| match kind {
-            // Joined, not created: libcontainer needs the newuidmap program for a map of more than one line.
+            // Join the user namespace that the shim created: to create one with a multi-line ID map, libcontainer would need the newuidmap
+            // program.
             User => LinuxNamespaceBuilder::default().typ(kind).path(fd_path(user_namespace)).build(),
             _ => LinuxNamespaceBuilder::default().typ(kind).build(),
         })
@@ -299,8 +303,8 @@ fn mounts(spec: &TaskSpec, nodes: &[CreatedNode<'_>]) -> Result<Vec<Mount>, OciS
     let plain = ["nosuid", "nodev", "noexec"];
     let host_bind = ("bind", &["rbind", "nosuid", "nodev", "noexec"][..]);
     let HostNamespaces { pid, ipc, .. } = spec.host_namespaces;
-    // Mounting a namespace's file system requires owning the namespace, so otherwise the host's mount is bound with its submounts. A task
-    // with host root must not get that bind mount, because it could write there (binfmt_misc).
+    // A task in its own user namespace cannot mount the file system of a namespace that it shares with the host, so it gets a recursive
+    // bind of the host's mount instead. A task with host root must not get that bind mount, because it could write there (binfmt_misc).
     let is_remapped = spec.has_user_namespace();
     let fixed: &[(&str, (&str, &[&str]))] = &[
         ("/proc", if pid && is_remapped { host_bind } else { ("proc", &plain) }),
@@ -310,7 +314,7 @@ fn mounts(spec: &TaskSpec, nodes: &[CreatedNode<'_>]) -> Result<Vec<Mount>, OciS
         ("/dev/mqueue", if ipc && is_remapped { host_bind } else { ("mqueue", &plain) }),
     ];
     let available = fixed.iter().filter(|(destination, (kind, _))| *kind != "bind" || Path::new(destination).exists());
-    // With hooks, /dev and its devices are mounted before they run.
+    // If there are device hooks, /dev and its devices were already mounted before the hooks ran.
     let needs_dev = spec.devices.hooks.is_empty();
     let available = available.filter(|(destination, _)| needs_dev || *destination != "/dev");
     let fixed = available.map(|(destination, (kind, options))| {

@@ -110,7 +110,8 @@ impl CreatedNode<'_> {
     }
 }
 
-/// Runs the hooks in order. The container's file system and the bundle's configuration exist, but the container has no process yet.
+/// Runs the device hooks in order. At this point the container's file system and the bundle's configuration exist, but the container has no
+/// process yet.
 pub(super) fn run_hooks(spec: &TaskSpec, nodes: &[CreatedNode<'_>]) -> Result<(), SystemError> {
     if spec.devices.hooks.is_empty() {
         return Ok(());

@@ -132,7 +132,7 @@ fn set_up_proxy(plan: &Plan<'_>) -> Result<SignalFd, SystemError> {
     setsid().context(|| "start a session")?;
     nix::sys::prctl::set_name(c"floe-external").context(|| "name the proxy process")?;
     nix::sys::prctl::set_pdeathsig(UnixSignal::SIGKILL).context(|| "tie the proxy process to its shim")?;
-    // It is the task that uses the memory, not the proxy.
+    // Protect the proxy from the OOM killer: it is the task that uses the memory.
     set_oom_score(SHIM_OOM_SCORE);
     let all = SigSet::all();
     all.thread_set_mask().context(|| "block signals")?;

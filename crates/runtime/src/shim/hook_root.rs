@@ -1,4 +1,5 @@
-//! The container's root as `createContainer` hooks expect it: with `/dev` and `/proc/driver`, which otherwise appear only later.
+//! Prepares the container's root for `createContainer` hooks, which expect `/dev` and `/proc/driver`. Without hooks, those are mounted only
+//! later.
 
 use std::fs;
 use std::io;
@@ -36,12 +37,12 @@ pub(super) fn prepare(spec: &TaskSpec, devices: &[CreatedNode<'_>]) -> Result<()
     Ok(())
 }
 
-/// Removes the temporary `/proc`, and makes the container's root the owner of the files that hooks created in `/dev` and in the image.
+/// Removes the temporary `/proc`, and makes the container's root user the owner of the files that hooks created in `/dev` and in the image.
 pub(super) fn finish(spec: &TaskSpec) -> Result<(), SystemError> {
     let root = rootfs::path();
     umount2(&root.join("proc"), MntFlags::MNT_DETACH).context(|| "unmount the hooks' /proc")?;
     let operation = || "change the owner of files that device hooks created";
-    // Submounts hold files of the host, which must keep their owners.
+    // Exclude submounts, because they hold host files, which must keep their owners.
     let dev = DetachedTree::without_submounts(&root.join("dev"))?;
     change_owner(&fd_path(&dev), &fd_path(&dev), spec.host_root_id()).context(operation)?;
     if spec.image.is_some() && spec.has_user_namespace() {
@@ -51,12 +52,12 @@ pub(super) fn finish(spec: &TaskSpec) -> Result<(), SystemError> {
     Ok(())
 }
 
-/// For each entry below `listed` that the host's root owns, changes the owner of the same path below `mounted`.
+/// For each entry below `listed` that is owned by host root, changes the owner of the same relative path below `mounted`.
 fn change_owner(listed: &Path, mounted: &Path, owner: u32) -> io::Result<()> {
     for entry in fs::read_dir(listed)? {
         let entry = entry?;
         let (metadata, path) = (entry.metadata()?, mounted.join(entry.file_name()));
-        // The owner of a device node could widen its permissions. An overlay's whiteouts are device nodes too.
+        // Skip device nodes, whose owner could widen their permissions. This also skips overlayfs whiteouts, which are device nodes.
         if metadata.uid() == 0 && !metadata.file_type().is_char_device() && !metadata.file_type().is_block_device() {
             lchown(&path, Some(owner), Some(owner))?;
         }

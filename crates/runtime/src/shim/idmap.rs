@@ -15,7 +15,7 @@ use nix::unistd::{ForkResult, fork, pipe2};
 use crate::error::{Context, SystemError};
 use crate::ids::IdMap;
 
-/// Creates a user namespace with the [`IdMap`] whose root is the host's ID `start`.
+/// Creates a user namespace whose [`IdMap`] maps root to the host ID `start`.
 pub(super) fn user_namespace(start: u32) -> Result<OwnedFd, SystemError> {
     let flags = nix::fcntl::OFlag::O_CLOEXEC;
     let (ready_read, ready_write) = pipe2(flags).context(|| "create a pipe")?;
@@ -52,7 +52,7 @@ fn map_and_open(pid: i32, start: u32) -> Result<OwnedFd, SystemError> {
     let [low, high] = IdMap(start).lines();
     for file in ["uid_map", "gid_map"] {
         let path = format!("/proc/{pid}/{file}");
-        // An agent that runs in a user namespace itself may not have the large IDs.
+        // Fall back to mapping only the low IDs, because an agent that itself runs in a user namespace may not have the high ones.
         fs::write(&path, format!("{low}{high}")).or_else(|_| fs::write(&path, &low)).context(|| format!("write {path}"))?;
     }
     let path = format!("/proc/{pid}/ns/user");

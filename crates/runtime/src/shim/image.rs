@@ -85,13 +85,13 @@ fn create_scratch(spec: &TaskSpec, image: &ImageRoot) -> Result<(), SystemError>
     tree.attach(Root::open(Path::new(SCRATCH))?.find(Path::new("/")).context(|| format!("open {SCRATCH}"))?.as_fd())
 }
 
-/// Makes each of the image's volumes a mount of its own, which stays writable when the root becomes read-only. An empty one is a plain
-/// directory outside the overlay, as under Docker; one with content stays in the overlay, which saves copying it.
+/// Makes each volume declared by the image a separate mount, which stays writable when the root becomes read-only. An empty volume is a
+/// plain directory outside the overlay, as under Docker; a volume with content stays in the overlay, which avoids copying it.
 pub(super) fn mount_volumes(root: &Root, image: &ImageRoot) -> Result<(), SystemError> {
     for (i, volume) in image.volumes.iter().enumerate() {
         let operation = || format!("create the image's volume {}", volume.display());
         let target = match root.ensure_dir(volume) {
-            // A dangling symlink, which may point into a later mount.
+            // Skip a dangling symlink, which may point into a later mount.
             Err(error) if error.io().kind() == std::io::ErrorKind::AlreadyExists => continue,
             target => target?,
         };
@@ -124,7 +124,7 @@ pub(super) fn mount_etc_file(root: &Root, spec: &TaskSpec, name: &str, content: 
     chown(&source, Some(spec.host_root_id().into()), Some(spec.host_root_id().into())).context(operation)?;
     let etc = root.ensure_dir(Path::new("/etc"))?;
     let destination = Path::new("/etc").join(name);
-    // A symlink there would redirect the mount or make it fail.
+    // Remove a symlink at the destination, which would redirect the mount or make it fail.
     let is_link = nix::fcntl::readlinkat(etc.as_fd(), name).is_ok();
     if is_link {
         unlinkat(etc.as_fd(), name, nix::unistd::UnlinkatFlags::NoRemoveDir)

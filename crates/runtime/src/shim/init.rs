@@ -25,9 +25,9 @@ use oci_spec::runtime::Spec;
 
 use crate::seccomp::Filter;
 
-/// The program is about to start.
+/// Message from the task's process to the shim: it is ready to exec.
 pub(super) const HELLO: &[u8] = b"H";
-/// The program may start.
+/// Message from the shim to the task's process: it may exec.
 pub(super) const GO: &[u8] = b"G";
 
 /// What init needs to start the program, prepared before any restriction applies.
@@ -39,7 +39,7 @@ pub(super) struct Plan {
     pub(super) link: RawFd,
     /// Pipe that receives the errno of a failed exec. A successful exec closes it.
     pub(super) failure: RawFd,
-    /// Where the shim finds the listener for the program's `bind` calls; see `low_ports`.
+    /// Descriptor number at which the shim finds the seccomp listener for the program's `bind` calls; see `low_ports`.
     pub(super) bind_listener: Option<RawFd>,
     /// The seccomp filter; without one, all system calls are allowed.
     pub(super) filter: Option<Filter>,
@@ -87,7 +87,7 @@ impl Executor for InitExecutor {
             }
             ForkResult::Parent { child } => {
                 if std::process::id() == 1 {
-                    // Fails under vm.memfd_noexec=2. The task still runs then, with /proc/1 closed to it.
+                    // This fails under vm.memfd_noexec=2. The task then still runs, but cannot access /proc/1.
                     let _ = super::init_program::exec(child, self.plan.link, ready.as_raw_fd());
                 }
                 drop((wait, ready));
@@ -184,7 +184,8 @@ fn receive_go(link: RawFd) -> nix::Result<()> {
 pub(super) fn reset_signals() {
     // SAFETY: changes only this process's signal state, with a set that lives during the calls.
     unsafe {
-        // The kernel's `struct sigaction`, zeroed, is SIG_DFL. glibc's wrapper refuses signals 32 and 33, which its posix_spawn leaves ignored.
+        // Use the raw system call, because glibc's wrapper refuses signals 32 and 33, which its posix_spawn leaves ignored. A zeroed kernel
+        // `struct sigaction` means SIG_DFL.
         let default = [0u64; 4];
         for signal in 1..=crate::signal::RTMAX {
             libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), 0usize, size_of::<u64>());

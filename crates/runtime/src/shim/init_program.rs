@@ -1,8 +1,9 @@
 //! The executable that a container's PID 1 runs once it has forked the task's program: a few hundred bytes, executed from a memfd.
 //!
-//! Images log to `/proc/1/fd/1`, which requires a PID 1 that the task may inspect. A copy of the shim must never be one: it would expose the
-//! shim's memory and, as `/proc/1/exe`, the host's floe binary (compare CVE-2019-5736). The replacement has to run in any image, so it is
-//! static and uses no C library. It is assembly so that floe stays one binary from one compilation. In C it reads:
+//! Images log to `/proc/1/fd/1`, so the task must be able to inspect PID 1. PID 1 therefore must not remain a fork of the shim: that would
+//! expose the shim's memory and, as `/proc/1/exe`, the host's floe binary (compare CVE-2019-5736). The replacement has to run in any image,
+//! so it is static and uses no C library. It is written in assembly so that floe stays one binary from one compilation. The equivalent C
+//! is:
 //!
 //! ```text
 //! prctl(PR_SET_NAME, argv[0]);
@@ -107,9 +108,10 @@ unsafe extern "C" {
     safe static FLOE_INIT_CODE: [u8; CODE_BYTES];
 }
 
-/// Replaces this process. The new one closes `ready` when it runs, and writes the wait status of `program` to `link`.
+/// Replaces this process with the init executable, which closes `ready` once it is running and writes the wait status of `program` to the
+/// shim's socket `link`.
 pub(super) fn exec(program: Pid, link: RawFd, ready: RawFd) -> io::Result<Infallible> {
-    // Kernels before 6.3 do not know MFD_EXEC, and make every memfd executable.
+    // Retry without MFD_EXEC for kernels before 6.3, which reject that flag and make every memfd executable.
     let flags = MFdFlags::MFD_CLOEXEC;
     let memory = memfd_create(NAME, flags | MFdFlags::from_bits_retain(libc::MFD_EXEC)).or_else(|_| memfd_create(NAME, flags))?;
     let mut file = File::from(memory);

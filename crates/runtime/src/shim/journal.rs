@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::JournalSpec;
 
-/// A longer line is split.
+/// Maximum length of an entry's message. Longer lines are split.
 const MAX_LINE_BYTES: usize = 16 << 10;
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -41,7 +41,7 @@ impl Journal {
     fn send(&mut self) {
         let entry = [self.fields.clone(), field("MESSAGE", self.line.strip_suffix(b"\r").unwrap_or(&self.line))].concat();
         let failed = self.socket.send_to(&entry, &self.path).is_err();
-        // After one timeout, the task does not wait again until the journal has recovered.
+        // After a failed send, make the socket non-blocking until a send succeeds, so that a stalled journal delays the task only once.
         drop(self.socket.set_nonblocking(failed));
         self.line.clear();
     }
@@ -55,7 +55,7 @@ impl Drop for Journal {
     }
 }
 
-/// The length-prefixed form, which is safe for any value.
+/// Encodes a journal field in the length-prefixed form, which is safe for any value.
 fn field(name: &str, value: &[u8]) -> Vec<u8> {
     let name: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }).collect();
     [name.trim_start_matches('_').as_bytes(), b"\n", &(value.len() as u64).to_le_bytes(), value, b"\n"].concat()

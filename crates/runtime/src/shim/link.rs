@@ -18,7 +18,7 @@ use crate::error::{Context, SystemError};
 /// How long the task's process may take to reach its exec once it is in the container.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The socket and the pipe. Init's ends stay open here until the container exists.
+/// Both ends of the socket to init and of the exec failure pipe. Init's ends stay open here until the container exists.
 pub(super) struct Link {
     shim: OwnedFd,
     init: OwnedFd,

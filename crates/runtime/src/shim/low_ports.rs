@@ -1,8 +1,8 @@
 //! Lets a container in the node's network bind the privileged ports that were assigned to it, and no others.
 //!
-//! Capabilities in a user namespace do not apply to the node's network. So a seccomp filter reports each `bind` to the shim, which performs those
-//! for assigned ports on the task's socket, with its own copy of the address. Every other call continues in the kernel with the task's own
-//! privileges, so a task gains nothing by changing the arguments after the shim has read them.
+//! Capabilities in a user namespace do not apply to the node's network. So a seccomp filter notifies the shim of each `bind` call. For an
+//! assigned port, the shim binds the task's socket itself, using its own copy of the address. Every other call continues in the kernel with
+//! the task's own privileges, so a task gains nothing by changing the arguments after the shim has read them.
 
 use std::fs::{self, File};
 use std::io;
@@ -22,15 +22,17 @@ const NOTIF_SEND: libc::c_ulong = 0xc018_2101;
 const NOTIF_ID_VALID: libc::c_ulong = 0x4008_2102;
 const FLAG_CONTINUE: u32 = 1;
 
-/// The descriptor under which the task's process holds the listener until its exec, above init's other ones; `None` if the task needs none.
+/// The descriptor number at which the task's process holds the seccomp listener until it execs, chosen above init's other descriptors.
+/// Returns `None` if the task needs no listener.
 pub(super) fn listener_slot(spec: &TaskSpec, (link, failure): (RawFd, RawFd)) -> Option<RawFd> {
     (!spec.low_ports.is_empty() && spec.netns.is_none() && spec.has_user_namespace()).then(|| link.max(failure) + 1)
 }
 
-/// In the task's process: reports its `bind` calls to a listener at `slot`. On failure the slot stays empty, which [`Broker::take`] reports.
+/// Runs in the task's process. Installs a seccomp filter for `bind`, and puts its listener at descriptor `listener_fd`. On failure that
+/// descriptor stays closed, which [`Broker::take`] reports.
 pub(super) fn install(slot: RawFd) {
     let step = |code: u32, k: u32, jf: u8| libc::sock_filter { code: u16::try_from(code).unwrap_or(u16::MAX), jt: 0, jf, k };
-    // The standard filter has checked the architecture.
+    // There is no architecture check here; the task's main seccomp filter does that.
     let mut steps = [
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
         step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, u32::try_from(libc::SYS_bind).unwrap_or(u32::MAX), 1),
@@ -38,12 +40,12 @@ pub(super) fn install(slot: RawFd) {
         step(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW, 0),
     ];
     let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
-    // Takes the slot first: a filter whose listener is lost would fail every `bind`.
-    // SAFETY: nothing owns `slot`.
+    // Reserve the descriptor number first, because a filter whose listener is lost would fail every `bind`.
+    // SAFETY: nothing owns `listener_fd`.
     if unsafe { libc::dup3(0, slot, libc::O_CLOEXEC) } < 0 {
         return;
     }
-    // The first flag (Linux 5.19) keeps a signal from restarting a call that the shim has already performed.
+    // Try WAIT_KILLABLE_RECV (Linux 5.19) first: it keeps a signal from restarting a call that the shim has already performed.
     let listener = [libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, 0].into_iter().find_map(|flag| {
         let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | flag;
         // SAFETY: the kernel copies the program during the call.
@@ -59,13 +61,13 @@ pub(super) fn install(slot: RawFd) {
     }
 }
 
-/// The shim's end of the filter.
+/// Receives the task's `bind` calls from the seccomp listener, and performs those for assigned ports.
 pub(super) struct Broker {
     listener: OwnedFd,
 }
 
 impl Broker {
-    /// Takes the listener from the task's process, which waits before its exec. `None` if the kernel refused the filter.
+    /// Copies the listener from the task's process, which is waiting to exec. Returns `None` if the kernel refused the filter.
     pub(super) fn take(pid: i32, slot: RawFd) -> io::Result<Option<Self>> {
         match copy_descriptor(pid, slot) {
             Err(error) if error.raw_os_error() == Some(libc::EBADF) => {
@@ -76,7 +78,7 @@ impl Broker {
         }
     }
 
-    /// Readable while a call waits.
+    /// The listener's descriptor, which is readable while a `bind` call is pending.
     pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
@@ -117,7 +119,7 @@ impl Broker {
         }
         let socket = copy_descriptor(thread_group(call.pid)?, RawFd::try_from(fd).ok()?).ok()?;
         let family = getsockname::<SockaddrStorage>(socket.as_raw_fd()).ok()?.family()?;
-        // While the call still waits, its pid cannot have been reused.
+        // Check that the call is still pending, which proves that its PID has not been reused.
         // SAFETY: the request reads one `u64`.
         let is_waiting = unsafe { libc::syscall(libc::SYS_ioctl, self.listener.as_raw_fd(), NOTIF_ID_VALID, &raw const call.id) } == 0;
         if !is_waiting || !matches!(family, AddressFamily::Inet | AddressFamily::Inet6) {

@@ -154,7 +154,7 @@ pub fn main(dir: &Path) -> ExitCode {
     }
 }
 
-/// Writes to standard error, which in a shim is a log file beside the records.
+/// Writes to standard error, which in a shim is `shim.log` in its directory.
 fn log_error(text: &str) {
     #[allow(clippy::print_stderr)]
     {
@@ -171,7 +171,7 @@ fn run(dir: &Path, ready: OwnedFd) -> ExitCode {
     let mut ready = Some(ready);
     let status = run_task(&spec, dir, &cgroup, &mut ready).unwrap_or_else(|error| error.status());
     let code = finish(dir, &cgroup, status);
-    // A failed start is reported only now, after cleanup.
+    // Closing `ready` wakes the agent, so a failed start is reported only now, after cleanup.
     drop(ready);
     code
 }
@@ -220,8 +220,8 @@ fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<Own
     Ok(supervise::supervise(spec, task, cgroup, output, &signals)?)
 }
 
-/// The shim joins the namespace and the task inherits it, because a container with its own user namespace may not join a namespace that it
-/// does not own. The shim itself does not use the network.
+/// Joins the task's network namespace, if it has one. The shim joins and the task inherits it, because a container with its own user
+/// namespace may not join a namespace that it does not own. The shim itself does not use the network.
 fn enter_network_namespace(spec: &TaskSpec) -> Result<(), SystemError> {
     let Some(path) = &spec.netns else { return Ok(()) };
     let operation = || format!("enter network namespace {}", path.display());
@@ -229,12 +229,13 @@ fn enter_network_namespace(spec: &TaskSpec) -> Result<(), SystemError> {
     setns(namespace.as_fd(), CloneFlags::CLONE_NEWNET).context(operation)
 }
 
-/// Best effort: without the privilege to lower it, the score stays unchanged.
+/// Sets this process's `oom_score_adj`. Best effort: without the privilege to lower it, the score stays unchanged.
 fn set_oom_score(score: &str) {
     drop(fs::write("/proc/self/oom_score_adj", score));
 }
 
-/// Removes everything except the records. The status is written before the cgroup is removed, so that a later failure cannot lose it.
+/// Cleans up after the task, leaving only the state files. The exit status is written before the cgroup is removed, so that a later failure
+/// cannot lose it.
 fn finish(dir: &Path, cgroup: &Cgroup, mut status: ExitStatus) -> ExitCode {
     let killed = cgroup.kill_all(TrackedProcesses::default(), supervise::reap_orphans);
     external::remove_task(dir, &mut status);

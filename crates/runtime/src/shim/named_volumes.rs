@@ -10,7 +10,8 @@ use crate::ids::IdMap;
 use crate::mount::{Root, fd_path};
 use crate::spec::TaskSpec;
 
-/// Runs before anything else is mounted in `image`, so only the image's own files are copied.
+/// Creates the task's named volumes that do not exist yet. Must run before anything else is mounted in `image`, so that only the image's
+/// own files are copied.
 pub(super) fn create_missing(spec: &TaskSpec, image: &Root) -> Result<(), SystemError> {
     for (path, from) in spec.options.named_volumes.iter().filter(|(path, _)| !path.exists()) {
         let source = from.as_ref().and_then(|dir| image.find(dir).ok());

@@ -18,7 +18,7 @@ use crate::spec::LogSpec;
 /// Maximum read from one stream before the others are served.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Both streams; none when the task's logs are disabled.
+/// The task's stdout and stderr streams. There are none if its logs are disabled.
 pub(super) struct Output {
     streams: Vec<Stream>,
     buffer: Box<[u8]>,

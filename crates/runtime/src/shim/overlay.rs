@@ -22,7 +22,7 @@ const FLAGS: MsFlags = MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV);
 pub(super) struct Overlays(Vec<OwnedFd>);
 
 impl Overlays {
-    /// Makes it possible to create `path`, unless it exists.
+    /// If `path` does not exist, makes its nearest existing ancestor writable so that it can be created.
     pub(super) fn allow_creating(&mut self, root: &Root, path: &Path) -> Result<(), SystemError> {
         match path.ancestors().find(|at| root.find(at).is_ok()) {
             Some(existing) if existing != path => self.make_writable(root, existing),
@@ -41,7 +41,7 @@ impl Overlays {
         let (lower, upper, work) = (fd_path(&dir), scratch.join("upper"), scratch.join("work"));
         fs::create_dir_all(&upper).and_then(|()| fs::create_dir(&work)).context(operation)?;
         fs::set_permissions(&upper, fs::Permissions::from_mode(0o755)).context(operation)?;
-        // An overlay shows none of the mounts below its lower directory, so they are mounted again on top of it.
+        // Clone the submounts first: an overlay hides the mounts below its lower directory, so they are reattached on top of it.
         let submounts = submounts(&lower)?;
         mount_new(
             "overlay",
@@ -53,7 +53,7 @@ impl Overlays {
         submounts.into_iter().try_for_each(|(at, tree)| tree.attach(root.find(&path.join(at)).context(operation)?.as_fd()))
     }
 
-    /// Remounts the file systems themselves, which also covers copies of their mounts.
+    /// Makes the overlays read-only by remounting the file systems themselves, which also affects copies of their mounts.
     pub(super) fn make_read_only(self) -> Result<(), SystemError> {
         self.0.iter().try_for_each(|overlay| mount_new("overlay", &fd_path(overlay), FLAGS | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY, ""))
     }
@@ -65,7 +65,7 @@ fn submounts(dir_path: &Path) -> Result<Vec<(PathBuf, DetachedTree)>, SystemErro
     let mounts = MountInfo::all()?;
     let points: BTreeSet<&Path> = mounts.iter().filter(|m| m.point != path).filter_map(|m| m.point.strip_prefix(&path).ok()).collect();
     let outermost = points.iter().filter(|point| !point.ancestors().skip(1).any(|above| points.contains(above)));
-    // A mount point that cannot be found is already hidden.
+    // Skip mount points that cannot be found, because they are already hidden.
     let visible = outermost.filter_map(|point| Some((point.to_path_buf(), dir.find_no_follow(point).ok()?)));
     visible.map(|(point, found)| Ok((point, DetachedTree::clone_of(&fd_path(&found))?))).collect()
 }

@@ -1,4 +1,4 @@
-//! Mounts host paths so that a task never stores a file under another user ID than its own.
+//! Mounts host paths with ID mapping, so that files written by a task are never stored under a user ID other than the one the task sees.
 
 use super::{
     StartError,
@@ -17,7 +17,7 @@ use nix::{
 use std::{os::fd::AsFd, path::Path};
 
 impl Builder<'_> {
-    /// Mounts `source`, which refers to the canonical host path `name`.
+    /// Mounts `source`, which refers to the canonical host path `host_path`.
     ///
     /// The kernel ID-maps a tree either entirely or not at all. If that fails, each mount is mapped individually. An unmappable directory
     /// is rejected if it is writable, and an unmappable mount below it becomes read-only.
@@ -40,7 +40,7 @@ impl Builder<'_> {
         self.attach(tree, source, destination)?;
         let attached = self.root.find(destination).context(|| format!("find {}", destination.display()))?;
         let attached = Root::open(&fd_path(&attached))?;
-        // A network share that needs no change is not even looked up, because its server may hang.
+        // Skip mounts that need no change. A network share is then not even looked up, because its server may hang.
         let is_kept = |mount: &MountInfo| mount.is_volatile() || mount.point.starts_with(PRIVATE) || (access.read_only && mount.is_share());
         for mount in mounts.below(name).into_iter().filter(|mount| !is_kept(mount)) {
             self.map_submount(&attached, mount.point.strip_prefix(name).unwrap_or(&mount.point), access)?;
@@ -51,7 +51,7 @@ impl Builder<'_> {
     fn map_submount(&self, tree: &Root, path: &Path, access: Access) -> Result<(), SystemError> {
         let operation = || format!("find the mount {} below a host path", path.display());
         let mount = match tree.find_no_follow(path) {
-            // Hidden by another mount, or unmounted meanwhile.
+            // The mount is hidden by another mount, or has been unmounted.
             Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => return Ok(()),
             Err(_) if access.read_only => return Ok(()),
             found => found.context(operation)?,
@@ -60,7 +60,8 @@ impl Builder<'_> {
         if !copy.map_root_ids(self.user_namespace.as_fd())? {
             return make_read_only(mount.as_fd()).context(|| format!("make the mount {} below a host path read-only", path.display()));
         }
-        // In the original's place, the copy still follows an unmount on the host. A locked original is covered instead.
+        // Replace the original with the ID-mapped copy, so that an unmount on the host still propagates to the copy. If the original is
+        // locked and cannot be unmounted, mount the copy over it.
         match umount2(&fd_path(&mount), MntFlags::MNT_DETACH) {
             Ok(()) | Err(Errno::EINVAL) => copy.attach(tree.find_no_follow(path).context(operation)?.as_fd()),
             Err(errno) => Err(SystemError::new(format!("replace the mount {} below a host path", path.display()), errno)),

@@ -116,7 +116,7 @@ fn prepare(plan: &Plan<'_>) -> Result<(), SystemError> {
     if plan.no_new_privs {
         nix::sys::prctl::set_no_new_privs().context(|| "set no_new_privs")?;
     }
-    // Last, because a change of user clears it. As in a container, the task must not outlive its shim.
+    // Set the parent-death signal last, because a change of user clears it. As in a container, the task must not outlive its shim.
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the task to its shim")
 }
 

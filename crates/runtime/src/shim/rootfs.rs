@@ -1,5 +1,6 @@
-//! Builds a container's root file system, as host root in the shim's own mount namespace. The base is a small tmpfs with the host's
-//! programs (`exec`) or an image's layers, and the task's directories and volumes are mounted on top.
+//! Builds a container's root file system, as host root in the shim's own mount namespace. The base is either an image's layers, or for
+//! `exec` a small tmpfs with read-only mounts of the host's programs (the host view). The task's directories and volumes are mounted on
+//! top.
 //!
 //! It is built before libcontainer starts because the data directory may be below a directory that only root can enter, and because mounts
 //! in the shim's namespace disappear with its last process, however that exits, so nothing can leak on the host.
@@ -32,8 +33,8 @@ use crate::user::{self, Identity};
 /// Mount point of the task's file system, in the shim's mount namespace only. Every parent directory must be world-accessible, because the
 /// container's root is unprivileged on the host.
 pub(super) const ROOTFS: &str = "/run/floe/shim/rootfs";
-/// The tmpfs that holds all of these paths. It includes libcontainer's configuration and state, outside the task's view. They contain the
-/// task's environment, and need no cleanup because the tmpfs disappears with the shim's mount namespace.
+/// Mount point of the shim's private tmpfs, which holds all of these paths. That includes libcontainer's configuration and state, which the
+/// task cannot see. They contain the task's environment, and need no cleanup because the tmpfs disappears with the shim's mount namespace.
 pub(super) const PRIVATE: &str = "/run/floe/shim";
 /// Mount point of an image's scratch directory.
 pub(super) const SCRATCH: &str = "/run/floe/shim/u";
@@ -91,7 +92,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     } else {
         mount_cgroup_view(cgroup)?;
     }
-    // Later host mounts no longer propagate to the task.
+    // Stop later host mounts from propagating to the task.
     set_propagation(Path::new(PRIVATE), MsFlags::MS_PRIVATE)?;
     builder.mount_all(&propagating)?;
     if let Some(dir) = &spec.allocs_mount {
@@ -101,7 +102,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     Ok(Rootfs { root, identity, user_namespace, overlays })
 }
 
-/// The root of a task without an image. It is a mount point because hooks call `pivot_root` on it.
+/// Creates the empty root of a task without an image. It is made a mount point because hooks call `pivot_root` on it.
 fn empty_root() -> Result<Root, SystemError> {
     let path = Path::new(ROOTFS);
     DetachedTree::clone_of(path)?.attach(open_dir(path)?.as_fd())?;
@@ -126,7 +127,8 @@ pub(super) struct Builder<'a> {
     pub(super) spec: &'a TaskSpec,
     identity: Identity,
     pub(super) user_namespace: OwnedFd,
-    /// The directories mounted so far, in order, each with its source without an ID map; `None` if nothing may be created in it.
+    /// The directories mounted so far, in order. Each container path is paired with its source directory, opened without ID mapping, or
+    /// with `None` if nothing may be created in it.
     pub(super) sources: Vec<(PathBuf, Option<Root>)>,
     pub(super) overlays: Overlays,
 }
@@ -146,7 +148,8 @@ impl Builder<'_> {
         self.merge_task_dir()
     }
 
-    /// Hooks create links beside the host's libraries. The Nix store and `/run` stay live views, because they change while a task runs.
+    /// Makes the host view's directories writable with overlays, because hooks create symlinks beside the host's libraries. `/nix`, `/run`
+    /// and `/etc` get no overlay, so that the task sees changes made there while it runs.
     fn overlay_view_for_hooks(&mut self) -> Result<(), SystemError> {
         for entry in &self.spec.host_view {
             let is_live = ["/nix", "/run", "/etc"].iter().any(|dir| entry.container.starts_with(dir));
@@ -157,8 +160,8 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Mounts the task's Nix store paths. A symlink is recreated and resolves inside the container, so that its author cannot choose which
-    /// host path gets mounted.
+    /// Mounts the task's Nix store paths. A store path that is a symlink is recreated instead of followed, so that it resolves inside the
+    /// container and its author cannot choose which host path gets mounted.
     fn mount_store_paths(&self) -> Result<(), SystemError> {
         for path in &self.spec.store_paths {
             let operation = || format!("find {}, which the task needs from the Nix store", path.display());
@@ -207,7 +210,8 @@ impl Builder<'_> {
         links.into_iter().try_for_each(|entry| self.mirror_link(entry))
     }
 
-    /// Copies the cache together with ldconfig's configuration, so that a hook which rebuilds it keeps the host's library directories.
+    /// Copies the dynamic linker's cache together with ldconfig's configuration, so that a hook which rebuilds the cache keeps the host's
+    /// library directories.
     fn copy_library_cache(&self, cache: &Path) -> Result<(), SystemError> {
         self.copy(cache, Path::new(LIBRARY_CACHE))?;
         let included = fs::read_dir("/etc/ld.so.conf.d").into_iter().flatten().flatten().map(|entry| entry.path());
@@ -251,7 +255,8 @@ impl Builder<'_> {
 
     pub(super) fn attach(&self, tree: DetachedTree, host: &Path, container: &Path) -> Result<(), SystemError> {
         let target = if host.is_dir() { self.root.ensure_dir(container)? } else { self.root.ensure_file(container)? };
-        // A symlink in the image may point to the root. Mounting there would hide the validated root from later path-based mounts.
+        // Refuse to mount on the root, to which a symlink in the image may point. That would hide the validated root from later path-based
+        // mounts.
         if fs::read_link(fd_path(&target)).is_ok_and(|path| path == Path::new(ROOTFS)) {
             return Err(SystemError::new(
                 format!("mount at {}", container.display()),
@@ -316,7 +321,8 @@ impl Builder<'_> {
         }
         match self.spec.logs.dir.strip_prefix(host) {
             Ok(inside) if !inside.as_os_str().is_empty() && !self.spec.logs.disabled => {
-                // Another task of the allocation may replace it with a symlink at any time.
+                // Resolve the log directory within the allocation's shared directory and mount it by descriptor, because another task of
+                // the allocation may replace it with a symlink at any time.
                 let fd = Root::open(host)?.find(inside).context(|| format!("find {} to mount it", self.spec.logs.dir.display()))?;
                 self.mount_read_only(&fd_path(&fd), &Path::new("/alloc").join(inside))
             }
@@ -374,8 +380,9 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Creates a mount point below an already mounted directory, in that directory's source: the shim's root has no ID in the mapped mount
-    /// and cannot own files there. The lookup is confined to the source, so a symlink left by a task cannot escape it.
+    /// If `destination` is below an already mounted directory, creates the mount point in that directory's source. It cannot be created
+    /// through the ID-mapped mount, where host root has no ID and so cannot own files. The lookup is confined to the source, so a symlink
+    /// left by a task cannot escape it.
     pub(super) fn make_mount_point(&self, destination: &Path, is_dir: bool) -> Result<(), SystemError> {
         let enclosing = self.sources.iter().rev().find_map(|(at, source)| Some((destination.strip_prefix(at).ok()?, source)));
         if let Some((inside, Some(root))) = enclosing {
@@ -384,8 +391,8 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// ID-maps the tree if needed, and returns whether it shows the on-disk owners. A task with the host's users needs no map and must not
-    /// get one: a bind mount that a CSI plugin makes from a mapped mount could not be mapped for another task.
+    /// ID-maps the tree if needed, and returns whether the task will see the on-disk owners. A task in the host's user namespace needs no
+    /// mapping and must not get one: a bind mount that a CSI plugin makes from a mapped mount could not be mapped for another task.
     pub(super) fn map_ids(&self, tree: &DetachedTree) -> Result<bool, SystemError> {
         Ok(!self.spec.has_user_namespace() || tree.map_ids(self.user_namespace.as_fd())?)
     }
@@ -406,8 +413,8 @@ fn open_dir(path: &Path) -> Result<OwnedFd, SystemError> {
         .context(|| format!("open directory {}", path.display()))
 }
 
-/// sysfs shows the devices of the mounter's network namespace, and the shim has already joined the task's. Only the namespace's owner may
-/// mount it, so this cannot be done inside the container.
+/// Mounts sysfs for the task. It shows the devices of the mounter's network namespace, and the shim has already joined the task's. Only the
+/// namespace's owner may mount it, so this cannot be done inside the container.
 fn mount_sysfs(spec: &TaskSpec) -> Result<(), SystemError> {
     let mut flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     flags.set(MsFlags::MS_RDONLY, !spec.is_privileged());

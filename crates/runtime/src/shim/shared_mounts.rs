@@ -15,7 +15,8 @@ use crate::mount::{Access, DetachedTree, Root, fd_path};
 use crate::spec::TaskSpec;
 use crate::volumes::open_volume;
 
-/// Clones the sources. A task that cannot mount needs none, because only host-to-task propagation can affect it.
+/// Clones the source of each bidirectional mount. These are skipped for a task that is not allowed to mount, because only host-to-task
+/// propagation can affect it.
 pub(super) fn clone_sources(spec: &TaskSpec) -> Result<Vec<(DetachedTree, &Path)>, StartError> {
     let mut trees = Vec::new();
     let can_mount = spec.is_privileged() || (!spec.has_user_namespace() && spec.capabilities.iter().any(|name| name == "SYS_ADMIN"));

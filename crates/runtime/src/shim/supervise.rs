@@ -52,7 +52,8 @@ pub(super) fn supervise(
                 was_interrupted = true;
             }
         }
-        // Before checking for an exit, so that a task that writes and exits immediately is not truncated by a full pipe.
+        // Copy output before checking for an exit, so that the output of a task that writes and exits immediately is not truncated by a
+        // full pipe.
         output.pump();
         if let Some(status) = reap(task.child) {
             break task.link.as_ref().and_then(super::link::ConnectedLink::wait_status).unwrap_or(status);
@@ -60,7 +61,7 @@ pub(super) fn supervise(
     };
     let finished_at_ns = now_ns();
     let mut status = task.exit_pipe.and_then(super::external::read_exit_status).unwrap_or_else(|| decode(wait_status));
-    // A clean exit in response to an outside signal does not mean that the work is complete.
+    // Report an error if the task exited cleanly after the shim was signalled from outside floe, because its work may be incomplete.
     if was_interrupted && status.is_success() {
         status.error = Some("it was terminated from outside of floe, for example by a machine shutdown".to_owned());
     }
@@ -79,7 +80,7 @@ fn wait_for_event(signals: &SignalFd, output: &Output, task: &RunningTask) -> Re
     }
 }
 
-/// The shim was told to terminate, as at host shutdown: sends the task its kill signal. The shim exits after the task.
+/// Sends the task its kill signal when the shim is told to terminate, as at host shutdown. The shim exits after the task.
 fn send_kill_signal(spec: &TaskSpec, task: &RunningTask) {
     if let Ok(Some(pidfd)) = task.task.open() {
         drop(process::send_signal(pidfd.as_fd(), spec.kill_signal));

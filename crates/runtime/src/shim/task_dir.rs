@@ -1,4 +1,4 @@
-//! Files that templates and artifacts put into the task directory itself, beside `local/` and `secrets/`.
+//! Exposes to a container the files that templates and artifacts put into the task directory itself, beside `local/` and `secrets/`.
 //!
 //! A container must never be able to write to the top level of that directory: the agent and the shim open its entries by path, as root.
 
@@ -14,10 +14,10 @@ use super::rootfs::Builder;
 use crate::error::{Context, SystemError};
 use crate::mount::{Access, Root, fd_path, mount_new};
 
-/// Where an `exec` task has its task directory. Single files are symbolic links into it: a template is replaced by a rename, which a
-/// bind mount of the file would not follow.
+/// Mount point of the task directory in an `exec` container. Individual files are exposed as symlinks into it, because a template is
+/// updated by a rename, which a bind mount of the file would not follow.
 const MOUNT_POINT: &str = "/run/task";
-/// The agent's own directory.
+/// Subdirectory of the task directory that is private to the agent.
 const PRIVATE: &str = "private";
 /// Top-level names with a fixed meaning in an `exec` task's root.
 const RESERVED: [&str; 8] = ["alloc", "dev", "local", PRIVATE, "proc", "secrets", "sys", "tmp"];
@@ -55,7 +55,8 @@ impl Builder<'_> {
         self.mount_subdirectory(&source, inside, Access::READ_WRITE)
     }
 
-    /// Mounts the whole task directory: its top level read-only, its subdirectories with `access`, and the agent's own ones empty.
+    /// Mounts the whole task directory: its top level read-only and its subdirectories with `access`. The agent's private subdirectories
+    /// are hidden by empty mounts.
     pub(super) fn mount_task_dir(&mut self, destination: &Path, access: Access) -> Result<(), SystemError> {
         let spec = self.spec;
         self.make_mount_point(destination, true)?;
@@ -79,8 +80,8 @@ impl Builder<'_> {
     }
 }
 
-/// Opens a path below the task directory, and creates it as a directory if it is missing. Links resolve within its first component, so that
-/// none leads to the task directory itself or to the agent's directories.
+/// Opens a path below the task directory, and creates it as a directory if it is missing. Symlinks are resolved as if the path's first
+/// component were the root, so that they cannot reach the task directory itself or the agent's directories.
 pub(super) fn open_below(task_dir: &Path, path: &Path) -> Result<OwnedFd, SystemError> {
     let mut parts = path.iter();
     let (dir, first) = (Root::open(task_dir)?, Path::new(parts.next().unwrap_or_default()));

@@ -35,8 +35,8 @@ impl JobMount<'_> {
     }
 }
 
-/// Orders the mounts outermost first, so that none hides another. The second list has the mounts that receive host propagation or are below
-/// `/sys`, and the mounts inside them; they are mounted after the task's tree is made private.
+/// Orders the mounts outermost first, so that none hides another, and splits them into two lists. The second has the mounts that receive
+/// host propagation or are below `/sys`, and the mounts nested in them; they are mounted after the task's tree is made private.
 pub(super) fn ordered_mounts(spec: &TaskSpec) -> (Vec<JobMount<'_>>, Vec<JobMount<'_>>) {
     let mut all: Vec<JobMount<'_>> = spec.binds.iter().map(JobMount::Bind).chain(spec.volumes.iter().map(JobMount::Volume)).collect();
     all.sort_by_key(|mount| mount.destination().components().count());

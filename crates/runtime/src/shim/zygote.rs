@@ -31,21 +31,22 @@ pub(super) fn main() -> Result<ExitCode, SystemError> {
         ));
     }
     let agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned().context(|| "take the socket")?);
-    // Otherwise every shim would inherit the socket.
+    // Replace standard input, because every shim would otherwise inherit the socket.
     dup2_stdin(File::open("/dev/null").context(|| "open /dev/null")?).context(|| "close standard input")?;
-    // Shims are never waited for; they record their status in files.
+    // Ignore SIGCHLD: shims are never waited for, because they record their status in files.
     set_child_signal(SigHandler::SigIgn)?;
     let (mut dir, mut has_left_unit) = ([0; MAX_PATH_BYTES], false);
     loop {
         let (length, ready) = receive_descriptor(&agent, &mut dir).context(|| "listen to the agent")?;
         let Some(ready) = ready else { return Ok(ExitCode::SUCCESS) };
         let path = Path::new(OsStr::from_bytes(dir.get(..length).unwrap_or_default()));
-        // Once the zygote has left the agent's unit, new shims start outside it. Each shim reports failures here itself.
+        // Leave the agent's service unit, so that new shims start outside it. A failure is ignored, because each shim retries and reports
+        // the error itself.
         if !has_left_unit {
             let spec = records::read::<TaskSpec>(&path.join(TASK));
             has_left_unit = matches!(spec, Ok(Some(spec)) if super::leave_unit(&spec).is_ok());
         }
-        // The agent has timed out or exited, and no longer wants the task.
+        // Skip the task if the agent has closed its end of the pipe: it has timed out or exited.
         if poll(&mut [PollFd::new(ready.as_fd(), PollFlags::empty())], PollTimeout::ZERO).is_ok_and(|gone| gone > 0) {
             continue;
         }

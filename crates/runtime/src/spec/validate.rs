@@ -134,7 +134,7 @@ impl TaskSpec {
             return Err(self.invalid("work_dir", format!("{} must be an absolute path without '..'", dir.display())));
         }
         for bind in &self.binds {
-            // Monitoring agents mount parts of the host's sysfs at their usual place.
+            // Allow a `/sys` path to be bound at the same path, because monitoring agents mount parts of the host's sysfs that way.
             if !(bind.source == bind.destination && bind.source.starts_with("/sys") && is_plain_absolute(&bind.source)) {
                 self.validate_destination("binds", &bind.destination)?;
             }

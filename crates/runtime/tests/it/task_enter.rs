@@ -72,7 +72,7 @@ fn image(fixture: &Fixture) -> ImageRoot {
     }
 }
 
-/// A task that describes itself and then keeps running.
+/// A task that prints its own privileges, limits and namespaces, and then keeps running.
 fn describing_task(fixture: &Fixture, driver: Driver) -> TaskSpec {
     let mut spec = fixture.spec(driver, "/bin/sh", &["-c", &format!("{DESCRIBE_SELF}; echo END; while :; do sleep 1; done")]);
     if driver == Driver::Image {

@@ -21,7 +21,8 @@ fn pid_1_has_the_tasks_output_reaps_orphans_and_forwards_signals() {
 fn a_task_runs_where_the_init_program_cannot() {
     let fixture = Fixture::new("noinit");
     let mut spec = fixture.exec("readlink /proc/1/exe || exit 7");
-    // The memfd cannot be written under this limit. PID 1 stays a copy of the shim, which the task must not inspect.
+    // Under this limit the init executable cannot be written to its memfd. PID 1 then stays a fork of the shim, which the task must not be
+    // able to inspect.
     spec.ulimits.push(floe_runtime::Ulimit { name: "fsize".to_owned(), soft: 0, hard: 0 });
     assert_eq!(fixture.run(&spec).exit_code, 7, "{}", fixture.stdout());
 }
@@ -30,7 +31,8 @@ fn a_task_runs_where_the_init_program_cannot() {
 fn signals_that_the_agent_ignores_are_not_ignored_in_tasks() {
     let fixture = Fixture::new("ignored");
     let wrapper = fixture.path("wrapper");
-    // Copied by a separate process: a file that this process has open for writing while another test forks cannot be executed.
+    // Copy the script with a separate process, because a file that this process has open for writing while another test forks cannot be
+    // executed.
     fs::write(fixture.path("text"), format!("#!/bin/sh\ntrap '' INT QUIT HUP 37\nexec {} \"$@\"\n", shim_exe().display())).unwrap();
     assert!(std::process::Command::new("cp").arg(fixture.path("text")).arg(&wrapper).status().unwrap().success());
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();

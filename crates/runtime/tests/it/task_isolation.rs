@@ -35,7 +35,7 @@ fn task_has_no_privileges() {
 #[test]
 fn store_symlink_does_not_expose_host_files() {
     let fixture = Fixture::new("store");
-    // Not below /tmp, which the task's own directory covers.
+    // The fake store is not below /tmp, which the task's own /tmp would hide.
     let store = tempfile::tempdir_in("/run").unwrap();
     let [package, other, inside, outside] = ["package", "other", "inside", "outside"].map(|name| store.path().join(name));
     for dir in [&package, &other] {
@@ -194,8 +194,9 @@ fn kernel_interfaces_are_denied_even_to_root() {
 #[test]
 fn system_calls_outside_of_the_profile_fail_with_eperm() {
     let fixture = Fixture::new("seccomp");
-    // Numbers of x86_64: mount, ptrace, keyctl, bpf, perf_event_open, kexec_load, init_module, swapon, reboot, setns, unshare,
-    // open_by_handle_at, userfaultfd, io_uring_setup, pivot_root, clock_settime, process_vm_readv, add_key; then clone3, which is ENOSYS.
+    // System call numbers on x86_64: mount, ptrace, keyctl, bpf, perf_event_open, kexec_load, init_module, swapon, reboot, setns, unshare,
+    // open_by_handle_at, userfaultfd, io_uring_setup, pivot_root, clock_settime, process_vm_readv, add_key; then clone3, which fails with
+    // ENOSYS.
     let script = "import ctypes, errno
 libc = ctypes.CDLL(None, use_errno=True)
 for n in (165, 101, 250, 321, 298, 246, 175, 167, 169, 308, 272, 304, 323, 425, 155, 227, 310, 248, 435):
@@ -363,7 +364,7 @@ fn memory_between_reservation_and_maximum_is_allowed() {
     spec.resources.memory_bytes = 10 << 20;
     spec.resources.memory_max_bytes = Some(128 << 20);
     assert!(fixture.run(&spec).is_success());
-    // Only cgroup v2 protects a reservation, and only as far as the parent's protection covers it.
+    // Only cgroup v2 protects reserved memory (`memory.low`), and only up to the parent cgroup's `memory.low`.
     if let floe_runtime::Layout::V2 { root } = fixture.cgroup().layout() {
         let protected = || fs::read_to_string(root.join(&spec.cgroup_parent).join("memory.low")).unwrap();
         let (handle, process) = fixture.start(&floe_runtime::TaskSpec { resources: spec.resources.clone(), ..fixture.exec("sleep 1000") });

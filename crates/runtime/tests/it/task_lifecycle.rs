@@ -39,7 +39,7 @@ fn unhandled_signal_kills_the_program() {
 fn a_signal_reaches_a_handler() {
     for driver in DRIVERS {
         let fixture = Fixture::new("handler");
-        // dash loses a signal that arrives while it starts a program, so it waits on one that is already running.
+        // dash loses a signal that arrives while it starts a program, so the script waits on a background program that is already running.
         let script = "trap 'echo got it; exit 7' HUP; sleep 1000 & echo ready; wait";
         let (handle, process) = fixture.start(&fixture.spec(driver, "/bin/sh", &["-c", script]));
         fixture.wait_for_output("ready");

@@ -113,7 +113,8 @@ fn find_target(spec: &TaskSpec, started: &records::Started) -> Result<Option<(Ow
     let operation = || "find the task's init process";
     let is_init = spec.image.as_ref().is_some_and(|image| image.is_init);
     let init = if is_init { task.pid } else { parent_of(task.pid).context(operation)? };
-    // In the host's PID namespace a task can kill its init. It is then reparented to the shim, whose full privileges must not be copied.
+    // Treat the task as exited if its parent is the shim, whose full privileges must not be copied. That happens when a task in the host's
+    // PID namespace kills its init.
     if init == started.shim.pid {
         return Ok(None);
     }
@@ -160,7 +161,7 @@ fn run(args: SessionArgs, control: &UnixStream, session: &Cgroup) -> Result<Opti
         ForkResult::Parent { child } => child,
     };
     drop(plan);
-    // The helper's copies would keep the program's streams open.
+    // Redirect the helper's standard streams to /dev/null, because its copies would keep the program's streams open.
     let null = File::options().read(true).write(true).open("/dev/null").context(|| "open /dev/null")?;
     dup2_stdin(&null).and_then(|()| dup2_stdout(&null)).and_then(|()| dup2_stderr(&null)).context(|| "close the streams")?;
     let mut message = String::new();
@@ -238,7 +239,7 @@ fn enter_and_fork(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unis
         namespaces |= CloneFlags::CLONE_NEWUSER;
     }
     setns(plan.target.as_fd(), namespaces).context(|| "enter the task's namespaces")?;
-    // Must follow the change of credentials, which clears it.
+    // Set the parent-death signal after the change of credentials, which clears it.
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the exec supervisor to its helper")?;
     if getppid() != helper {
         return Err(StartError::Exec("the helper has ended".to_owned()));

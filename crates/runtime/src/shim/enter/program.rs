@@ -20,7 +20,7 @@ use crate::shim::{StartError, argv, envp, raw};
 use crate::spec::{Driver, TaskSpec};
 use crate::user::{self, Identity};
 
-/// Value of `DEFAULT_TERM` if the task does not set it.
+/// Value of `TERM` if the task does not set it.
 const DEFAULT_TERM: &str = "xterm";
 
 /// A resolved program, with its arguments and environment.
@@ -97,7 +97,7 @@ impl Program {
         }
         self.set_up_streams(plan)?;
         chdir(&self.work_dir).context(|| format!("change to {}", self.work_dir.display()))?;
-        // Must follow the change of user, which clears it.
+        // Set the parent-death signal after the change of user, which clears it.
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the program to its supervisor")?;
         match &self.filter {
             Some(filter) => filter.load().context(|| "load the system call filter"),

@@ -47,7 +47,7 @@ pub(super) fn set_controlling(slave: &OwnedFd) -> nix::Result<()> {
     Errno::result(unsafe { libc::ioctl(slave.as_fd().as_raw_fd(), libc::TIOCSCTTY, 0) }).map(drop)
 }
 
-/// Makes a new terminal the standard streams of a container's init, and sends its master to the shim over `link`.
+/// Makes a new terminal the standard streams of a container's init, and sends its master over `link`, init's socket to the shim.
 pub(in crate::shim) fn become_console(link: std::os::fd::RawFd) -> io::Result<()> {
     let Terminal { master, slave } = create(true)?;
     // SAFETY: init keeps the link open for as long as it runs.

@@ -171,7 +171,7 @@ impl Drop for Fixture {
     fn drop(&mut self) {
         let cgroup_leaked = self.cgroup().exists();
         let destroyed = destroy(&self.shim_dir());
-        // The zygote may be in this test's cgroup. The next test that needs it restarts it.
+        // Stop the zygote, which may be in this test's cgroup. The next test that needs it restarts it.
         zygote().stop();
         let removed = Cgroup::new(&self.parent).unwrap().remove();
         // A test that already failed only cleans up.
