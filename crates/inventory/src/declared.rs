@@ -1,4 +1,5 @@
-//! A validated inventory with its defaults filled in. It is decoded from the output of the Nix rules, so nothing is validated again here.
+//! A validated inventory with its defaults filled in. It is decoded from the output of the Nix validation rules (`nix/lib/inventory.nix`),
+//! so nothing is validated again here.
 
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
@@ -116,7 +117,7 @@ pub struct Host {
     pub target_user: String,
     /// The host's tunnel settings, if the cluster uses WireGuard.
     pub wireguard: Option<Tunnel>,
-    /// The public key that its secrets are encrypted for, with agenix or sops-nix.
+    /// The public key used to encrypt the host's secrets with agenix or sops-nix.
     pub recipient: Option<String>,
 }
 
@@ -124,7 +125,8 @@ pub struct Host {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tunnel {
-    /// The tunnel address. It is also the host's address, unless the tunnels are only prepared.
+    /// The tunnel address. It is also the host's address, unless `cluster.wireguard.prepare` is set, which creates the tunnels without
+    /// using them.
     pub address: String,
     /// Path of the private key on the host.
     pub private_key_file: String,

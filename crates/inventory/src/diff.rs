@@ -66,7 +66,7 @@ pub(crate) fn diff_host(declared: &DeclaredCluster, running: &RunningCluster, pa
         differences.push(Difference { host: host.name.clone(), what: attribute.to_owned(), declared, running });
     };
     let endpoint = declared.endpoint(host);
-    // A down node is only a leftover of a former client, unless the host is declared as a client.
+    // Ignore a down node unless the host is declared as a client: it is only the stale record of a former client.
     let node = pair.node.filter(|n| n.is_live() || host.role.is_client());
     let Some(role) = Role::from_flags(pair.server.is_some(), node.is_some()) else {
         record(HOST, &format!("{} at {endpoint}", host.role), NONE);
@@ -89,7 +89,7 @@ pub(crate) fn diff_host(declared: &DeclaredCluster, running: &RunningCluster, pa
     if let Some(node) = node.filter(|_| host.role.is_client()) {
         diff_node(host, node, &mut record);
     }
-    // The version of a down node is stale.
+    // Ignore the version of a down node, which is stale.
     let node_version = node.filter(|n| host.role.is_client() && n.is_live()).map(|n| n.version.as_str());
     if let (Some(newest), Some(version)) = (running.newest_version(), server.and_then(|s| s.version.as_deref()).or(node_version))
         && version != newest

@@ -23,7 +23,7 @@ const RULES_FILE: &str = ".floe-rules.nix";
 const DATA_FILE: &str = ".floe-data.json";
 const ROOT_FILE: &str = ".floe-check.nix";
 
-/// Applies the rules to `given`. The cluster and hosts are evaluated only if there are no errors.
+/// Nix code that applies the rules to the inventory bound to `given`. The cluster and hosts are evaluated only if there are no errors.
 const CHECK: &str = "
   found = import ./.floe-rules.nix given;
 in
@@ -154,7 +154,8 @@ fn evaluate(root: &str, files: &OverlayFiles<'_>) -> Result<Value, EvalError> {
 fn read_error(error: &EvalError, is_function: bool) -> ReadError {
     let text: Vec<String> = error.to_string().lines().filter(|l| !l.contains("(.floe-")).map(str::to_owned).collect();
     let text = text.join("\n");
-    // floe reads no files outside the directory, but Nix does. An attribute missing from floe's `lib` may exist in nixpkgs' `lib`.
+    // Two more errors mean that real Nix may succeed: it can read files outside the inventory's directory, and nixpkgs' `lib` may have an
+    // attribute that floe's `lib` lacks.
     let is_outside =
         error.kind == ErrorKind::File && error.message.contains("is refused:") || error.message.contains("leaves the job file's directory");
     let is_missing_from_lib = is_function && error.kind == ErrorKind::Evaluation && error.message.starts_with("attribute '");
@@ -164,7 +165,7 @@ fn read_error(error: &EvalError, is_function: bool) -> ReadError {
     }
 }
 
-/// The inventory's folder, with the rules and the data in it.
+/// The inventory's directory, overlaid with the virtual rules and data files.
 struct OverlayFiles<'a> {
     files: &'a dyn Files,
     data: &'a str,

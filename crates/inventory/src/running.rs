@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// A Raft member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
-    /// The ID, derived from the server's key. It follows the machine's data, not its name.
+    /// The ID, derived from the server's key. It is tied to the machine's data directory, not to its name.
     pub id: String,
     /// The agent's name.
     pub name: String,

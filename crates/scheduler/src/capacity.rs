@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 /// Maximum number of blocked jobs that one query considers, highest priority first.
 pub const MAX_JOBS: usize = 200;
 
-/// The jobs of a pool that wait in a blocked evaluation, highest priority first. More nodes do not help a system job.
+/// The jobs of a pool that wait in a blocked evaluation, highest priority first. Excludes system jobs, which more nodes would not unblock.
 pub fn blocked_jobs(view: &State, pool: &str) -> Vec<JobKey> {
     let jobs = view.evals().filter(|eval| eval.status == EvalStatus::Blocked).filter_map(|eval| view.job(&eval.job_key()));
     let jobs = jobs.filter(|job| job.node_pool == pool && !job.stop && !job.job_type.is_system());
@@ -16,18 +16,19 @@ pub fn blocked_jobs(view: &State, pool: &str) -> Vec<JobKey> {
     ordered.into_iter().take(MAX_JOBS).map(|(_, key)| key).collect()
 }
 
-/// How many more nodes like `template` the pool's blocked placements would use, at most `limit`. Without a template, one if any is blocked.
+/// How many more nodes like `template` the pool's blocked placements would use, at most `limit`. Without a template, returns 1 if any
+/// placement is blocked.
 pub fn extra_nodes(view: &State, pool: &str, template: Option<&Node>, limit: usize, now: Timestamp) -> usize {
     let mut sim = Simulation::new(view, now);
     let mut waiting = blocked_jobs(view, pool);
-    // A node may have joined since they were blocked.
+    // Retry the blocked jobs on the existing nodes first: a node may have joined since they were blocked.
     waiting.retain(|job| !sim.schedule_job(job));
     let Some(template) = template else { return usize::from(!waiting.is_empty()) };
     let mut extra = 0;
     while extra < limit && !waiting.is_empty() {
         let node = simulated_node(template, extra);
         let id = node.id.clone();
-        // System jobs take their share first.
+        // Schedule system jobs on the new node first, since they use part of its capacity.
         for eval in sim.apply(Command::RegisterNode { node: Box::new(node) }) {
             sim.schedule_eval(&eval);
         }
@@ -44,7 +45,7 @@ pub fn extra_nodes(view: &State, pool: &str, template: Option<&Node>, limit: usi
 /// Whether the other nodes have capacity for everything on `nodes`, except system jobs.
 pub fn fits_without(view: &State, nodes: &[NodeId], now: Timestamp) -> bool {
     let mut sim = Simulation::new(view, now);
-    // Blocked work may be about to start on a node that has just joined.
+    // Schedule the blocked jobs first: they may be about to use a node that has just joined.
     for job in nodes.first().and_then(|id| view.node(id)).map(|node| blocked_jobs(view, &node.node_pool)).unwrap_or_default() {
         sim.schedule_job(&job);
     }

@@ -21,12 +21,12 @@ impl<'a> CoreRequests<'a> {
         Self { requests, total, needs_upgrade: false }
     }
 
-    /// Refuses core requests, because some servers would not check reservations for conflicts.
+    /// Marks the requests as infeasible until all servers are upgraded, because older servers do not check reservations for conflicts.
     pub(crate) fn require_upgrade(&mut self) {
         self.needs_upgrade = self.total > 0;
     }
 
-    /// The CPU MHz that the requested cores amount to on `node`.
+    /// The CPU, in MHz, that the requested cores provide on `node`.
     pub(crate) fn amounts(&self, node: &Node) -> Amounts {
         let total = i64::try_from(self.total).unwrap_or(i64::MAX);
         Amounts { cpu_mhz: total.saturating_mul(node.core_mhz()), ..Amounts::default() }

@@ -1,4 +1,4 @@
-//! Groups that wait for `depends_on` stay queued in a blocked evaluation, which the leader releases.
+//! Keeps groups with an unmet `depends_on` queued in a blocked evaluation, which the leader later unblocks.
 
 use crate::{Request, draft::Draft};
 use floe_model::{EvalStatus, Job};
@@ -6,7 +6,8 @@ use floe_model::{EvalStatus, Job};
 /// Queues the groups of `job` whose dependencies are unmet.
 pub(crate) fn queue(request: &Request<'_>, job: &Job, draft: &mut Draft) {
     let waiting: Vec<_> = job.task_groups.iter().filter_map(|g| Some((g, request.view.blocking_dependency(job, g)?))).collect();
-    // A batch job ends when a stage has failed permanently, so that it does not block its next periodic launch.
+    // Queue nothing for an idle batch job whose groups wait only for its own groups. Such a dependency has failed permanently, and the job
+    // must end so that it does not block its next periodic launch.
     if waiting.is_empty() || (job.job_type.is_batch() && waiting.iter().all(|(_, d)| d.job.is_empty()) && is_idle(request, job, draft)) {
         return;
     }

@@ -12,7 +12,7 @@ pub(crate) const REPLACED: &str = "replaced by a newer version of its job";
 pub(crate) const NODE_DOWN: &str = "lost since its node is down";
 /// Wait reason: the node is down, and must stop the allocation itself before it is replaced.
 pub(crate) const AWAITS_CLIENT_STOP: &str = "its node is down and will stop it first (stop_on_client_after)";
-/// An evaluation that runs once such a node has stopped its allocations.
+/// An evaluation that runs once a down node has stopped its allocations (`stop_on_client_after`).
 pub(crate) const AFTER_CLIENT_STOP: &str = "replaces allocations on down nodes after stop_on_client_after";
 /// Stop reason: the node was removed.
 pub(crate) const NODE_GONE: &str = "lost since its node is gone";
@@ -22,7 +22,7 @@ pub(crate) const RESCHEDULED: &str = "failed and was replaced";
 pub(crate) const RESCHEDULE_PENDING: &str = "failed and will be replaced after a delay";
 /// Stop reason: the node is no longer feasible for a system job.
 pub(crate) const NODE_INFEASIBLE: &str = "its node no longer matches the job";
-/// Stop reason: a start-first replacement was abandoned.
+/// Stop reason: the allocation was started alongside the one it should replace, and the update or drain then ended.
 pub(crate) const ABANDONED: &str = "its update or drain ended before it became healthy";
 /// A replacement that runs beside the old allocation.
 pub(crate) const STARTS_FIRST: &str = "starts before the old allocation stops";

@@ -38,7 +38,7 @@ struct DeviceRequest<'a> {
 pub(crate) struct DeviceAssignment<'a> {
     /// Task name and device.
     pub(crate) devices: Vec<(&'a str, AllocatedDeviceResource)>,
-    /// From -1 to 1; `None` if the matching affinities sum to zero.
+    /// The affinity score, from -1 to 1; `None` if the weights of the matching affinities sum to zero.
     pub(crate) affinity: Option<f64>,
 }
 
@@ -55,7 +55,7 @@ impl<'a> DeviceRequests<'a> {
         Self { requests, needs_upgrade: false }
     }
 
-    /// Refuses device requests, because some servers would not check reservations for conflicts.
+    /// Marks the requests as infeasible until all servers are upgraded, because older servers do not check reservations for conflicts.
     pub(crate) fn require_upgrade(&mut self) {
         self.needs_upgrade = !self.requests.is_empty();
     }

@@ -27,7 +27,7 @@ pub(crate) struct Draft {
     pub(crate) failed: BTreeMap<String, AllocationMetric>,
     /// Number of unplaced allocations by group.
     pub(crate) queued: BTreeMap<String, u64>,
-    /// Whether any of them wait for `depends_on`.
+    /// Whether any queued allocation waits for `depends_on`.
     pub(crate) waits_for_dependencies: bool,
     pub(crate) explanation: Explanation,
 }
@@ -101,8 +101,8 @@ pub(crate) fn finish(request: &Request<'_>, job: Option<&Job>, draft: Draft, ids
     Decision { plan, explanation: draft.explanation }
 }
 
-/// The completed evaluation, plus a blocked one if anything is unplaced. An unblocked evaluation that still cannot place everything blocks
-/// again.
+/// The evaluation marked complete, plus a new blocked evaluation if any allocation is unplaced. If the evaluation was itself blocked
+/// before, it is blocked again instead.
 fn eval_updates(request: &Request<'_>, draft: &Draft, ids: &mut IdSource) -> Vec<Evaluation> {
     let eval = request.eval;
     let mut processed = Evaluation {
@@ -135,7 +135,7 @@ fn was_blocked(eval: &Evaluation) -> bool {
     eval.status == EvalStatus::Blocked || eval.triggered_by == EvalTrigger::QueuedAllocs
 }
 
-/// Node classes are not tracked: any cluster change after `snapshot_index` unblocks the evaluation.
+/// Marks the evaluation as blocked. Node classes are not tracked, so any cluster change after `snapshot_index` unblocks it.
 fn block(eval: &mut Evaluation, draft: &Draft, snapshot_index: u64) {
     eval.status = EvalStatus::Blocked;
     eval.snapshot_index = snapshot_index;
@@ -151,7 +151,7 @@ pub(crate) fn give_up(eval: &Evaluation, pending: &Plan, seed: (u64, u64), attem
     let id: EvalId = IdSource::new(seed).next_uuid().into();
     let processed = pending.on_commit.iter().find(|e| e.id == eval.id);
     let mut queued = processed.map(|e| e.queued_allocations.clone()).unwrap_or_default();
-    // An existing allocation is only updated in place.
+    // Count only new allocations as queued; a placement with a create index is an in-place update.
     for placement in pending.placements.iter().filter(|p| p.create_index == 0) {
         *queued.entry(placement.task_group.clone()).or_default() += 1;
     }

@@ -29,7 +29,8 @@ struct GenericScheduler<'a, 'i> {
     placer: Placer<'a>,
     ids: &'i mut IdSource,
     draft: Draft,
-    /// By group position: the placer's position for the group's fallback version, and that version.
+    /// Fallback versions, keyed by group index. A fallback is the earlier job version that a group keeps running while its update is held
+    /// back or has failed. Each is paired with the index of that version's group in the placer.
     fallbacks: BTreeMap<usize, (usize, &'a Arc<Job>)>,
 }
 
@@ -106,7 +107,7 @@ impl<'a> GenericScheduler<'a, '_> {
         self.placer.stop(alloc, Stop { id: alloc.id.clone(), description: reason.to_owned(), ..Stop::default() });
     }
 
-    /// Creates a deployment for the first placement of a version, and for any update that has none in progress.
+    /// Creates a deployment when a job version is first placed, or when an update has no deployment in progress.
     fn create_deployment(&mut self, results: &[(usize, &'a TaskGroup, ReconcileResult<'a>)]) {
         self.draft.deployment_id = self.deployment.active().map(|d| d.id.clone()).unwrap_or_default();
         if !matches!(self.deployment, CurrentDeployment::None) {
@@ -193,7 +194,7 @@ impl<'a> GenericScheduler<'a, '_> {
             desired_description: descriptions::UPDATED.to_owned(),
             deployment_status: alloc.deployment_status.clone().filter(|_| is_same_deployment),
             deployment_id,
-            // The state keeps the client-reported fields, so the plan omits them.
+            // Omit the client-reported fields from the plan; the state machine keeps their stored values.
             task_states: BTreeMap::<String, TaskState>::new(),
             network_status: None,
             ..alloc.clone()
@@ -273,7 +274,7 @@ impl<'a> GenericScheduler<'a, '_> {
                 None => self.request_with_fallback(position, group, None),
             };
             placement.name = alloc_name(&self.job.id, &group.name, index);
-            // The predecessor's data is unreachable along with its node.
+            // Do not prefer the predecessor's node: the node is unreachable, and so is its data.
             placement.prefer = None;
             let kind = if previous.is_some() { ChangeKind::Migrate } else { ChangeKind::Place };
             self.try_place(group, &placement, kind);
@@ -281,7 +282,7 @@ impl<'a> GenericScheduler<'a, '_> {
         self.place_canaries(position, group, result.canaries);
     }
 
-    /// Whether a migrating allocation keeps running until its replacement can be placed. One stopped by an operator does not.
+    /// Whether a migrating allocation keeps running until its replacement can be placed. False if an operator stopped it.
     fn may_wait(&self, alloc: &Allocation) -> bool {
         let Request { view, eval, now, .. } = *self.request;
         eval.triggered_by != EvalTrigger::AllocStop && floe_state::drain::may_wait(view, alloc, now)

@@ -1,4 +1,4 @@
-//! Which address of a node a port is assigned on, and which ports that address reserves.
+//! Resolves a port's host network to a node address, and lists the ports reserved on that address.
 
 use crate::feasible::target;
 use floe_model::{
@@ -9,7 +9,7 @@ use floe_model::{
 
 /// The name of the port's host network on `node`, with `${meta.x}` and similar resolved.
 pub(crate) fn name<'a>(port: &'a Port, node: &'a Node) -> &'a str {
-    // An empty value must not select the default network.
+    // Keep the unresolved name if it resolves to an empty string, which would otherwise select the default network.
     target::resolve(&port.host_network, node).filter(|name| !name.is_empty()).unwrap_or(&port.host_network)
 }
 

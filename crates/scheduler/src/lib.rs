@@ -99,7 +99,7 @@ pub struct Request<'a> {
 /// The result of one scheduling run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision {
-    /// The state changes and follow-up evaluations. `on_commit` holds the outcome of the evaluation itself.
+    /// The state changes and follow-up evaluations. `on_commit` holds the final status of the scheduled evaluation.
     pub plan: Plan,
     /// A human-readable summary.
     pub explanation: Explanation,
@@ -133,7 +133,7 @@ pub fn schedule(request: Request<'_>) -> Decision {
 /// Fails an evaluation whose plans conflicted too often, and creates a blocked evaluation that retries later.
 ///
 /// `pending` is the plan that would be submitted now; it is not applied. Its placements count as queued, and the blocked evaluation waits
-/// for a change after the state that the plan was based on. `seed` generates the new evaluation's ID.
+/// for the state to change from the snapshot that the plan was based on. `seed` generates the new evaluation's ID.
 pub fn give_up(eval: &Evaluation, pending: &Plan, seed: (u64, u64)) -> Vec<Evaluation> {
     draft::give_up(eval, pending, seed, plan_attempts(eval.job_type))
 }

@@ -53,7 +53,7 @@ impl NodeCache {
 
     /// The nodes in the job's datacenters and pool.
     pub(crate) fn candidates(&mut self, job: &Job) -> Candidates<'_> {
-        // Otherwise the checks of deleted jobs would crowd out those of current jobs.
+        // Clear a full cache, so that the checks of deleted jobs do not crowd out those of current jobs.
         if self.feasibility.is_full() {
             self.feasibility = self.feasibility.cleared();
         }

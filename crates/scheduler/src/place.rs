@@ -34,7 +34,7 @@ use std::{
     sync::Arc,
 };
 
-/// How many nodes scoring zero or less are set aside in the hope of better ones.
+/// How many nodes with a score of zero or less are skipped while searching for better ones.
 const MAX_SKIPPED: usize = 3;
 /// How many node scores an allocation's metrics keep.
 const MAX_NODE_SCORES: usize = 5;
@@ -48,12 +48,13 @@ pub(crate) struct Placer<'a> {
     order: Permutation,
     rng: Rng,
     pub(crate) proposed: ProposedState<'a>,
-    /// Indexed by the group's position in the job.
+    /// The placement rules, by group index.
     rules: Vec<GroupRules<'a>>,
-    /// See [`Placer::discount`].
+    /// Allocations that are about to stop, and are left out of spread and anti-affinity scores. See [`Placer::discount`].
     discounted: BTreeSet<AllocId>,
     config: SchedulerConfig,
-    /// The group for which preemption last failed, with the number of freed nodes then and the last of them.
+    /// The last failed preemption attempt, so that it is not repeated: the group index, and the length and last entry of the freed-node
+    /// list at that time.
     failed_preemption: Option<(usize, usize, Option<NodeId>)>,
 }
 
@@ -65,7 +66,7 @@ pub(crate) struct PlacementRequest {
     pub(crate) is_canary: bool,
     /// Use only free capacity; never preempt.
     pub(crate) is_optional: bool,
-    /// The position of the group in the job.
+    /// The index of the group in the job.
     pub(crate) group: usize,
     pub(crate) id: AllocId,
     pub(crate) name: String,
@@ -203,7 +204,7 @@ impl<'a> Placer<'a> {
         if let Some(reason) = group_reason.or_else(alloc_reason) {
             return Some(format!("its node does not fit any more: {reason}"));
         }
-        // The state machine rechecks the whole node, so an in-place update must leave it within its capacity.
+        // Check the node's total usage: the state machine rejects even an in-place update on a node that is over capacity.
         let load = self.proposed.load(node);
         load.usage.check(node).err().map(|error| format!("its node is too small: {error}"))
     }
@@ -300,7 +301,8 @@ impl<'a> Placer<'a> {
         found
     }
 
-    /// Searches only the nodes where capacity was freed since a full search failed.
+    /// Searches only the nodes where capacity was freed since a full search failed. `freed_len` is the length of the freed-node list at
+    /// that failure.
     fn search_freed(&mut self, mark: usize, request: &PlacementRequest, stats: &mut SearchStats) -> Vec<RankedNode<'a>> {
         let freed: BTreeSet<NodeId> = self.proposed.freed().iter().skip(mark).cloned().collect();
         let positions: Vec<usize> = freed.iter().filter_map(|id| self.candidates.position(id)).collect();

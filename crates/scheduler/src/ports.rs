@@ -77,7 +77,7 @@ pub(crate) fn mappings(network: &NetworkResource, node: &Node, numbers: &[u16]) 
     let mut mappings = Vec::with_capacity(numbers.len());
     for (port, number) in assigned.reserved_ports.iter_mut().chain(&mut assigned.dynamic_ports).zip(numbers) {
         port.value = i64::from(*number);
-        // Both 0 and -1 mean the host port.
+        // A `to` value of 0 or -1 means the same port as on the host.
         if port.to <= 0 {
             port.to = port.value;
         }

@@ -30,7 +30,7 @@ pub(crate) struct ProposedState<'a> {
 struct NodeOverlay {
     /// The proposed usage; `None` if the plan does not change it.
     usage: Option<Usage>,
-    /// The scheduled job's allocation counts by group, without zero entries.
+    /// The counts of siblings (allocations of the job being scheduled) by group, without zero entries.
     siblings: BTreeMap<String, u32>,
 }
 
@@ -124,7 +124,8 @@ impl<'a> ProposedState<'a> {
         self.nodes.entry(alloc.node_id.clone()).or_default().usage_mut(self.view, &alloc.node_id).add(alloc);
     }
 
-    /// Attributes evictions to the last placement. They may have freed more than it needs.
+    /// Records the evicted allocations on the last placement, and marks its node as freed, since the evictions may have freed more than the
+    /// placement needs.
     pub(crate) fn record_preemption(&mut self, victims: &[&Allocation]) {
         if let Some(placement) = self.placements.last_mut() {
             placement.preempted_allocations = victims.iter().map(|victim| victim.id.clone()).collect();
@@ -132,7 +133,7 @@ impl<'a> ProposedState<'a> {
         }
     }
 
-    /// Adds an allocation to the siblings on its node, or removes it, without changing the node's usage.
+    /// Adds an allocation to the job's allocation count on its node, or removes it, without changing the node's usage.
     pub(crate) fn count_sibling(&mut self, alloc: &Allocation, is_counted: bool) {
         let overlay = self.nodes.entry(alloc.node_id.clone()).or_default();
         if is_counted { overlay.add_sibling(&alloc.task_group) } else { overlay.remove_sibling(&alloc.task_group) }

@@ -40,7 +40,7 @@ fn memory_mb(task: &Task) -> i64 {
     task.resources.as_ref().map_or(DEFAULT_MEMORY_MB, |r| r.memory_mb()).max(0)
 }
 
-/// Zero if the task may not exceed its reservation. In the job, -1 means all of the node's memory.
+/// The task's `memory_max`, or zero if it may not exceed its reservation. In the job spec, -1 means all of the node's memory.
 fn memory_max_mb(task: &Task, node: &Node) -> i64 {
     match task.resources.as_ref().and_then(|r| r.memory_max_mb) {
         Some(-1) => node.capacity().memory_mb,

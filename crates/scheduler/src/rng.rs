@@ -27,8 +27,8 @@ impl Rng {
 
 /// A resumable pseudorandom permutation of `0..len` in constant memory.
 ///
-/// It is an arithmetic progression whose step is coprime with `len`: cheap at any length, and random enough to keep concurrent schedulers
-/// off each other's nodes.
+/// It is an arithmetic progression whose step is coprime with `len`: cheap at any length, and random enough that concurrent schedulers
+/// rarely pick the same nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Permutation {
     len: usize,

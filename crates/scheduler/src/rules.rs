@@ -56,7 +56,7 @@ struct DistinctProperty<'a> {
 pub(crate) enum Feasibility {
     Unknown,
     Feasible,
-    /// The index of the reason.
+    /// Infeasible, with an index into the group's list of reasons.
     Infeasible(u16),
 }
 
@@ -110,7 +110,7 @@ impl<'a> GroupRules<'a> {
             self.reasons.push(reason);
             self.reasons.len() - 1
         });
-        // A group has far fewer distinct reasons than this: one for each of its constraints and a handful more.
+        // The index fits in a `u16`: a group has one distinct reason per constraint, plus a few more.
         u16::try_from(index).unwrap_or(u16::MAX)
     }
 
@@ -139,7 +139,8 @@ impl<'a> GroupRules<'a> {
         (matched != 0.0).then(|| matched / total)
     }
 
-    /// Whether the group has a `distinct_property` constraint. A stop then frees a value, and with it other nodes than its own.
+    /// Whether the group has a `distinct_property` constraint. If so, stopping an allocation can make other nodes with the same property
+    /// value feasible.
     pub(crate) fn has_distinct_property(&self) -> bool {
         !self.properties.is_empty()
     }

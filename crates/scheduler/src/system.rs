@@ -31,7 +31,7 @@ struct SystemScheduler<'a, 'i> {
     held_back: bool,
     /// Whether the current group's `depends_on` is unmet.
     waits_for_dependency: bool,
-    /// Without a rollout, batches follow each other after `stagger`, regardless of health.
+    /// The job's deployment, if it uses one. Without a deployment, batches follow each other after `stagger`, regardless of health.
     rollout: Option<Rollout<'a>>,
 }
 
@@ -93,7 +93,7 @@ impl<'a> SystemScheduler<'a, '_> {
     fn group(&mut self, position: usize, group: &'a TaskGroup, allocs: &[&'a Arc<Allocation>]) {
         self.draft.queued.entry(group.name.clone()).or_default();
         if let Some(rollout) = &self.rollout {
-            // An allocation that this evaluation stops will never report its health.
+            // Do not wait for allocations that this evaluation stops: they will never report their health.
             let stays =
                 |alloc: &&Allocation| lost_reason(self.request.view, alloc).is_none() && alloc.desired_transition.migrate != Some(true);
             self.budget = rollout.batch_size(group, allocs.iter().map(|alloc| &***alloc).filter(stays));
@@ -114,7 +114,7 @@ impl<'a> SystemScheduler<'a, '_> {
             return;
         }
         if self.waits_for_dependency {
-            // Keeps the deployment open.
+            // Record pending work, so that the deployment stays open.
             self.rollout.iter_mut().for_each(|rollout| rollout.defer(group));
             return;
         }
@@ -129,7 +129,7 @@ impl<'a> SystemScheduler<'a, '_> {
             }
         }
         self.pace(group, allocs, outdated.len(), batch_size - self.budget);
-        // Broken allocations go first, so that a second bad version takes down no further node.
+        // Replace possibly unavailable allocations first, so that a second bad version takes down no healthy instance.
         outdated.sort_by_key(|(_, alloc, _)| !is_suspect(alloc));
         for (i, alloc, reason) in outdated {
             if !self.replace(i, position, group, alloc, &reason)
@@ -172,7 +172,7 @@ impl<'a> SystemScheduler<'a, '_> {
         let newest = allocs.iter().filter(|a| a.next_allocation.is_empty()).max_by_key(|a| (a.create_index, a.id.clone()))?;
         let current = is_current(newest, self.job);
         // A sysbatch job runs once per node and version. A failed system allocation is retried by the next unrelated evaluation, not
-        // immediately, because its restart policy has just given up.
+        // immediately, because it has just exhausted its restart policy.
         let must_not_rerun = match self.job.job_type {
             JobType::Sysbatch => match newest.batch_outcome() {
                 Some(outcome) => outcome != BatchOutcome::Interrupted,
@@ -240,7 +240,7 @@ impl<'a> SystemScheduler<'a, '_> {
         }
     }
 
-    /// An allocation that has yet to prove healthy counts against `max_parallel`, though it replaces nothing.
+    /// Counts an allocation that is not yet healthy against `max_parallel`, even though it replaces nothing.
     fn count_in_batch(&mut self) {
         if self.rollout.is_some() {
             self.budget = self.budget.saturating_sub(1);
@@ -260,7 +260,7 @@ impl<'a> SystemScheduler<'a, '_> {
         self.draft.explanation.add_reason(&alloc.task_group, reason, 1);
     }
 
-    /// Returns whether the allocation was replaced.
+    /// Replaces an outdated allocation if the batch budget allows it and the replacement fits. Returns whether it was replaced.
     fn replace(&mut self, candidate: usize, position: usize, group: &TaskGroup, alloc: &Allocation, reason: &str) -> bool {
         if self.budget == 0 {
             self.held_back = true;

@@ -1,14 +1,14 @@
-//! Whether the end of an allocation can help a blocked evaluation.
+//! Decides whether an allocation that has terminated may unblock a blocked evaluation.
 
 use crate::{covers_node, resources};
 use floe_model::{Allocation, EvalTrigger, Evaluation};
 use floe_state::State;
 
-/// False only if `eval` certainly still fails after `ended` has released its resources in `state`.
+/// Whether `eval` may succeed now that `ended` has released its resources in `state`. Returns false only if it is certain to fail again.
 pub fn may_unblock(state: &State, eval: &Evaluation, ended: &Allocation) -> bool {
     let key = eval.job_key();
     let Some(job) = state.job(&key) else { return true };
-    // A job's own allocations count for its constraints and its rollout, on any node.
+    // Always retry when the job's own allocation ends: on any node, it affects the job's constraints and deployment.
     if ended.job_key() == key || eval.triggered_by == EvalTrigger::MaxPlans || eval.failed_tg_allocs.is_empty() {
         return true;
     }
@@ -17,7 +17,7 @@ pub fn may_unblock(state: &State, eval: &Evaluation, ended: &Allocation) -> bool
         let Some(group) = job.group(name).filter(|group| group.volumes.is_empty()) else { return true };
         let Some(node) = node else { return false };
         let used = state.usage_of_node(&node.id).map(|usage| usage.amounts()).unwrap_or_default();
-        // A plan can free more: by eviction, or by replacing the job's own allocations.
+        // Retry if the group now fits, or if a plan could free more capacity by preempting or by replacing the job's own allocations.
         (failure.nodes_exhausted > 0 && used.plus(resources::requested(group)).exceeds(node.capacity()).is_none())
             || state.scheduler_config_for(job).preemption.allows(job.job_type)
             || state.allocs_of_job(&key).any(|own| own.node_id == node.id && !own.client_status.is_terminal())

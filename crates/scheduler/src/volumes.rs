@@ -52,7 +52,7 @@ fn filter_reason(view: &State, volume: &HostVolume, node: &Node) -> Option<Strin
     if let Some(condition) = volume.constraints.iter().filter_map(Condition::from_constraint).find(|c| !c.holds(node)) {
         return Some(format!("does not meet {condition}"));
     }
-    // Neither the volume itself, when it is recreated, nor a volume that the state no longer knows is a conflict.
+    // A volume with the same name is a conflict, unless it is this volume being recreated, or no longer exists in the state.
     let conflicts = |id: &str| id.is_empty() || (volume.id != *id && view.host_volume(&id.into()).is_some());
     node.host_volumes.get(&volume.name).filter(|info| conflicts(&info.id)).map(|_| format!("has another volume {:?}", volume.name))
 }

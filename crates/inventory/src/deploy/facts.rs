@@ -11,7 +11,7 @@ pub struct System {
     pub boot_parts: Vec<String>,
     /// The text of its `floe.service`; empty if it has none.
     pub agent_unit: String,
-    /// Its `system.switch.inhibitors`. NixOS refuses to switch between systems that disagree on one.
+    /// Its `system.switch.inhibitors`. NixOS refuses a live switch between systems that have different values for an inhibitor.
     pub inhibitors: BTreeMap<String, serde_json::Value>,
 }
 
@@ -29,11 +29,11 @@ pub struct Target {
 pub struct Facts {
     /// Whether NixOS is installed. An installer or a rescue system does not count.
     pub is_installed: bool,
-    /// Whether its agent has the state of a cluster member.
+    /// Whether the agent's data directory holds cluster membership state.
     pub has_joined: bool,
     /// The name in its agent's configuration.
     pub agent_name: Option<String>,
-    /// Its agent's `server.hosts`.
+    /// The hosts that the agent lets join, with their roles (`server.hosts` in its configuration).
     pub admits: BTreeMap<String, String>,
     /// The running system.
     pub current: System,
@@ -57,7 +57,7 @@ pub struct Facts {
 const BOOT_MARGIN_BYTES: u64 = 1 << 20;
 
 impl Facts {
-    /// Whether it runs `target` and boots into it.
+    /// Whether the machine runs `target`, and will boot into it next time.
     pub fn runs(&self, target: &Target) -> bool {
         let path = &target.system.path;
         self.current.path == *path && self.default.path == *path && !self.needs_reboot(target) && self.on_trial.is_none()

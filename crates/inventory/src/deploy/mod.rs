@@ -1,6 +1,7 @@
 //! Plans `floe cluster apply` from the inventory, the cluster, the machines and the built systems.
 //!
-//! No state is kept between runs: the steps follow from observations, so an interrupted run is resumed by planning again. The order:
+//! No state is kept between runs: the steps are derived from the observed state, so an interrupted run is resumed by planning again. To
+//! switch a host is to activate its new NixOS system. The order:
 //!
 //! 1. Dead servers are removed, because they count towards the quorum size. If no host joins, so are all other undeclared members.
 //! 2. New machines are installed or switched, and wait to be admitted.
@@ -39,14 +40,14 @@ pub struct Machine {
 pub struct Deployment {
     /// Empty if all hosts are as declared.
     pub steps: Vec<Step>,
-    /// Addresses of members that are removed only after the others were switched, and that the firewalls must admit until then.
+    /// Addresses of members that are removed only after the other hosts are switched. Firewalls must allow these addresses until then.
     pub keep_open: Vec<String>,
 }
 
 /// Plans a deployment. `running` is `None` if no server responds. Declared hosts that are not in `machines` are left as they are.
 ///
 /// # Errors
-/// When a step would do harm, or is not supported.
+/// If a step is unsafe, for example because it would lose quorum, or is not supported.
 pub fn deploy(
     declared: &DeclaredCluster,
     running: Option<&RunningCluster>,
@@ -71,7 +72,7 @@ pub fn deploy(
     early.iter().try_for_each(|member| planner.remove(member))?;
     new.iter().for_each(|(pair, machine)| planner.prepare(pair.host, machine));
     let servers = || members.iter().filter(|(pair, _)| pair.host.role.is_server());
-    // A host that the servers already declare can join at once, which restores a wiped server's vote before another one restarts.
+    // Join a host at once if all servers already list it. This restores a wiped server's vote before another server restarts.
     let admits =
         |server: &Machine, host: &Host| !server.facts.lacks_secrets && server.facts.admits.get(&host.name) == Some(&join_role(host));
     let (admitted, waiting): (Vec<&Host>, Vec<&Host>) =
@@ -85,7 +86,8 @@ pub fn deploy(
     Ok(Deployment { steps: planner.steps, keep_open })
 }
 
-/// Whether the server with this ID can stop briefly. Also true in a healthy cluster of one or two voters, which has no alternative.
+/// Whether the server with this ID can stop briefly without losing quorum. Also true in a healthy cluster of one or two voters, where no
+/// restart can keep quorum.
 pub fn may_stop(running: &RunningCluster, id: &str) -> bool {
     let voters = running.voters().count();
     let healthy = running.voters().filter(|server| server.is_healthy).count();
@@ -233,7 +235,7 @@ impl<'a> Planner<'a> {
         });
     }
 
-    /// Servers first: a client cannot join before there is a cluster.
+    /// Adds a join step for each host, servers first: a client cannot join before there is a cluster.
     fn join(&mut self, hosts: &[&Host]) {
         let (servers, clients): (Vec<&Host>, Vec<&Host>) = hosts.iter().partition(|host| host.role.is_server());
         self.voters += servers.len();

@@ -14,7 +14,7 @@ pub struct Activation {
     pub id: Option<String>,
     /// Whether its allocations are migrated first.
     pub drain: bool,
-    /// Whether it reboots instead of switching.
+    /// Whether the host reboots into the new system instead of switching to it live.
     pub reboot: bool,
     /// Whether its agent restarts.
     pub restarts_agent: bool,
@@ -36,7 +36,7 @@ pub enum Step {
         /// The host.
         host: String,
     },
-    /// Make a node eligible that an interrupted run left drained.
+    /// Restore the scheduling eligibility of a node that an interrupted run left drained.
     Undrain {
         /// The host.
         host: String,

@@ -1,4 +1,4 @@
-//! Plans the steps that bring a running cluster in line with its inventory.
+//! Plans the steps that bring a running cluster in line with its inventory. To switch a host is to run `nixos-rebuild switch` for it.
 //!
 //! Invariants, which `tests/it/plans.rs` checks on arbitrary clusters:
 //! - after each step a quorum of voters is healthy, and the healthy count is at least the initial or the declared count, whichever is
@@ -9,7 +9,7 @@
 //!
 //! The order:
 //! 1. Firewalls are opened where a switch would lock out a host that is still needed.
-//! 2. Declared hosts that are unreachable are brought back.
+//! 2. Declared hosts that are unreachable are restarted.
 //! 3. Dead undeclared members are removed, because they count towards the quorum size.
 //! 4. Servers that have joined become voters.
 //! 5. The remaining servers are switched, so that they know and admit the new ones.
@@ -170,7 +170,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Whether a host is a member in its declared role but does not respond. A switch then loses nothing, and is the only remedy.
+/// Whether a host is a member in its declared role but does not respond. Switching such a host costs no availability, and is the only
+/// remedy.
 fn is_unreachable(pair: &HostPair<'_>) -> bool {
     match pair.server {
         Some(server) => pair.host.role.is_server() && !server.is_healthy,
@@ -212,7 +213,7 @@ impl Planner<'_> {
         last_endpoint(pair).is_some_and(|endpoint| self.declared.enters_tunnels(pair.host, endpoint))
     }
 
-    /// Whether host `n` gets an address that the other hosts do not know.
+    /// Whether the host at index `n` of `pairs` moves to an address that the other hosts do not know.
     fn moves(&self, n: usize, changes: &[String]) -> bool {
         changes.iter().any(|c| c == "address") && self.matched.pairs.get(n).is_some_and(|p| !self.enters_tunnels(p))
     }
@@ -260,7 +261,8 @@ impl Planner<'_> {
         self.push(Action::KeepOpen { addresses }, text);
     }
 
-    /// Switches the servers not yet switched, so that they admit new and moving clients. Agents keep no list of clients, so none restarts.
+    /// Switches the servers that no earlier step switched, so that their firewalls admit new and moving clients. No agent restarts, because
+    /// agents keep no list of clients.
     fn open_for_clients(&mut self) {
         let joins_or_moves = |(n, changes): (usize, Vec<String>)| {
             self.matched.pairs.get(n).is_some_and(|p| !p.host.role.is_server() && (must_join(p) || self.moves(n, &changes)))

@@ -99,8 +99,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Switches remaining servers that change, or whose peer lists change because another server joins or moves. Servers that keep their
-    /// address go first, because they must learn the others' new addresses; among them, the leader goes last.
+    /// Switches (`nixos-rebuild switch`) the remaining servers whose settings change, or whose peer lists change because another server
+    /// joins or moves. Servers that keep their address go first, because they must learn the others' new addresses; among them, the leader
+    /// goes last.
     pub(super) fn switch_servers(&mut self) {
         let is_server = |n: usize| self.matched.pairs.get(n).is_some_and(|p| p.host.role.is_server());
         let has_joins = self.matched.pairs.iter().any(|p| p.host.role.is_server() && must_join(p));
@@ -134,7 +135,7 @@ impl Planner<'_> {
         let target = self.declared.servers().count();
         let mut joining: Vec<usize> = (0..self.matched.pairs.len()).collect();
         joining.retain(|n| self.matched.pairs.get(*n).is_some_and(|p| p.host.role.is_server() && must_join(p)));
-        // New machines join first: existing clients would lose their allocations.
+        // Join new machines first, because an existing client loses its allocations when it becomes a server.
         joining.sort_by_key(|n| self.matched.pairs.get(*n).is_some_and(|p| p.node.is_some()));
         let mut joining = joining.into_iter().peekable();
         loop {

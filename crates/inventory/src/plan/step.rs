@@ -3,7 +3,7 @@
 use crate::declared::Role;
 use serde::Serialize;
 
-/// The action of a step, with everything needed to perform it.
+/// The action of a step, with everything needed to perform it. To switch a host is to run `nixos-rebuild switch` for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "Do", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum Action {
@@ -12,12 +12,12 @@ pub enum Action {
         /// The servers.
         hosts: Vec<String>,
     },
-    /// Switch all servers, which bootstrap the cluster together.
+    /// Bootstrap the cluster by switching all servers.
     Begin {
         /// The servers.
         hosts: Vec<String>,
     },
-    /// Bring back an unresponsive declared agent, with its declared configuration.
+    /// Restart an unresponsive agent with its declared configuration.
     Start {
         /// The host.
         host: String,
@@ -51,7 +51,7 @@ pub enum Action {
         host: String,
         /// The role that it joins in.
         role: Role,
-        /// Previous IDs that it cannot keep: its data directory is wiped first. Empty for a new machine.
+        /// Previous agent IDs that the host gives up because its data directory is wiped first. Empty for a new machine.
         #[serde(rename = "Forgets")]
         forgets: Vec<String>,
     },

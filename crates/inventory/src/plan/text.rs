@@ -28,7 +28,7 @@ fn rebuild(host: &Host) -> String {
     rebuild_at(host, None)
 }
 
-/// A moving host is reached at its `old` address until it is switched, unless the inventory sets a separate target host.
+/// The `nixos-rebuild` command for a host. A moving host is reached at its `old` address, unless the inventory sets a separate target host.
 fn rebuild_at(host: &Host, old: Option<&str>) -> String {
     let target = match old.filter(|_| host.target_host == host.address) {
         Some(endpoint) => format!("{}@{}", host.target_user, host_of(endpoint)),

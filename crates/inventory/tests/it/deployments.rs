@@ -16,7 +16,7 @@ struct Scenario {
     machines: BTreeMap<String, Machine>,
 }
 
-/// Upper case is a host that is both server and client, lower case a client.
+/// Builds an inventory with one host per letter. An upper-case letter is both server and client; a lower-case letter is a client.
 fn inventory(hosts: &str) -> DeclaredCluster {
     let role = |letter: u8| if letter.is_ascii_uppercase() { Role::Both } else { Role::Client };
     let name = |letter: u8| char::from(letter).to_ascii_lowercase().to_string();
@@ -29,7 +29,8 @@ fn system(path: &str, kernel: &str, unit: &str) -> System {
     System { path: path.to_owned(), boot_parts: vec![kernel.to_owned()], agent_unit: unit.to_owned(), ..System::default() }
 }
 
-/// A healthy cluster of the hosts `from`, led by the first, and the inventory `to`. Other machines are empty.
+/// A healthy cluster of the hosts in `from`, led by the first, and the inventory `to`. Hosts that are only in `to` have no system
+/// installed.
 fn scenario(from: &str, to: &str) -> Scenario {
     let (before, old) = (inventory(from), system("old", "k1", "u1"));
     let member = |(n, h): (usize, &floe_inventory::Host)| Server {

@@ -119,7 +119,7 @@ fn plan_text_matches_the_golden_file() {
     assert_golden("plans.txt", &output);
 }
 
-/// The commands run in the flake's directory, which Nix copies into the world-readable store.
+/// Secrets must not be written to the working directory: the commands run in the flake, which Nix copies into the world-readable store.
 #[test]
 fn secrets_stay_out_of_the_flake_and_server_keys_stay_off_clients() {
     let mut cluster = tunnelled(&[("a", 1, Role::Server), ("b", 2, Role::Server), ("c", 3, Role::Server), ("work", 9, Role::Client)]);
@@ -127,7 +127,7 @@ fn secrets_stay_out_of_the_flake_and_server_keys_stay_off_clients() {
     let directory = format!("~/.floe-secrets/{}/", cluster.cluster.name);
     let mut on_client = Vec::new();
     for command in bootstrap_plan(&cluster).steps.iter().flat_map(|step| &step.commands) {
-        // The quoted part runs on the remote host.
+        // Skip the quoted part, which runs on the remote host.
         let args: Vec<&str> = command.rsplit('\'').next().unwrap().split(' ').collect();
         for pair in args.windows(2).filter(|pair| [">", "<", "-out"].contains(&pair[0])) {
             let file = pair[1].strip_prefix(&directory).unwrap_or_else(|| panic!("{command}"));

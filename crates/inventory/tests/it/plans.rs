@@ -76,8 +76,8 @@ fn switch_host(cluster: &mut RunningCluster, declared: &DeclaredCluster, version
     }
 }
 
-/// Models the hosts' firewalls. A host admits the old members before its switch and the declared hosts after it; `opened` is admitted
-/// throughout.
+/// Models the hosts' firewalls. A host admits the old members until it is switched to its new configuration, and the declared hosts
+/// afterwards. The addresses in `opened` are admitted in both states.
 struct Firewalls {
     before: BTreeSet<String>,
     declared: BTreeSet<String>,

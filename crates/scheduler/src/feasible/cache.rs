@@ -1,5 +1,5 @@
-//! Caches the results of feasibility checks that depend only on the node. Most jobs use the same few checks, and looking up a node's
-//! attributes costs more than all the rest of considering it. The cache is valid until the node table changes.
+//! Caches the results of feasibility checks that depend only on the node. Most jobs use the same few checks, and attribute lookups dominate
+//! the cost of evaluating a node. The cache is valid until the node table changes.
 
 use std::collections::BTreeMap;
 

@@ -79,7 +79,8 @@ impl<'a> Condition<'a> {
         }
     }
 
-    /// Whether a condition on an ID list allows one instance: its ID is listed or, for other operators, satisfies the condition on its own.
+    /// Whether a condition on the device ID target `ids` allows one device instance. For set and equality operators the instance's ID must
+    /// be listed; for other operators it must satisfy the condition on its own.
     pub(crate) fn allows_instance(&self, ids: &str, resolve: impl Fn(&str) -> Option<String>) -> bool {
         let (left, right) = (resolve(self.left), resolve(self.right));
         match self.operator {

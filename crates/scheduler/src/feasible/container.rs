@@ -8,7 +8,7 @@ use floe_model::{
     service,
 };
 
-/// One requirement.
+/// A feature, attribute or resource that the node must have.
 #[derive(Debug)]
 pub(super) enum NodeRequirement<'a> {
     Feature(&'a str),

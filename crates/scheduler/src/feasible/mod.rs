@@ -50,7 +50,8 @@ pub(crate) fn covers_pool(job: &Job, pool: &str) -> bool {
     }
 }
 
-/// Matches `text` against a pattern in which `*` matches any sequence of characters. At worst linear in the product of the lengths.
+/// Matches `text` against a pattern in which `*` matches any sequence of characters. The worst-case time is proportional to the product of
+/// the two lengths.
 pub(crate) fn glob(pattern: &str, text: &str) -> bool {
     let Some((head, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut text) = text.strip_prefix(head) else { return false };
@@ -72,7 +73,7 @@ pub(crate) struct Requirements<'a> {
     network: Option<(&'a NetworkResource, CacheSlot)>,
     pub(crate) devices: DeviceRequests<'a>,
     pub(crate) cores: CoreRequests<'a>,
-    /// The minimum script support that the node must advertise, if a template runs a change script.
+    /// The minimum `change_script` support level that the node must advertise; `None` if no template runs a change script.
     scripts: Option<&'static str>,
     /// The driver of a privileged task.
     privileged: Option<&'a str>,
@@ -80,7 +81,8 @@ pub(crate) struct Requirements<'a> {
     host_paths: Option<&'a str>,
     /// Whether a task uses a host namespace.
     host_namespaces: bool,
-    /// Whether the group uses a feature that clients ignore if they predate the host namespaces attribute.
+    /// Whether the group uses `resources.secrets` or a group-level `check_restart`. Older clients ignore both, and are recognized by their
+    /// lack of the host namespaces attribute.
     needs_newer_client: bool,
     is_child: bool,
     container: Vec<container::NodeRequirement<'a>>,
@@ -165,7 +167,7 @@ impl<'a> Requirements<'a> {
         if self.is_child && !node.attributes.contains_key(floe_model::child_job::CHILD_JOBS_ATTRIBUTE) {
             return Some("missing support for periodic and dispatched jobs (needs a newer floe)".to_owned());
         }
-        // Older clients do not set this attribute.
+        // Filter only on an explicit false value, because older clients do not set this attribute.
         if let Some(driver) = self.host_paths.filter(|d| node.attributes.get(&host_paths_attribute(d)).is_some_and(|v| !is_true(v))) {
             return Some(format!("missing host path access for driver {driver:?} (client.images.host_paths)"));
         }
@@ -212,8 +214,8 @@ fn offers_network(network: &NetworkResource, node: &Node) -> bool {
     }
 }
 
-/// Filters groups that use unsupported features. Registration refuses such jobs; this keeps one accepted by a newer server from being
-/// placed with the feature ignored.
+/// Rejects a group that uses an unsupported feature. Registration normally refuses such a job, but a newer server may have accepted it, and
+/// it must not be placed with the feature ignored.
 fn unsupported(group: &TaskGroup) -> Option<String> {
     let is_unknown = group.volumes.values().any(|v| !["host", "csi"].contains(&v.volume_type.as_str()));
     is_unknown.then(|| "not supported yet: volumes other than host and CSI volumes".to_owned())

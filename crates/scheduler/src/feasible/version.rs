@@ -20,7 +20,7 @@ impl Version {
         let text = text.split_once('+').map_or(text, |(t, _)| t);
         let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
         let (numbers, pre) = text.split_at(end);
-        // `1.2.rc1` leaves a dot before the pre-release.
+        // Trim the trailing dot that a version such as `1.2.rc1` leaves before the pre-release.
         let numbers: Option<Vec<u64>> = numbers.trim_end_matches('.').split('.').map(|n| n.parse().ok()).collect();
         let pre = pre.strip_prefix('-').unwrap_or(pre);
         let pre_parts: Vec<String> = if pre.is_empty() { Vec::new() } else { pre.split('.').map(str::to_owned).collect() };

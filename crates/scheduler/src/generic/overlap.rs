@@ -11,7 +11,8 @@ use floe_model::{AllocClientStatus, AllocId, Allocation, DeploymentId, TaskGroup
 use floe_state::plan::Stop;
 
 impl<'a> GenericScheduler<'a, '_> {
-    /// Stops the losing allocation of each overlap that the reconciler resolved.
+    /// Stops the redundant allocation of each same-name pair (old allocation and replacement) that the reconciler resolved. Old allocations
+    /// that must keep running are excluded from scoring.
     pub(super) fn finish_overlaps(&mut self, group: &TaskGroup, result: &ReconcileResult<'a>) {
         for handover in &result.handovers {
             let (id, successor) = (handover.from.id.clone(), handover.to.id.clone());
@@ -31,7 +32,7 @@ impl<'a> GenericScheduler<'a, '_> {
         if !has_rollouts(self.request.view, self.job) || !is_serving || !reports_health || !is_safe() {
             return false;
         }
-        // A client waits for an allocation's predecessor to end, so this one names none.
+        // Leave `previous` empty, or the client would wait for the old allocation to stop before starting this one.
         let placement = PlacementRequest { previous: AllocId::default(), is_optional: true, ..replacement.placement.clone() };
         self.placer.discount(old);
         replacement.failure = self.placer.place(&placement).err();
@@ -65,8 +66,8 @@ impl<'a> GenericScheduler<'a, '_> {
         }
     }
 
-    /// A placement request for the group's fallback version, if it has one and `previous` was not updated already; otherwise for the
-    /// current version.
+    /// A placement request for the group's fallback version: the earlier job version that it runs while an update is held back or has
+    /// failed. Uses the current version if there is no fallback, or if `previous` was already updated.
     pub(super) fn request_with_fallback(&mut self, position: usize, group: &TaskGroup, previous: Option<&Allocation>) -> PlacementRequest {
         let placement = self.new_request(position, group);
         match self.fallbacks.get(&position).filter(|_| previous.is_none_or(|alloc| !is_current(alloc, self.job))) {

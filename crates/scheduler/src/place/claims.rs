@@ -11,7 +11,8 @@ impl<'a> Placer<'a> {
         requester.map(|requester| self.view.data_locations(requester)).unwrap_or_default()
     }
 
-    /// Places `request` on the node of `first`, or not at all. `all` are its binding claims.
+    /// Places `request` on the node that holds the data of `first`, or fails. `required` lists all data locations that the allocation is
+    /// bound to.
     pub(super) fn place_with_data(
         &mut self,
         request: &PlacementRequest,

@@ -1,11 +1,12 @@
-//! Placement during an update: beside an allocation that is about to stop, and with an earlier job version.
+//! Placement support for updates: placing alongside an allocation that is about to stop, and placing an earlier job version.
 
 use super::Placer;
 use crate::rules::{GroupRules, TallyChange};
 use floe_model::{Allocation, Job};
 
 impl<'a> Placer<'a> {
-    /// Adds a group of an earlier job version, and returns its position for [`super::Want::group`]. Call it before any stop or placement.
+    /// Adds a group of an earlier job version, and returns its index for [`super::PlacementRequest::group`]. Call it before any stop or
+    /// placement.
     pub(crate) fn add_group(&mut self, job: &'a Job, name: &str) -> Option<usize> {
         let mut rules = GroupRules::new(job, job.group(name)?, &mut self.candidates);
         for alloc in self.view.allocs_of_job(&job.key()).filter(|alloc| !alloc.is_terminal()) {
@@ -17,8 +18,8 @@ impl<'a> Placer<'a> {
         Some(self.rules.len() - 1)
     }
 
-    /// Leaves an outgoing allocation out of spread and anti-affinity scores, so that the group is balanced once it has stopped.
-    /// It keeps its resources. The same counts enforce `distinct_*` constraints, so a job that has any is left alone.
+    /// Excludes an allocation that is about to stop from spread and anti-affinity scores, so that the group is balanced afterwards. The
+    /// allocation keeps its resources. Does nothing if the job has `distinct_*` constraints, which are enforced with the same counts.
     pub(crate) fn discount(&mut self, alloc: &Allocation) {
         let mut constraints = self.job.constraints.iter().chain(self.rules.iter().flat_map(|rules| &rules.spec.constraints));
         let must_count = constraints.any(|constraint| constraint.operand.starts_with("distinct_"));

@@ -1,6 +1,7 @@
 //! Preemption: frees capacity by evicting lower-priority allocations.
 //!
-//! The ordinary fit check decides when enough is evicted, so ports, devices and cores count like CPU and memory.
+//! The regular fit check decides when enough allocations are evicted, so preemption frees ports, devices and cores as well as CPU and
+//! memory.
 
 use super::{PlacementRequest, Placer, SearchStats, score_meta};
 use floe_model::Allocation;
@@ -34,7 +35,7 @@ impl<'a> Placer<'a> {
         true
     }
 
-    /// Tries every candidate, unless that has failed for the group and no capacity was freed since.
+    /// Tries preemption on all candidates, unless the same attempt already failed for the group and no capacity was freed since.
     pub(super) fn preempt_anywhere(&mut self, request: &PlacementRequest) -> bool {
         let attempt = Some((request.group, self.proposed.freed().len(), self.proposed.freed().last().cloned()));
         let is_placed = self.failed_preemption != attempt && self.preempt(0..self.candidates.len, request);

@@ -12,13 +12,13 @@ pub(crate) struct Scores {
     pub(crate) binpack: f64,
     /// Below zero when the node already runs allocations of the group.
     pub(crate) anti_affinity: Option<f64>,
-    /// -1 where the predecessor failed.
+    /// -1 on a node where a predecessor failed.
     pub(crate) reschedule_penalty: Option<f64>,
-    /// -1 to 1.
+    /// The node affinity score, from -1 to 1.
     pub(crate) affinity: Option<f64>,
     /// -1 to 1: the affinity score of the assigned devices.
     pub(crate) devices: Option<f64>,
-    /// See `spread`.
+    /// The score of the group's `spread` blocks.
     pub(crate) spread: Option<f64>,
 }
 

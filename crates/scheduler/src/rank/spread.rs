@@ -25,7 +25,7 @@ pub(crate) struct Spreads<'a> {
     pub(crate) rules: Vec<SpreadRule<'a>>,
     total_weight: f64,
     count: f64,
-    /// The lowest score seen so far, which a target of zero percent gets.
+    /// The lowest score seen so far. It is used as the score of a zero-percent target.
     lowest: f64,
 }
 

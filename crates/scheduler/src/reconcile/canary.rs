@@ -35,14 +35,15 @@ pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], blocker:
         }
         CurrentDeployment::None => {
             let mut cache = BTreeMap::new();
-            // A deployment succeeds just before its last old allocations stop.
+            // Ignore old allocations that already have an available replacement: a deployment succeeds just before its last old allocations
+            // stop.
             let updated: BTreeSet<_> = allocs.iter().filter(|a| a.is_available() && is_current(a, inputs.job)).map(|a| &a.name).collect();
-            // A replacement that has not become healthy is abandoned in favour of the allocation beside it.
+            // Also ignore a replacement that never became healthy: it is abandoned in favour of the older allocation with the same name.
             let serving: BTreeMap<_, _> = allocs.iter().filter(|a| a.is_available()).map(|a| (&a.name, a.create_index)).collect();
             let is_abandoned = |a: &Allocation| !a.is_available() && serving.get(&a.name).is_some_and(|index| *index < a.create_index);
             let live = allocs.iter().filter(|a| !a.is_terminal() && !is_abandoned(a));
             let mut outdated = live.filter(|a| earlier_version(a, inputs.job).is_some() && !updated.contains(&a.name));
-            // Once the group is complete, the rest is only left over from a higher count.
+            // If enough allocations are already updated, the outdated ones are only surplus from a higher count, and need no canaries.
             updated.len() < inputs.group.count() as usize
                 && outdated.any(|alloc| updates::destructive_reason(inputs, alloc, &mut cache).or_else(|| blocker(alloc)).is_some())
         }
@@ -50,7 +51,7 @@ pub(super) fn desired(inputs: &Inputs<'_>, allocs: &[&Arc<Allocation>], blocker:
     if is_needed { count } else { 0 }
 }
 
-/// Stops the canaries of other and failed deployments, and finds those to place.
+/// Stops the canaries of outdated and failed deployments, and determines which canaries to place.
 pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], slots: &mut Slots<'a>, result: &mut ReconcileResult<'a>) {
     let deployment = inputs.deployment.active().filter(|_| result.desired_canaries > 0);
     let mut taken = BTreeSet::new();
@@ -79,7 +80,8 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, canaries: &[&'a Arc<Allocation>], sl
     }
     let outdated: BTreeMap<_, _> =
         slots.live.iter().filter(|a| !is_current(a, inputs.job)).filter_map(|a| Some((a.index()?, *a))).collect();
-    // Allocations that can be updated in place come last, because a promoted canary replaces the allocation with the same name.
+    // Use the indexes of allocations that can be updated in place last, because a promoted canary replaces the allocation with the same
+    // name.
     let mut cache = BTreeMap::new();
     let mut order: Vec<_> =
         outdated.iter().map(|(index, a)| (updates::destructive_reason(inputs, a, &mut cache).is_none(), *index)).collect();

@@ -11,7 +11,7 @@ use floe_model::{
     disconnect::{Policy, Replace},
 };
 
-/// See the table in the parent module.
+/// The reconciler's classification of an allocation. The table in the parent module describes each class.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AllocClass {
     Gone,
@@ -35,7 +35,8 @@ pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {
     if alloc.is_terminal() && (!alloc.next_allocation.is_empty() || (is_batch && !current)) {
         return AllocClass::Gone;
     }
-    // A newer version does not wait for the old version's pending reschedule, unless it may not place anything itself.
+    // Keep the pending reschedule of an old version's allocation only while the group cannot be updated. Otherwise the new version replaces
+    // the allocation without waiting.
     let awaits_reschedule = !alloc.followup_eval_id.is_empty() && (current || !inputs.may_update() && !was_restarted(inputs, alloc));
     match alloc.client_status {
         _ if alloc.desired_status == floe_model::AllocDesiredStatus::Evict => AllocClass::Gone,
@@ -48,7 +49,8 @@ pub(super) fn classify(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {
     }
 }
 
-/// Whether a held group's allocation stopped waiting for its replacement before the current version, for example because the job was stopped.
+/// Whether the group's update is held back, and the allocation's follow-up evaluation is gone or ended before the job was last modified,
+/// for example because the job was stopped.
 fn was_restarted(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
     let followup = || inputs.view.eval(&alloc.followup_eval_id);
     inputs.is_held && followup().is_none_or(|eval| eval.is_terminal() && eval.modify_index < inputs.job.job_modify_index)
@@ -70,7 +72,7 @@ fn classify_running(inputs: &Inputs<'_>, alloc: &Allocation) -> AllocClass {
     }
 }
 
-/// Why the allocation is lost; `None` if its node is reachable, or it is kept as `unknown` and no operator stopped it.
+/// Why the allocation is lost. `None` if its node is reachable, or if its status is `unknown` and no operator has stopped it.
 pub(crate) fn lost_reason(view: &floe_state::State, alloc: &Allocation) -> Option<&'static str> {
     match view.node(&alloc.node_id).map(|n| n.status) {
         None => Some(descriptions::NODE_GONE),
@@ -80,13 +82,13 @@ pub(crate) fn lost_reason(view: &floe_state::State, alloc: &Allocation) -> Optio
     }
 }
 
-/// The time by which a disconnected node has stopped the allocation itself; `None` without `stop_on_client_after`. The node counts from the
-/// end of its lease, and is marked down only after that.
+/// The time by which a disconnected node will have stopped the allocation itself; `None` without `stop_on_client_after`. The node's timer
+/// starts when its heartbeat lease expires, which is before the servers mark it down.
 fn stopped_on_client_at(view: &floe_state::State, alloc: &Allocation) -> Option<Timestamp> {
     let group = alloc.job.as_deref()?.group(&alloc.task_group)?;
     let timeout = group.stop_on_client_after()?;
     let node = view.node(&alloc.node_id)?;
-    // The timestamp is stored in whole seconds, rounded down.
+    // Add one second, because the timestamp is stored in whole seconds, rounded down.
     let down_at = Timestamp(node.status_updated_at.saturating_add(1).saturating_mul(1_000_000_000));
     Some(down_at.plus(timeout).plus(group.max_stop_duration()))
 }

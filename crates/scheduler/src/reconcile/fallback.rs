@@ -9,7 +9,8 @@ pub(super) fn earlier_version<'a>(alloc: &'a Allocation, job: &Job) -> Option<&'
     alloc.job.as_ref().filter(|old| old.create_index == job.create_index && old.version != job.version)
 }
 
-/// The version that replaces failed, lost and drained allocations of earlier versions.
+/// The fallback version, used to replace failed, lost and drained allocations of earlier versions. `None` unless the update is held back or
+/// has failed.
 pub(super) fn version<'a>(inputs: &Inputs<'a>, allocs: &[&'a Arc<Allocation>]) -> Option<&'a Arc<Job>> {
     if !inputs.is_held && inputs.deployment.failed().is_none() {
         return None;
@@ -22,12 +23,14 @@ pub(super) fn version<'a>(inputs: &Inputs<'a>, allocs: &[&'a Arc<Allocation>]) -
     Some(job)
 }
 
-/// Whether the earlier version may take an index that has no predecessor. The failed version may have changed the data that belongs to it.
+/// Whether the fallback version may be placed at an index that has no predecessor. After a failed update this is unsafe for a group that
+/// must run as a single instance, because the failed version may have changed that index's data.
 pub(super) fn may_fill(inputs: &Inputs<'_>) -> bool {
     inputs.is_held || inputs.group.singleton_reason().is_none() || inputs.group.update_order() == UpdateOrder::StartFirst
 }
 
-/// How many allocations the group should have. A lower count waits with the rest of a held version, unless the group was scaled to it.
+/// How many allocations the group should have. While an update is held back, a count that it lowers does not apply yet, unless the group
+/// was explicitly scaled since.
 pub(super) fn count(inputs: &Inputs<'_>, fallback: Option<&Arc<Job>>) -> u32 {
     let Inputs { view, job, group, .. } = *inputs;
     let Some(old) = fallback.filter(|_| inputs.is_held) else { return group.count() };
@@ -36,7 +39,7 @@ pub(super) fn count(inputs: &Inputs<'_>, fallback: Option<&Arc<Job>>) -> u32 {
     if view.scaling_events(&key).and_then(|events| events.last_scaled.get(&group.name)).is_some_and(|at| *at > superseded_at) {
         return group.count();
     }
-    // Scaling changes the stored version, but not the copies in its allocations.
+    // Read the count from the stored version: scaling updates it, but not the job copies in allocations.
     let old = view.job_version(&key, old.version).unwrap_or(old);
     old.group(&group.name).map_or(0, floe_model::TaskGroup::count).max(group.count())
 }

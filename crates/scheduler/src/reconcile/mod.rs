@@ -1,16 +1,18 @@
 //! The reconciler: compares the actual and desired allocations of a service or batch group. It does not choose nodes.
 //!
+//! An allocation's index is the number in its name, as in `web.front[2]`.
+//!
 //! | class | condition | action |
 //! |---|---|---|
-//! | gone | terminal, and needs no replacement or has one | its index is free |
+//! | gone | terminal, and already replaced or in no need of a replacement | its index is free |
 //! | done | a batch allocation of the current version completed or reached `max_run_duration` | keeps its index; nothing is placed |
 //! | live | running or pending on a reachable node | kept, updated in place or replaced |
 //! | migrating | an operator or a drain moves it | stopped and placed again |
 //! | lost | its node is down or gone | stopped as lost and placed again |
-//! | lost later | as above, but the node stops it by itself (`stop_on_client_after`) | waited for, then lost |
+//! | lost later | as above, but the node stops it by itself (`stop_on_client_after`) | treated as lost once that time has passed |
 //! | disconnected | `unknown`, and may be replaced meanwhile | placed again without being stopped; then counts as gone |
 //! | awaiting reconnect | `unknown`, and may not be replaced | keeps its index |
-//! | failed | the client gave up on it | rescheduled now, later or never, by the group's policy |
+//! | failed | the client reported it as failed | rescheduled now, later or never, by the group's policy |
 
 mod canary;
 mod class;
@@ -43,7 +45,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) deployment: CurrentDeployment<'a>,
     /// The group's `depends_on` is unmet.
     pub(crate) waits_for_dependency: bool,
-    /// The group stays on its previous version, for that reason or until its canaries are promoted.
+    /// The group stays on its previous job version, because it waits for a dependency or for its canaries to be promoted.
     pub(crate) is_held: bool,
 }
 
@@ -53,7 +55,8 @@ impl Inputs<'_> {
     }
 }
 
-/// Whether two allocations of the job may share an index. An older leader would stop one of them at once.
+/// Whether the job may use canaries and start-first replacement, where two allocations share an index. This needs a service job and
+/// upgraded servers: an older leader would immediately stop one of the two.
 pub(crate) fn has_rollouts(view: &State, job: &Job) -> bool {
     job.job_type == JobType::Service && view.cluster_version() >= floe_state::rollout::ROLLOUTS
 }
@@ -79,15 +82,15 @@ pub(crate) struct ReconcileResult<'a> {
     pub(crate) reschedule_later: Vec<(&'a Allocation, Timestamp)>,
     /// New allocations: the index and the predecessor, if any.
     pub(crate) place: Vec<(u32, Option<&'a Allocation>)>,
-    /// To be stopped in favour of an allocation with the same name.
+    /// To stop because another allocation with the same name takes over the index.
     pub(crate) handovers: Vec<overlap::Handover<'a>>,
-    /// Allocations that run until their replacements are healthy, by name.
+    /// Old allocations that keep running until their replacements are healthy, by name.
     pub(crate) outgoing: BTreeMap<&'a str, &'a Allocation>,
     /// How many canaries must be promoted before the update continues.
     pub(crate) desired_canaries: usize,
     /// The canaries to place.
     pub(crate) canaries: Vec<Canary<'a>>,
-    /// The earlier job version that other placements run.
+    /// The earlier job version for non-canary placements while the update is held back or has failed.
     pub(crate) fallback: Option<&'a Arc<Job>>,
     /// Number of unchanged allocations.
     pub(crate) ignored: u64,
@@ -107,7 +110,7 @@ struct Slots<'a> {
     lost_later: Vec<(&'a Allocation, Timestamp)>,
     reschedule_now: Vec<(&'a Allocation, Nanos)>,
     reschedule_later: Vec<(&'a Allocation, Timestamp)>,
-    /// Failed and either not rescheduled, or left to a pending evaluation.
+    /// Failed allocations that are not rescheduled, or that a pending evaluation will reschedule.
     failed_kept: Vec<&'a Allocation>,
 }
 
@@ -189,7 +192,7 @@ pub(crate) fn reconcile<'a>(
     canary::plan(inputs, &canaries, &mut slots, &mut result);
     updates::plan(inputs, slots, blocker, &mut result);
     if inputs.is_held && result.fallback.is_none() && (inputs.waits_for_dependency || !inputs.deployment.may_proceed()) {
-        // There is no version that may run.
+        // Place nothing: the current version may not run yet, and there is no earlier version to fall back to.
         result.place.clear();
         result.reschedule_now.clear();
         result.surplus.append(&mut result.migrating);
@@ -209,7 +212,8 @@ fn superseded<'a>(allocs: &[&'a Arc<Allocation>]) -> BTreeSet<&'a AllocId> {
         return BTreeSet::new();
     }
     let mut newest: BTreeMap<Option<u32>, u64> = BTreeMap::new();
-    // A replacement that gave way to a reconnected allocation is newer than it, but does not have its index.
+    // Skip a replacement that was stopped when the original allocation reconnected. It is newer than the original, but no longer holds the
+    // index.
     let ids: BTreeSet<&AllocId> = waiting.iter().map(|a| &a.id).collect();
     for alloc in allocs.iter().filter(|a| !ids.contains(&a.next_allocation)) {
         let index = newest.entry(alloc.index()).or_default();
@@ -248,11 +252,11 @@ fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, slots: &mut Slots<'a>, re
     order.sort_by_key(|a| (class::keep_priority(a), is_current(a, inputs.job), std::cmp::Reverse(a.index()), a.id.clone()));
     order.truncate(surplus);
     slots.remove(&order.iter().map(|a| &a.id).collect());
-    // An allocation that awaits rescheduling is already stopped.
+    // Skip allocations that await rescheduling, which are already stopped.
     result.surplus = order.into_iter().filter(|a| !a.is_server_terminal()).collect();
 }
 
-/// Assigns indexes to missing allocations: first replacements for lost and disconnected ones (`vacant`), then new ones.
+/// Assigns indexes to missing allocations: first to replacements for lost and disconnected ones (`to_replace`), then to new ones.
 fn place_missing<'a>(
     inputs: &Inputs<'a>,
     count: u32,
@@ -270,7 +274,8 @@ fn place_missing<'a>(
     missing -= result.place.len();
     for _ in 0..missing {
         let index = names.next();
-        // One that was lost before the job was stopped must not start ahead of the group's dependencies.
+        // While the group waits for a dependency, ignore an allocation displaced before the job was last modified, for example stopped. Its
+        // replacement must not start ahead of the dependency.
         let orphan = orphans.remove(&index).filter(|a| !inputs.waits_for_dependency || a.modify_index > inputs.job.job_modify_index);
         if may_grow || orphan.is_some() {
             result.place.push((index, orphan));

@@ -1,14 +1,15 @@
-//! Two allocations with one index: a replacement that started first, or a promoted canary, and the old allocation.
+//! Resolves overlaps, where two allocations have the same index: an old allocation and its replacement, which either started first or is a
+//! promoted canary.
 //!
-//! Nothing links the pair but its name. The replacement holds the index, so it is rescheduled and counted like any other allocation.
-//! The old one stops when the replacement is healthy, and gets the index back if the update or drain is abandoned.
+//! Only the shared name links the pair. The replacement holds the index, so it is rescheduled and counted like any other allocation. The
+//! old allocation stops when the replacement is healthy, and gets the index back if the update or drain is abandoned.
 
 use super::{Inputs, ReconcileResult, Slots};
 use crate::descriptions;
 use floe_model::{AllocClientStatus, Allocation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An allocation that stops and leaves its index to an existing one.
+/// Stops allocation `from` and leaves its index to the existing allocation `to`.
 #[derive(Debug)]
 pub(crate) struct Handover<'a> {
     pub(crate) from: &'a Allocation,
@@ -16,7 +17,7 @@ pub(crate) struct Handover<'a> {
     pub(crate) reason: &'static str,
 }
 
-/// Leaves one allocation per index in `slots`.
+/// Resolves all overlaps, leaving one allocation per index in `holders`.
 pub(super) fn resolve<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, result: &mut ReconcileResult<'a>) {
     let mut by_name: BTreeMap<&str, Vec<&Allocation>> = BTreeMap::new();
     slots.iter().for_each(|alloc| by_name.entry(&alloc.name).or_default().push(alloc));
@@ -25,7 +26,7 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, result: &m
         let Some(new) = allocs.pop() else { continue };
         allocs.sort_by_key(|a| (a.is_available(), !a.is_terminal()));
         let Some(old) = allocs.pop() else { continue };
-        // A drain replaces with the fallback version, which may be the earlier of the two.
+        // Swap the pair if needed: a drain may place an earlier job version, so the replacement can have the lower version.
         let is_downgrade = new.desired_transition.migrate == Some(true) && old.create_index > new.create_index;
         let (old, new) = if is_downgrade { (new, old) } else { (old, new) };
         result.handovers.extend(allocs.into_iter().map(|from| Handover { from, to: new, reason: descriptions::NOT_NEEDED }));
@@ -37,7 +38,7 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, slots: &mut Slots<'a>, result: &m
     slots.remove(&result.handovers.iter().map(|handover| &handover.from.id).chain(result.outgoing.values().map(|old| &old.id)).collect());
 }
 
-/// `None` while both keep running.
+/// Decides which of the two allocations stops; `None` while both keep running.
 fn decide<'a>(inputs: &Inputs<'a>, old: &'a Allocation, new: &'a Allocation) -> Option<Handover<'a>> {
     let is_migrating = old.desired_transition.migrate == Some(true);
     let is_wanted = inputs.deployment.active().is_some_and(|d| d.id == new.deployment_id) || (is_migrating && new.deployment_id.is_empty());
@@ -50,7 +51,7 @@ fn decide<'a>(inputs: &Inputs<'a>, old: &'a Allocation, new: &'a Allocation) -> 
     (is_ready || must_leave || old.client_status != AllocClientStatus::Running).then_some(Handover { from: old, to: new, reason })
 }
 
-/// Stops the old allocations whose index a smaller count has removed.
+/// Stops the old allocations whose index no longer exists because the count was lowered.
 pub(super) fn trim<'a>(slots: &Slots<'a>, result: &mut ReconcileResult<'a>) {
     if result.outgoing.is_empty() {
         return;

@@ -67,7 +67,7 @@ fn next_delay(policy: &ReschedulePolicy, tracker: Option<&RescheduleTracker>, fa
     let delay_for = |attempts| reschedule_delay(function, base, max, attempts);
     let Some((last, before)) = tracker.and_then(|t| t.events.split_last()) else { return delay_for(0) };
     let Some(mut step) = (0..MAX_STEPS).find(|n| delay_for(*n) == last.delay) else { return delay_for(0) };
-    // The first two Fibonacci numbers are equal, so the preceding event determines the step.
+    // The first two Fibonacci delays are equal, so use the preceding event to tell the two steps apart.
     if step == 0 && delay_for(1) == delay_for(0) && before.last().is_some_and(|e| e.delay == delay_for(0)) {
         step = 1;
     }

@@ -64,7 +64,7 @@ pub(crate) fn max_parallel(job: &Job, group: &TaskGroup) -> Option<usize> {
     usize::try_from(parallel).ok().filter(|n| *n > 0)
 }
 
-/// How many more allocations may be replaced now. An unhealthy allocation halts the update until it is dealt with.
+/// How many more allocations may be replaced now. Zero while the deployment has an unhealthy allocation.
 pub(crate) fn update_budget<'b>(
     current: &CurrentDeployment<'_>,
     max_parallel: usize,

@@ -7,7 +7,7 @@ use floe_model::{
 };
 use std::collections::BTreeMap;
 
-/// Sorts the index holders into unchanged, updated in place and replaced, limiting replacements to the update budget.
+/// Sorts the allocations into unchanged, updated in place and replaced, limiting replacements to the update budget.
 pub(super) fn plan<'a>(
     inputs: &Inputs<'a>,
     slots: Slots<'a>,
@@ -39,7 +39,7 @@ pub(super) fn plan<'a>(
             destructive.push((*alloc, "it failed under an older version".to_owned()));
         }
     }
-    // Broken allocations go first, so that a second bad version takes down no further instance.
+    // Replace failed and unhealthy allocations first, so that a second bad version takes down no healthy instance.
     destructive.sort_by_key(|(a, _)| (!a.is_terminal() && !a.is_unhealthy(), a.index(), a.id.clone()));
     result.held_back += destructive.len().saturating_sub(budget) as u64;
     destructive.truncate(budget);
@@ -51,12 +51,14 @@ pub(super) fn plan<'a>(
     result.reschedule_later = slots.reschedule_later;
 }
 
-/// Whether the job was submitted again, unchanged, after this allocation failed to become healthy. An update in place would leave it as it is.
+/// Whether the job was resubmitted unchanged after this allocation failed to become healthy. The allocation must then be replaced, because
+/// an in-place update would not restart it.
 fn is_retried(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
     alloc.is_unhealthy() && !alloc.is_healthy_now() && alloc.job.as_ref().is_some_and(|old| !spec_changed(old, inputs.job))
 }
 
-/// Whether the allocation belongs to an earlier deployment of its version, such as one that a restore cancelled. The active one needs it to finish.
+/// Whether the allocation belongs to an earlier deployment of the same version, such as one cancelled by a snapshot restore. It must be
+/// moved to the active deployment, which cannot finish without it.
 fn is_uncounted(inputs: &Inputs<'_>, alloc: &Allocation) -> bool {
     let active = inputs.deployment.active().filter(|deployment| deployment.task_groups.contains_key(&alloc.task_group));
     !alloc.deployment_id.is_empty() && active.is_some_and(|deployment| deployment.id != alloc.deployment_id)

@@ -6,7 +6,8 @@ use floe_model::{Allocation, Deployment, EvalTrigger, Evaluation, Nanos, TaskGro
 use std::sync::Arc;
 
 impl SystemScheduler<'_, '_> {
-    /// Lowers the number of `outdated` allocations that may be replaced now. `started` others got the new version in this evaluation.
+    /// Lowers the replacement budget to respect canaries and `stagger`. `outdated` allocations await replacement, and `started` allocations
+    /// already got the new version in this evaluation.
     pub(super) fn pace(&mut self, group: &TaskGroup, allocs: &[&Arc<Allocation>], outdated: usize, started: usize) {
         let Some(rollout) = &mut self.rollout else { return };
         let deployment = rollout.active();
@@ -15,7 +16,7 @@ impl SystemScheduler<'_, '_> {
             allocs.iter().map(|alloc| &***alloc).filter(is_member).filter(|alloc| counts_for_deployment(alloc)).collect();
         let canary_count = members.iter().filter(|alloc| alloc.is_canary()).count() + started;
         if let Some(desired) = desired_canaries(deployment, group, outdated) {
-            // Nodes may have left since the deployment began.
+            // Cap the canary count, because nodes may have left since the deployment began.
             let desired = desired.min(canary_count + outdated);
             rollout.canaries.insert(group.name.clone(), desired);
             self.budget = self.budget.min(desired.saturating_sub(canary_count));
@@ -53,8 +54,8 @@ fn desired_canaries(deployment: Option<&Deployment>, group: &TaskGroup, outdated
     }
 }
 
-/// Every API client fills in the default `stagger`, so only a different value counts as set. The wait must not use up the progress
-/// deadline.
+/// The group's `stagger`, if set explicitly. Every API client fills in the default, so only a different value counts. Capped at half the
+/// progress deadline, so that the wait does not exhaust it.
 fn stagger(group: &TaskGroup) -> Option<Nanos> {
     let update = group.update.as_ref().filter(|update| update.stagger != default_update().stagger)?;
     let longest = update.progress_deadline.filter(|deadline| deadline.0 > 0).map_or(Nanos::MAX, |deadline| Nanos(deadline.0 / 2));

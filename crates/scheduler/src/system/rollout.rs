@@ -1,7 +1,8 @@
 //! Deployments of system jobs.
 //!
-//! They differ from those of service jobs in two ways. The desired total follows the nodes, which come and go during an update. And the first
-//! unhealthy allocation fails the deployment, because no other node can take it over. Registering the job again retries a failed deployment.
+//! They differ from service job deployments in two ways. The desired total tracks the number of nodes, which can change during an update.
+//! And the first unhealthy allocation fails the deployment, because it cannot be rescheduled to another node. Registering the job again
+//! retries a failed deployment.
 
 use crate::{
     Request,
@@ -25,14 +26,14 @@ pub(super) struct Rollout<'a> {
     current: CurrentDeployment<'a>,
     /// The job was registered again after its deployment failed, so all its allocations join a new one.
     pub(super) is_retry: bool,
-    /// By group: the outdated allocations that this evaluation could not replace.
+    /// The number of outdated allocations that this evaluation could not replace, by group.
     remaining: BTreeMap<String, usize>,
-    /// By group that awaits promotion: how many canaries it needs.
+    /// The desired canary count of each group that awaits promotion.
     pub(super) canaries: BTreeMap<String, usize>,
 }
 
 impl<'a> Rollout<'a> {
-    /// `None` for a sysbatch job, and while a server cannot continue such a deployment.
+    /// `None` for a sysbatch job, or while any server is too old to support system job deployments.
     pub(super) fn of(request: &Request<'a>, job: &'a Job) -> Option<Self> {
         let Request { view, eval, .. } = *request;
         if job.job_type != JobType::System || view.cluster_version() < SYSTEM_DEPLOYMENTS {
@@ -132,12 +133,13 @@ impl<'a> Rollout<'a> {
     }
 }
 
-/// Whether an allocation is healthy or can still become so. One on a disconnected node must not hold up the others.
+/// Whether an allocation is healthy or can still become healthy. Excludes allocations on disconnected nodes, which must not block the
+/// deployment.
 pub(super) fn counts_for_deployment(alloc: &Allocation) -> bool {
     !alloc.is_terminal() && alloc.client_status != AllocClientStatus::Unknown
 }
 
-/// `None` when the group is updated all at once, without a deployment.
+/// The group's `max_parallel`; `None` if the group is updated all at once, without a deployment.
 pub(super) fn max_parallel(group: &TaskGroup) -> Option<usize> {
     usize::try_from(group.update.as_ref()?.max_parallel?).ok().filter(|max| *max > 0)
 }

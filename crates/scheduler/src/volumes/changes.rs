@@ -1,4 +1,4 @@
-//! Warnings for a registration that would start an allocation on another volume than its predecessor's.
+//! Warnings for a job registration that would start an allocation without the volume data that its predecessor wrote.
 
 use floe_model::{
     Job, NodeId, TaskGroup, Timestamp,
@@ -10,17 +10,17 @@ use floe_state::{State, host_volumes::PendingAlloc};
 /// How many allocations the warnings list by name.
 const MAX_NAMED: usize = 5;
 
-/// One line for each volume that registering the canonical `job` would leave behind. It may run the scheduler.
+/// One warning for each volume whose data the canonicalized `job` would stop using if registered. May do a dry run of the scheduler.
 pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64)) -> Vec<String> {
     let mut lines: Vec<String> = job.task_groups.iter().flat_map(|group| changed_source_warning(view, job, group)).collect();
     lines.extend(job.task_groups.iter().flat_map(|group| failover_warning(view, job, group)));
     if !job.task_groups.iter().any(|group| may_move(view, job, group)) {
         return lines;
     }
-    // Without a rollout, one run of the scheduler places every replacement.
+    // Remove the update strategy, so that a single scheduler run places every replacement.
     let mut at_once = Job { update: None, ..job.clone() };
     at_once.task_groups.iter_mut().for_each(|group| group.update = None);
-    // The registration itself reports a refusal.
+    // Ignore a refusal here; the real registration reports it.
     let placed = crate::preview(view, &at_once, now, seed).map(|preview| preview.placed).unwrap_or_default();
     let mut moves = Vec::new();
     for alloc in &placed {
@@ -45,7 +45,7 @@ fn may_move(view: &State, job: &Job, group: &TaskGroup) -> bool {
     names.any(|name| view.data_locations(PendingAlloc { job, group, name: &name }).iter().any(|data| !data.is_binding))
 }
 
-/// Warns if the group's `disconnect` block replaces it on another node although its data is local.
+/// Warns if the group's `disconnect` block allows failover to another node although the group's data is node-local.
 fn failover_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let is_shared = |volume: &DataVolume| {
         let reports: Vec<bool> = view.nodes().filter_map(|node| is_local(node, &volume.name)).collect();
@@ -60,7 +60,7 @@ fn failover_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String
     ))
 }
 
-/// Warns if the group writes to a new volume in place of one that it wrote before.
+/// Warns if the group switches to a new volume from one that it wrote to before.
 fn changed_source_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let (stored, name) = (view.job(&job.key())?, alloc_name(&job.id, &group.name, 0));
     let (old, new) = (DataVolume::all(stored, stored.group(&group.name)?, &name), DataVolume::all(job, group, &name));

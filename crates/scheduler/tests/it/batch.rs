@@ -13,7 +13,7 @@ use floe_model::{
 };
 use floe_state::{Command, command::AllocUpdate, drain::DrainChange};
 
-/// The client reports that the task exited, with this description.
+/// Reports the allocation as complete with this description, as its client would when the task exits.
 fn complete(w: &mut World, alloc: &Allocation, description: &str) {
     let events = vec![TaskEvent { event_type: event::TERMINATED.to_owned(), ..TaskEvent::default() }];
     let update = AllocUpdate {

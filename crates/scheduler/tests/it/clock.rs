@@ -46,7 +46,7 @@ fn periodic(cron: &str) -> World {
     w
 }
 
-/// Whether a child is launched after `seconds`.
+/// Advances the clock by `seconds`, and returns whether the periodic job then launches a child.
 fn launches(w: &mut World, seconds: i64) -> bool {
     w.wait(seconds);
     let due = Launcher::new(&w.state).due(w.now, w.now);

@@ -46,7 +46,8 @@ fn job_spec(job_index: usize, count: i64, version: u8) -> Job {
     if job_type.is_batch() { j } else { with_max_parallel(j, i64::from(version % 3)) }
 }
 
-/// Simulates client reports: stopped allocations complete and new ones start. `rolls` decides which fail, finish or are unhealthy.
+/// Simulates client reports: stopped allocations complete and new ones start. The random bytes in `rolls` decide which allocations fail,
+/// finish or are unhealthy.
 fn simulate_clients(w: &mut World, rolls: &[u8]) {
     let up = |id: &floe_model::NodeId| w.state.node(id).is_some_and(|n| n.status == NodeStatus::Ready);
     let allocs: Vec<_> = w.state.allocs().filter(|a| !a.client_status.is_terminal() && up(&a.node_id)).cloned().collect();

@@ -99,7 +99,7 @@ fn concurrent_plans_cannot_exceed_the_volume_limit() {
     assert!(w.live("c").is_empty() && w.log.contains("limit of 2 volumes per node"), "{}", w.log);
 }
 
-/// A writer that has claimed its volume on n1, which then goes down.
+/// A cluster where a writer allocation claimed its volume on n1, and n1 then went down.
 fn lost_writer(controller_required: bool) -> World {
     let mut w = World::default().upgraded();
     w.add(with_plugin(1, "a", 0));

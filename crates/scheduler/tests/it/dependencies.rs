@@ -15,7 +15,7 @@ use floe_model::{
 use floe_state::{Command, command::AllocUpdate};
 use serde_json::json;
 
-/// Group `g` depends on its copy `first`.
+/// Adds a group `first`, a copy of group `g`, and makes `g` depend on it.
 pub(crate) fn with_first_stage(base: &Job) -> Job {
     let mut job = with_group_fields(base, json!({"DependsOn": [{"Group": "first"}]}));
     job.task_groups.push(TaskGroup { name: "first".to_owned(), ..base.task_groups[0].clone() });

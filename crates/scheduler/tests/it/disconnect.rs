@@ -1,4 +1,5 @@
-//! Nodes that miss their heartbeats and return: `disconnect`, and the adoption of lost allocations.
+//! Nodes that miss their heartbeats and reconnect: the `disconnect` block, and adoption, where a lost allocation that was not replaced
+//! keeps running.
 
 use crate::support::{World, changed, job, key, node, service};
 use floe_model::{
@@ -94,7 +95,7 @@ fn summary_after(w: &mut World, seconds: i64) -> String {
 }
 
 fn reconnected(w: &mut World) -> String {
-    // Restoring from a snapshot must lose nothing.
+    // Round-trip the state through a snapshot, to check that nothing is lost.
     w.state = State::decode(&w.state.encode()).unwrap();
     w.add(volume_node(1));
     converge(w);

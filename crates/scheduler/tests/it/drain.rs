@@ -165,7 +165,7 @@ fn cancelled_drain_keeps_remaining_allocations() {
     assert_eq!(early, Outcome::Refused(Refusal::Drain(DrainRefusal::Draining("n1".into()))));
     apply_drain(&mut w, DrainChange::Cancel { node: "n1".into(), eligible: true, meta: StringMap::new() });
     assert_eq!(status(&w, "n1"), (false, SchedulingEligibility::Eligible, Some(DrainStatus::Canceled)));
-    // Not even a cluster change migrates it now.
+    // After the cancellation, a new node does not trigger the migration either.
     w.add(node(2));
     w.unblock();
     run_until_idle(&mut w, None);
@@ -192,7 +192,8 @@ fn marking_during_an_evaluation_creates_another_one() {
         Outcome::Evals(evals) => evals.len(),
         other => panic!("{other:?}"),
     };
-    // The second is marked while the first one's evaluation is pending, and that worker may already have taken its snapshot.
+    // Marking the second allocation for migration needs a new evaluation: the first is pending, but its worker may already have taken a
+    // snapshot.
     assert_eq!([evals(0), evals(0), evals(1), evals(1)], [1, 0, 1, 0]);
 }
 

@@ -1,4 +1,4 @@
-//! What a failed or unplaceable update leaves running, and how it is retried.
+//! Tests which allocations keep running after a failed or unplaceable update, and how the update is retried.
 
 use crate::{
     rollouts::{
@@ -65,7 +65,7 @@ fn a_retry_keeps_healthy_allocations_and_replaces_a_hung_one() {
     report_healthy(&mut w, 1);
     let (healthy, hung) = (w.find("web.g[0]"), w.find("web.g[1]"));
     w.report("web.g[1]", floe_model::AllocClientStatus::Running);
-    // It restarted, so running does not show that it has recovered.
+    // Give the task a restart, so that its running status does not count as recovery.
     let mut states = w.find("web.g[1]").task_states.clone();
     states.values_mut().for_each(|task| task.restarts = 1);
     w.report_health("web.g[1]", false);

@@ -17,7 +17,7 @@ macro_rules! golden {
     };
 }
 
-/// A settled cluster of `nodes` nodes that runs `job`.
+/// A cluster of `nodes` nodes on which `job` is running and healthy, with an empty log.
 fn running(nodes: usize, job: &floe_model::Job) -> World {
     let mut w = World::with_nodes(nodes);
     w.register(job);
@@ -756,7 +756,7 @@ fn an_old_version_still_waits_when_the_new_one_failed() {
     golden!(w);
 }
 
-/// An allocation that awaits rescheduling must not come back beside a later one that took its index.
+/// A failed allocation must not be rescheduled once a later allocation has taken its index.
 #[test]
 fn a_reschedule_delay_ends_when_the_index_is_reused() {
     let mut w = running(2, &service(1));

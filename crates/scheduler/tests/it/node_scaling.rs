@@ -1,4 +1,4 @@
-//! The node autoscaler's decisions, with the real state and scheduler and an in-memory target.
+//! The node autoscaler's decisions, with the real state and scheduler and an in-memory machine provider.
 
 use crate::support::{World, constraint, job, node};
 use floe_control::autoscaler::{
@@ -48,7 +48,7 @@ fn policy(bounds: (usize, usize), check: Value, mut target: Value) -> PoolPolicy
     PoolPolicy::parse(POOL, bounds, json!({ "cooldown": "0s", "check": { "c": check }, "target": { "exec": target } })).unwrap()
 }
 
-/// Machine `i` is called `m{i}`, and its node `n{i}`.
+/// An autoscaled node pool. Machine `i` is named `m{i}`, and its node `n{i}`. `servers` lists the machines that exist at the provider.
 struct Pool {
     w: World,
     policy: PoolPolicy,
@@ -111,7 +111,7 @@ impl Pool {
         self.scaler.plan(round, &active, &results, &|nodes| fits_without(view, nodes, now))
     }
 
-    /// Runs rounds that are ten seconds apart. Nodes without allocations finish draining in between.
+    /// Runs `count` autoscaler rounds, ten seconds apart. Nodes without allocations finish draining in between.
     fn rounds(&mut self, count: usize) {
         for _ in 0..count {
             self.w.wait(10);
@@ -184,7 +184,7 @@ fn max_counts_every_machine_and_unrecorded_server() {
     pool.rounds(3);
     assert!(pool.created == 1 && pool.reported("at its max of 3"));
     assert_eq!(pool.reserve("late", 2), Outcome::Refused(Refusal::Machine(MachineRefusal::Limit(2))));
-    // The earlier leader's request takes effect after its machine was abandoned.
+    // An earlier leader's create request completes after its machine was abandoned.
     pool.rounds(20);
     assert!(!pool.record().machines.contains_key("of-an-earlier-leader"));
     pool.servers.push("of-an-earlier-leader".to_owned());

@@ -169,7 +169,8 @@ fn process_and_check(w: &mut World, eval: &Evaluation) {
     assert_eq!(decision, w.decide_with(eval, seed), "the decision depends on the cache");
     check_plan(&w.state, &decision);
     for blocked in decision.plan.on_commit.iter().filter(|e| e.status == EvalStatus::Blocked) {
-        // Otherwise the servers would treat every earlier change as unseen, and unblock the evaluation forever.
+        // A blocked evaluation must record the current index, or the servers would treat every earlier change as new and keep unblocking
+        // it.
         assert_eq!(blocked.snapshot_index, w.state.index());
     }
     let before = w.state.clone();
@@ -215,7 +216,7 @@ fn check_plan(state: &State, decision: &Decision) {
 /// Checks that no node is overcommitted, and that the group stays within its count and has unique names.
 fn check_state(before: &State, state: &State) {
     for node in state.nodes() {
-        // Recomputed, so that the check does not rely on the state's own accounting.
+        // Recompute the usage, so that the check does not rely on the state's own accounting.
         let count = |s: &State| {
             let mut usage = Usage::of_node(node);
             s.allocs_of_node(&node.id).filter(|a| !a.is_terminal()).for_each(|a| usage.add(a));

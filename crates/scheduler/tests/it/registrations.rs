@@ -8,7 +8,7 @@ use floe_model::{
 };
 use floe_state::{Command, command::AllocUpdate};
 
-/// A group service with this name and a port, and a task service without one.
+/// A job with a group service called `name` that has a port, and a task service that has none.
 fn web(name: &str) -> Job {
     let mut job = service(1);
     let group = &mut job.task_groups[0];
@@ -122,7 +122,7 @@ fn check_statuses_are_dropped_before_version_13() {
         };
         w.run(Command::UpdateAllocs { updates: vec![update.clone()] });
         assert_eq!(([before, status(&w)], w.live("web")[0].checks.len()), (expected, usize::from(version == 13)));
-        // A check that is not reported, as during an update in place, changes nothing.
+        // Omitting a check from a report, as during an in-place update, leaves the status unchanged.
         w.run(Command::UpdateAllocs { updates: vec![AllocUpdate { checks: Default::default(), ..update }] });
         assert_eq!(status(&w), expected[1]);
     }

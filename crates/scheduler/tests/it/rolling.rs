@@ -1,4 +1,5 @@
-//! Tests how the leader paces a change that a whole group sees, such as a template update: which allocation may apply it when.
+//! Tests how the leader staggers a change that affects a whole group, such as a template update. Each allocation must acquire an update
+//! slot before it applies the change.
 
 use crate::support::{World, service};
 use floe_control::rolling::{FAILOVER_WAIT, SLOT_TIMEOUT, UpdateSlots};

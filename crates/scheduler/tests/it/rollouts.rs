@@ -1,4 +1,4 @@
-//! Canaries, rollbacks and start-first replacement, with the state, the scheduler and the leader's steps together.
+//! Tests canaries, rollbacks and start-first replacement, with the real state, scheduler and leader logic.
 
 use crate::support::{World, changed, job, key, node, service};
 use floe_control::{deadline, drain};
@@ -28,7 +28,7 @@ fn web(count: i64, update: Value) -> Job {
     with_group_fields(&service(count), json!({"Update": update, "Services": services, "Networks": [{"DynamicPorts": [{"Label": "http"}]}]}))
 }
 
-/// One round of the clients, the leader and the scheduler.
+/// Runs one round of the clients, the leader and the scheduler.
 pub(crate) fn tick(w: &mut World) {
     let stopped: Vec<_> = w.state.allocs().filter(|a| a.is_server_terminal() && !a.client_status.is_terminal()).cloned().collect();
     stopped.iter().for_each(|alloc| w.report_alloc(alloc, Complete, None));
@@ -304,7 +304,7 @@ fn rollouts_need_cluster_version_13() {
     assert_eq!(Command::Rollout(Box::new(RolloutChange::DeleteEvals(Vec::new()))).since(), 13);
 }
 
-/// Applies one random event. Returns whether it may take a running instance away.
+/// Applies one random event. Returns whether the event may reduce the number of running instances.
 fn apply_event(w: &mut World, kind: u8, n: usize) -> bool {
     let (live, node) = (w.live("web"), format!("n{}", n % 3 + 1));
     match (kind, live.get(n % live.len().max(1))) {

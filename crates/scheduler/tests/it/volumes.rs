@@ -38,7 +38,7 @@ fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
 #[test]
 fn per_alloc_volumes_place_each_allocation_by_index() {
     let mut w = World::default();
-    // No single node order would produce the expected placements by accident.
+    // List the volumes out of order, so that the expected placements cannot occur by accident.
     for (i, name) in [(1, "other"), (2, "data[1]"), (3, "data"), (4, "data[0]")] {
         w.add(with_volume(i, name));
     }

@@ -20,7 +20,7 @@ use std::{fmt::Write, sync::Arc};
 
 const SECOND: i64 = 1_000_000_000;
 
-/// A cluster with its own clock.
+/// A simulated cluster: a state machine, a scheduler and a manual clock.
 pub struct World {
     pub state: State,
     pub now: Timestamp,
@@ -275,7 +275,7 @@ pub fn service(count: i64) -> Job {
     job("web", JobType::Service, count)
 }
 
-/// The same job with a change that requires a destructive update.
+/// The same job with an environment variable set to `value`, which requires a destructive update.
 pub fn changed(job: &Job, value: &str) -> Job {
     let mut job = job.clone();
     job.task_groups[0].tasks[0].env.insert("V".to_owned(), value.to_owned());

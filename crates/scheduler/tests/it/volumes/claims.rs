@@ -1,4 +1,4 @@
-//! Replacements stay with the data that their predecessors wrote.
+//! Tests that volume claims keep a replacement on the node that holds its predecessor's data.
 
 use super::{placed, volume_job, volume_request, with_volume};
 use crate::support::{World, changed, constraint, key, service};
@@ -25,7 +25,7 @@ fn volume_node(i: usize, is_local: bool) -> Node {
     node
 }
 
-/// A job whose affinity pulls it away from `n1`.
+/// A job with a host volume, and an affinity against `n1`.
 fn database() -> Job {
     let (l_target, r_target) = ("${node.unique.name}".to_owned(), "node-1".to_owned());
     Job { affinities: vec![Affinity { l_target, r_target, operand: "!=".to_owned(), weight: Some(100) }], ..volume_job(1, false) }
@@ -204,7 +204,7 @@ fn a_disconnect_block_allows_a_failover_and_nothing_else() {
     assert_eq!(w.find("web.g[0]").desired_description, "");
     assert_eq!(lose_node(&mut w), "n2");
     assert_eq!(w.find("web.g[0]").desired_description, "started without the data in host volume \"data\" on node node-1");
-    // The original returns and stays, and so does the claim.
+    // The original allocation reconnects and is kept, so the claim returns to its node.
     let mut w = running(&job);
     w.set_node_status("n1", NodeStatus::Disconnected);
     w.settle();
