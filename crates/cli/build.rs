@@ -1,11 +1,12 @@
-//! Tells the binary where the web UI's bundle is, if it has been built.
+//! Sets the `web_ui` cfg if the web UI bundle has been built.
 
 use std::{env, path::Path};
 
 fn main() {
     println!("cargo::rustc-check-cfg=cfg(web_ui)");
     let ui = Path::new(&env::var("CARGO_MANIFEST_DIR").unwrap_or_default()).join("../../ui");
-    // The stamp is written once. rustc tracks the bundle itself, so a changed bundle rebuilds the binary but not the tests.
+    // Watch only the stamp file, which is written once. rustc tracks the bundle itself, so a changed bundle rebuilds the binary but not the
+    // tests.
     let stamp = ui.join("dist/stamp");
     if stamp.exists() {
         println!("cargo::rustc-cfg=web_ui");

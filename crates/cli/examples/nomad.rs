@@ -1,9 +1,10 @@
-//! Measures floe beside Nomad: idle cost, writes, reads, task starts, dispatches and event streams.
+//! Measures floe against Nomad: idle cost, writes, reads, task starts, dispatches and event streams.
 //!
 //! usage: nomad PATH-TO-NOMAD [--small] [idle|write|read|tasks|nodes|dispatch|events]...
 //!
-//! Each row gets a new agent of each program, one after the other, in a network namespace without a route. Both get the same HTTP requests.
-//! `nodes` uses floe's RPC protocol, so it has no figures for Nomad. `--small` runs at a twentieth of the size, to test the benchmark.
+//! Each scenario starts a fresh floe agent, then a fresh Nomad agent, in a network namespace without routes. Both get the same HTTP
+//! requests. `nodes` uses floe's RPC protocol, so it has no results for Nomad. `--small` runs at a twentieth of the size, to test the
+//! benchmark.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, clippy::panic)]
 
 #[allow(dead_code, reason = "shared with other benchmarks")]
@@ -40,7 +41,7 @@ fn main() -> anyhow::Result<()> {
     let nomad = fs::canonicalize(nomad).with_context(|| format!("find {nomad}"))?;
     namespace::enter(&args);
     ensure!(fs::read_to_string("/proc/net/route")?.lines().count() <= 1, "the network namespace has a route");
-    // Keeps the token file apart from that of an agent on this machine.
+    // Mount a private /run/floe, so that the token file cannot collide with that of another agent on this machine.
     fs::create_dir_all("/run/floe")?;
     mount(Some("tmpfs"), "/run/floe", Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;

@@ -98,7 +98,7 @@ async fn run(options: &Options) {
     println!("| round | cluster | what | a second | p50 ms | p99 ms |");
     println!("|---|---|---|---|---|---|");
     for round in 1..=options.rounds {
-        // Alternate the order, so that a machine that slows down affects both equally.
+        // Alternate the order, so that a gradual slowdown of the machine affects both clusters equally.
         let order = if round % 2 == 1 { ["floe", "etcd"] } else { ["etcd", "floe"] };
         for name in order.into_iter().filter(|name| options.only.as_deref().is_none_or(|only| only == *name)) {
             let dir = tempfile::tempdir_in(&options.dir).unwrap();

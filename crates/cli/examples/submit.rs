@@ -73,7 +73,7 @@ async fn stop(client: &ApiClient, id: &str) {
     }
 }
 
-/// Proportional and private memory of a process in MiB.
+/// Returns the proportional set size (PSS) and private memory of a process, in MiB.
 fn memory(pid: u32) -> (f64, f64) {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
     let field = |names: &[&str]| {
@@ -100,7 +100,7 @@ fn percentile(sorted: &[f64], p: usize) -> f64 {
     sorted[(sorted.len() - 1) * p / 100]
 }
 
-/// Lets an agent settle, prints its memory use, and returns its PSS in MiB.
+/// Waits for an agent to become idle, prints its memory use, and returns its PSS in MiB.
 async fn measure_idle(label: &str, agent: &Agent) -> f64 {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let (pss, private) = memory(agent.child.id());
@@ -114,7 +114,7 @@ async fn bench_separate_agents() {
     let dir = tempfile::tempdir().unwrap();
     let (copy, token_file) = (dir.path().join("floe"), dir.path().join("token"));
     fs::copy(namespace::floe(), &copy).unwrap();
-    // The pages of a freshly built binary cannot be released until they are on disk.
+    // Sync the binary, because the kernel cannot release the pages of a freshly built file until they are on disk.
     fs::File::open(namespace::floe()).unwrap().sync_all().unwrap();
     let server = Agent::with_config(copy, json!({ "server": { "enabled": true } }));
     let api = ApiClient::new(ADDRESS, None, None).unwrap();

@@ -33,7 +33,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 pub const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for connecting, regardless of the call's deadline.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of cached addresses at which those without a live connection are evicted.
+/// Cache size at which addresses without a live connection are evicted.
 const MAX_CACHED_ADDRESSES: usize = 64;
 
 /// Transport security between agents.
@@ -195,7 +195,8 @@ impl Channels {
         }
     }
 
-    /// Returns the live connection to `address` and its generation, or opens a new one. Never returns the generation `dead`.
+    /// Returns the live connection to `address` and its generation, or opens a new one. Never reuses the connection with generation
+    /// `dead_generation`.
     async fn connection(&self, address: &str, dead: Option<u64>) -> io::Result<(Sender, u64)> {
         let requested_at = Instant::now();
         let state = self.slot(address).lock_owned().await;
@@ -235,7 +236,7 @@ impl Channels {
     fn slot(&self, address: &str) -> Slot {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         if slots.len() >= MAX_CACHED_ADDRESSES && !slots.contains_key(address) {
-            // A slot with another reference is about to be used.
+            // Keep slots with a live connection, and slots that a call holds a reference to and is about to use.
             slots.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|state| state.live_sender().is_some()));
         }
         Arc::clone(slots.entry(address.to_owned()).or_default())
@@ -286,7 +287,7 @@ async fn start_http2<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream:
 /// Reads a body of at most `limit` bytes.
 ///
 /// # Errors
-/// If the body is larger, the connection breaks, or reading takes longer than `within`.
+/// If the body is larger, the connection breaks, or reading takes longer than `deadline`.
 pub async fn read_body(body: Incoming, limit: usize, within: Duration) -> io::Result<Bytes> {
     let collected = timeout(within, Limited::new(body, limit).collect()).await;
     let collected = collected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;

@@ -29,7 +29,7 @@ pub enum CallError {
     Timeout {
         /// The target address.
         address: String,
-        /// The deadline.
+        /// How long the call waited before it timed out.
         after: Duration,
         /// The request did not leave this machine.
         unsent: bool,

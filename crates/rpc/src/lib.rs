@@ -4,18 +4,20 @@
 //! Channels::call(address, request, deadline) --one connection per address--> Acceptor::accept --> (stream, Caller)
 //! ```
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
 //! | [`channels`] | the client side: shared connections, opened on demand and reopened when they die |
-//! | [`pipes`] | multiplexes many small calls over one HTTP request |
+//! | [`pipes`] | multiplexes many small calls over one long-lived HTTP request, called a pipe |
 //! | [`servers`] | the list of known servers, and which one to call |
 //! | [`error`] | errors for calls that got no response |
 //! | [`accept`] | the server side: the handshake and the caller's identity |
 //!
-//! An address is not an identity: a call meant for a specific server names it in a header, which the server checks. Every call has a
-//! deadline. A connection is closed when its peer is silent for ten seconds ([`channels::SILENCE`]). Calls that were certainly not sent are
-//! distinguished from calls that may have been executed ([`CallError::is_certainly_unsent`]), because only the former may be retried
-//! automatically.
+//! An address does not identify a server, so a call meant for a specific server names it in a header, which the server checks. Every call
+//! has a deadline. A connection is closed when its peer is silent for ten seconds (see [`channels::PING_TIMEOUT`]). Calls that were
+//! certainly not sent are distinguished from calls that may have been executed ([`CallError::is_certainly_unsent`]), because only the
+//! former may be retried automatically.
+//!
+//! The crate spawns these background tasks:
 //!
 //! | task | input | output |
 //! |---|---|---|

@@ -13,7 +13,7 @@ pub struct Servers {
 #[derive(Default)]
 struct State {
     configured: Vec<String>,
-    /// In order of preference.
+    /// All known addresses, in order of preference.
     list: Vec<String>,
 }
 
@@ -61,7 +61,7 @@ impl Servers {
         state.list = learned;
     }
 
-    /// Replaces the configured addresses. Those that are no longer configured are removed until the cluster reports them again.
+    /// Replaces the configured addresses. An address that is no longer configured is removed until the cluster reports it again.
     pub fn configure(&self, configured: Vec<String>) {
         let mut state = self.lock();
         let old = std::mem::replace(&mut state.configured, configured.clone());

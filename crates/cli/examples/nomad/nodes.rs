@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 const RPC: &str = "127.0.0.1:4647";
 
-/// Adds a node. Its task ends if it loses its connection.
+/// Joins and registers a simulated node, and adds its heartbeat task to `nodes`. The task ends if the node loses its connection.
 pub(crate) async fn connect(api: &mut Api, nodes: &mut JoinSet<()>) {
     let name = format!("simulated-{}", nodes.len());
     let (node_id, channels) = join(api, &name).await;

@@ -1,4 +1,4 @@
-//! The measurements. Every figure is a cost, so lower is better.
+//! The benchmark scenarios, which produce the rows of the results table. Every result is a cost, so lower is better.
 
 use crate::{
     nodes,
@@ -14,7 +14,7 @@ use tokio::{task::JoinSet, time::sleep};
 pub(crate) const ROWS: [&str; 7] = ["idle", "write", "read", "tasks", "nodes", "dispatch", "events"];
 const DISPATCH_CLIENTS: usize = 10;
 
-/// Runs one of [`ROWS`], with counts and durations divided by `divisor`. Returns labelled figures.
+/// Runs one of [`SCENARIOS`], with counts and durations divided by `divisor`. Returns labelled results.
 pub(crate) async fn measure(row: &str, subject: Subject, divisor: u16) -> Vec<(String, f64)> {
     let mut run = Run { subject, divisor, api: Api::new(), writes: 0, figures: Vec::new() };
     match row {
@@ -34,7 +34,7 @@ struct Run {
     subject: Subject,
     divisor: u16,
     api: Api,
-    /// Makes each write differ from the last.
+    /// Counter that makes each write differ from the previous one.
     writes: u64,
     figures: Vec<(String, f64)>,
 }
@@ -149,7 +149,7 @@ impl Run {
         self.record("  slowdown", costs[1] / costs[0]);
     }
 
-    /// No node is in the job's datacenter, so the children stay queued.
+    /// Measures dispatch time and memory. No node is in the job's datacenter, so the child jobs stay queued.
     async fn dispatch(&mut self) {
         let mut parent = job("parent", 1, "true");
         parent["Job"]["ParameterizedJob"] = json!({ "Payload": "optional" });

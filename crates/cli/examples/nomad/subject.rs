@@ -1,4 +1,4 @@
-//! The agent under test: floe or Nomad, as one durable server and client.
+//! The agent under test: floe or Nomad, running as a combined server and client with on-disk state.
 
 use crate::{
     connection::{Connection, Protocol},
@@ -27,7 +27,7 @@ pub(crate) struct Subject {
 impl Subject {
     pub(crate) async fn start(program: &Path, is_nomad: bool) -> Self {
         let _absent = fs::remove_file(TOKEN_FILE);
-        // Not in /tmp, where a sync may cost nothing.
+        // Avoid /tmp, where fsync may be a no-op.
         let dir = tempfile::tempdir_in("/var/tmp").unwrap();
         let mut config = if is_nomad { nomad_config() } else { floe_config(program, &dir.path().join("kek")) };
         config["data_dir"] = json!(dir.path().join("data"));
@@ -129,7 +129,7 @@ impl Api {
     }
 }
 
-/// Sends each request on its own connection and discards what arrives. A task ends when its response does.
+/// Sends each GET request on its own connection and discards the response in a background task, which exits when the response ends.
 pub(crate) async fn hold(paths: Vec<String>) -> JoinSet<()> {
     let (token, mut readers) = (fs::read_to_string(TOKEN_FILE).unwrap_or_default(), JoinSet::new());
     for path in paths {

@@ -11,12 +11,12 @@ use std::{
     time::Duration,
 };
 
-/// Runs a shell command on the world's host.
+/// Runs a shell command on the test's simulated host.
 fn shell(world: &World, script: &str) {
     command::run(world.program("sh", &["-ec", script])).ok();
 }
 
-/// Whether a web server responds to another machine.
+/// Whether the web server at `ip` and `port` is reachable from another machine.
 fn responds(world: &World, ip: Ipv4Addr, port: u16) -> bool {
     let to = (ip, port).into();
     world.outside(|| TcpStream::connect_timeout(&to, Duration::from_millis(300)).is_ok() && Request::get("/").send(to).is_ok())

@@ -29,7 +29,7 @@ fn scaling(min: u64, max: u64, target: Value) -> Value {
     json!({ "workers": { "min": min, "max": max, "policy": policy } })
 }
 
-/// The `autoscaler` block for the pool `workers` in the mock. `extra` has more keys of the target.
+/// Builds the `autoscaler` block that scales the `workers` pool in the mock cloud. `extra` holds additional keys for the `hcloud` target.
 fn autoscaler(world: &World, cloud: &Cloud, (min, max): (u64, u64), extra: Value) -> Value {
     let mut target = json!({ "server_types": ["cx23", "cx33"], "locations": ["fsn1"], "image": 4711, "user_data": USER_DATA });
     target.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
@@ -37,7 +37,7 @@ fn autoscaler(world: &World, cloud: &Cloud, (min, max): (u64, u64), extra: Value
     json!({ "hcloud": hcloud, "scaling": scaling(min, max, json!({ "hcloud": target })) })
 }
 
-/// A server that machines on other hosts can reach, and the mock beside it.
+/// Starts a server that other hosts can reach, and the mock cloud on the same host.
 fn reachable_server(world: &World, config: impl FnOnce(&Cloud) -> Value) -> (Arc<Agent>, Cloud) {
     let host = world.host();
     let cloud = host.run(Cloud::start);
@@ -46,7 +46,7 @@ fn reachable_server(world: &World, config: impl FnOnce(&Cloud) -> Value) -> (Arc
     (server, cloud)
 }
 
-/// Each allocation takes more than half of a machine.
+/// Builds a job whose allocations each need more than half of a machine's memory.
 fn big(id: &str, count: usize) -> Job {
     service(id, "exec sleep 1000").copies(count).set(|j| j["NodePool"] = json!("workers")).task(|t| t["Resources"]["MemoryMB"] = json!(600))
 }
@@ -208,7 +208,7 @@ mod slow {
             cloud.project().stalls = true;
             private_file(world, "hcloud.token", cloud::TOKEN);
             eventually("a request is in flight", || (cloud.project().servers.len() == 1).then_some(()));
-            // The new leader does not see that server at first, as if the request were still on its way.
+            // Hide the created cloud server from the new leader at first, as if the create request were still in flight.
             let late = cloud.project().servers.remove(&1).unwrap();
             leader(&servers, &servers[0]).kill();
             cloud.project().stalls = false;
@@ -271,7 +271,8 @@ mod slow {
         });
     }
 
-    /// Prints the benchmark figure with `--nocapture`. The interval is so long that only the blocked evaluation can cause the request.
+    /// Prints the latency with `--nocapture`. The evaluation interval is one hour, so only the blocked evaluation can trigger the create
+    /// request.
     #[test]
     fn a_blocked_placement_does_not_wait_for_the_evaluation_interval() {
         for round in 0..5 {
@@ -282,7 +283,7 @@ mod slow {
                     (policy["evaluation_interval"], policy["check"]["needed"]["query_window"]) = (json!("1h"), json!("1h"));
                     config
                 });
-                // Submit at different points of the leader's tick.
+                // Vary the submission time relative to the leader's periodic tick.
                 thread::sleep(Duration::from_millis(500 + 50 * round));
                 let submitted = Instant::now();
                 server.api().submit(&big("big", 1));

@@ -97,7 +97,7 @@ fn node_that_dies_with_the_leader_is_detected_promptly() {
         let (victim, survivor) = (node_of(&clients, &before[0]), node_of(&clients, &before[1]));
         let (lost, kept) = (id(&before[0]), id(&before[1]));
         let pid = survivor.task_pid(&kept, "t");
-        // Query the leader last: on a busy machine leadership may have changed by now.
+        // Look up the leader right before killing it: on a busy machine leadership may have changed during setup.
         let old_leader = leader(&servers, &servers[0]);
         let died = Instant::now();
         for agent in [old_leader, victim] {
@@ -270,7 +270,8 @@ fn idle_node_does_not_register_again() {
     world(|world| {
         let agent = world.start_agent("n1");
         let registrations = || agent.log().matches("the node is registered").count();
-        // Drivers are still being detected at first. Then it must stay quiet through a scan of its networks, which runs every 10 s.
+        // The node registers repeatedly while drivers are being detected. After that it must not register for a full network scan interval
+        // (10 s).
         eventually("no registration for 12 s", || {
             let before = registrations();
             std::thread::sleep(std::time::Duration::from_secs(12));

@@ -1,4 +1,5 @@
-//! Tasks that run from Nix packages, fetched from a binary cache by a real Nix into a per-test store: fetch failures and cleanup.
+//! Tasks that run from Nix packages, including fetch failures and cleanup. A real Nix fetches the packages from a binary cache into a
+//! per-test store.
 
 use crate::{
     agent::Agent,
@@ -19,7 +20,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-/// Mount point of the world's Nix store. It cannot be in the world's directory, because tasks have a private /tmp.
+/// Mount point of the test's Nix store. It cannot be in the test's directory, because tasks have a private /tmp.
 const NIX: &str = "/srv";
 /// Two packages: `greet`, with a shell and a few tools, and its dependency, a text file.
 const PACKAGES: &str = r#"
@@ -47,12 +48,12 @@ const PACKAGES: &str = r#"
 pub(crate) struct Nix<'w> {
     pub(crate) world: &'w World,
     programs: PathBuf,
-    /// Store path of the `greet` package, whose tools are looked up by name.
+    /// Store path of the `greet` package.
     pub(crate) greet: String,
     key: String,
 }
 
-/// Runs a test in a world with Nix and the cache. Nix is fetched first, because worlds cannot reach Debian's mirrors.
+/// Runs a test with Nix and the binary cache. Downloads Nix first, because the test's network namespace cannot reach Debian's mirrors.
 pub(crate) fn with_nix(test: impl FnOnce(&Nix<'_>) + Send) {
     let output = Command::new("../../nix/get-nix").output().expect("run nix/get-nix");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -279,7 +280,7 @@ fn allocations_of_a_job_share_one_download_of_its_flake() {
         let replaced = |all: &Value| all.as_array()?.iter().find(|a| a["ClientStatus"] == "running" && id(a) != first).map(id);
         agent.api().wait_output(&agent.api().wait("the allocation is replaced", &job.path("/allocations"), replaced), "t", "first");
         assert_eq!(server.requests("/flake").len(), 0);
-        // A newly submitted job gets the flake as it is now.
+        // A newly submitted job fetches the current version of the flake.
         publish("second");
         agent.api().stop(&job);
         let next = agent.api().run_one(&job.task(|t| t["Env"] = json!({ "VERSION": "2" })));
@@ -291,7 +292,7 @@ fn allocations_of_a_job_share_one_download_of_its_flake() {
 fn an_exec_task_keeps_the_system_generation_it_started_with() {
     with_nix(|nix| {
         nix.run("nix-store", &["--realise", &nix.greet]);
-        // The world has its own /run.
+        // The test has a private /run, so this does not affect the machine.
         std::os::unix::fs::symlink(&nix.greet, "/run/current-system").unwrap();
         let agent = nix.world.agent("n1").env(&nix.trusting_env()).start();
         let job = service("plain", "exec sleep 10000");

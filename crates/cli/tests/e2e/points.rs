@@ -208,7 +208,7 @@ fn crash_at(is_selected: impl Fn(&str) -> bool + Send) {
             let job = sources.job(crasher.points.len());
             crasher.run_scenario(|crasher| run_job(crasher, &job));
         }
-        // Nix also keeps paths that running processes reference, and other tests use the same paths.
+        // Poll, because Nix also keeps paths that running processes reference, and other tests use the same paths.
         eventually("the packages are collected", || nix.is_collected().then_some(()));
     });
 }

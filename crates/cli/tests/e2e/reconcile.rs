@@ -134,7 +134,7 @@ fn foreign_jobs_are_untouched_and_failures_are_isolated() {
         assert_eq!(parse_output(&reconcile(world, &["-prune"]).ok()).1, "2 pruned");
         assert_eq!(index("also-yours"), before[2]);
 
-        // Only the directory's jobs change their owner.
+        // `-take-over` changes the owner only of jobs that are declared in the directory.
         declare(world, "yours.json", &idle("yours"));
         assert_eq!(parse_output(&reconcile(world, &["-prune", "-take-over", "you"]).ok()).1, "1 changed");
         assert_eq!(parse_output(&reconcile(world, &["-prune"]).ok()).1, "1 unchanged");

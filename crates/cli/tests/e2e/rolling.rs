@@ -36,7 +36,7 @@ fn servers_are_restarted_in_turn_under_load() {
         load.during(|| {
             load.wait_acked_by_all("before");
             for is_graceful in [true, false] {
-                // Graceful restarts take the leader last, as in an upgrade. Crashes take it first.
+                // Graceful restarts do the leader last, as in an upgrade. Crashes hit the leader first.
                 let leader_name = leader(&servers, &servers[0]).name().to_owned();
                 let mut order = servers.clone();
                 order.sort_by_key(|server| (server.name() == leader_name) == is_graceful);

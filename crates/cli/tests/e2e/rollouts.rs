@@ -26,7 +26,7 @@ fn a_service_is_updated_rolled_back_and_restarted() {
         let first = only_instance();
         run("job tag apply -name good app").ok();
 
-        // The client must not judge it healthy, however late it notices the exit.
+        // Use a long `MinHealthyTime`, so that the client cannot mark the allocation healthy even if it notices the exit late.
         submit(app("exit 1", 0).group(|g| g["Update"]["MinHealthyTime"] = json!("50s"))).fails(2, &[]);
         assert!(run("job deployments app").ok().contains("rolling back to job version 0"));
         assert_eq!(only_instance()["AllocID"], first["AllocID"]);

@@ -152,7 +152,7 @@ fn rotation_completes_despite_server_crashes() {
 #[test]
 fn pending_agents_are_listed_and_can_be_skipped_with_force() {
     world(|world| {
-        // A long-silent client is marked down and then no longer waited for, so use long heartbeat timeouts.
+        // Use long heartbeat timeouts, because the rotation stops waiting for a client once it is marked down.
         let long_ttl = |c: &mut Value| ["min_heartbeat_ttl", "heartbeat_grace"].iter().for_each(|key| c["server"][*key] = json!("1h"));
         let servers = three_servers_with(world, long_ttl);
         let client = world.agent("c1").client_of(&servers[0]).start();

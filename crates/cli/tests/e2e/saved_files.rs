@@ -1,4 +1,4 @@
-//! Input files as editors and other systems save them.
+//! Input files with quirks from editors and other systems: byte order marks, CRLF line endings, long integers and dotenv syntax.
 
 use crate::{
     command::Outcome,

@@ -1,4 +1,4 @@
-//! Work that must finish, wait or be reported: drains, deadlines, failed deployments and dependencies.
+//! Scheduling edge cases: drains, deadlines, failed deployments and job dependencies.
 
 mod batch;
 mod dependencies;
@@ -15,7 +15,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// An agent that can store variables.
+/// Starts an agent with a keyring, so that it can store variables.
 fn agent_with_keyring(world: &World) -> Arc<Agent> {
     world.agent("n1").set(|c| c["keyring"] = json!({"file": {"path": kek(world, "a.kek")}})).start()
 }
@@ -26,7 +26,7 @@ fn run(world: &World, agent: &Agent, job: &Job) -> Outcome {
     floe(world, agent, &["job", "run", file.to_str().unwrap()])
 }
 
-/// Waits until exactly `count` allocations of the job are wanted and running, and returns them.
+/// Waits until exactly `count` allocations of the job are running with desired status `run`, and returns them.
 fn running(agent: &Agent, job: &Job, count: usize) -> Vec<Value> {
     agent.api().wait(&format!("{count} running allocations"), &job.path("/allocations"), |allocs| {
         let is_running = |a: &&Value| a["ClientStatus"] == "running" && a["DesiredStatus"] == "run";
@@ -35,7 +35,8 @@ fn running(agent: &Agent, job: &Job, count: usize) -> Vec<Value> {
     })
 }
 
-/// The deployment fails at its first unhealthy allocation, and a task that exits at once is never judged healthy.
+/// Makes the job's deployment fail at the first unhealthy allocation. The minimum healthy time keeps a task that exits immediately from
+/// counting as healthy.
 fn failing_fast(job: Job) -> Job {
     job.set(|j| (j["Update"]["ProgressDeadline"], j["Update"]["MinHealthyTime"]) = (json!(0), json!(seconds(2))))
 }

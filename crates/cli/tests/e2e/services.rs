@@ -15,7 +15,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::{path::PathBuf, sync::Arc};
 
-/// A check that runs every second.
+/// Builds a health check that runs every second.
 fn check(name: &str, mut fields: Value) -> Value {
     fields["Name"] = json!(name);
     fields["Interval"] = json!(seconds(1));
@@ -23,7 +23,7 @@ fn check(name: &str, mut fields: Value) -> Value {
     fields
 }
 
-/// A web server whose service has the job's name, and passes while [`page_path`] exists.
+/// Builds a web job with a service of the same name, whose check passes while [`page_path`] exists.
 pub(crate) fn checked_web(name: &str) -> Job {
     web(name).with_service(name, &["blue"]).group(|g| {
         g["Services"][0]["Checks"] = json!([check("page", json!({ "Type": "http", "Path": "/index.html" }))]);
@@ -42,7 +42,7 @@ fn wait_health(agent: &Agent, service: &str, status: &str) -> Value {
     agent.api().wait(&what, &format!("/v1/service/{service}"), |all| (all[0]["Status"] == status).then(|| all[0].clone()))
 }
 
-/// A server with a client, and another client, each on its own host.
+/// Starts a combined server and client, and a client-only agent, each on its own host.
 fn two_nodes(world: &World, set: impl Fn(usize, &mut Value)) -> [(Host, Arc<Agent>); 2] {
     let hosts = [world.host(), world.host()];
     let builder = |name, n: usize| {

@@ -1,4 +1,4 @@
-//! `examples/stack`: the real PostgreSQL, Python and Caddy, through updates and outages.
+//! Runs `examples/stack` with real PostgreSQL, Python and Caddy, through updates and outages.
 
 pub(crate) mod slow;
 

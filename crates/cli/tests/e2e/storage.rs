@@ -1,4 +1,4 @@
-//! Data that must survive updates, drains and reboots, with the right owners.
+//! Volume data survives updates, drains and reboots, and has the correct file ownership.
 
 mod claims;
 mod mounts;
@@ -26,7 +26,7 @@ fn power_off(agent: &Agent, tasks: &[(&str, &str)]) {
     }
 }
 
-/// Both output streams of a command, whatever its exit code.
+/// Runs a floe command and returns its stdout and stderr, whatever the exit code.
 fn printed(world: &World, arguments: &[&str]) -> String {
     let outcome = world.floe(arguments);
     outcome.stdout + &outcome.stderr

@@ -128,7 +128,7 @@ fn stop_can_skip_the_shutdown_delay_even_after_it_has_started() {
         agent.api().wait_alloc(&second, "waits", |a| events(a, "t").contains(&"Waiting for shutdown delay".to_owned()));
         world.floe(&["job", "stop", "-no-shutdown-delay", "second"]).ok();
         assert!(events(&agent.api().wait_status(&second, "complete"), "t").contains(&"Skipping shutdown delay".to_owned()));
-        // The first job's replacement allocation has the delay too. Skip it, so that teardown does not wait.
+        // The first job's replacement allocation also has the delay. Skip it, so that teardown does not wait.
         world.floe(&["job", "stop", "-no-shutdown-delay", "first"]).ok();
     });
 }
@@ -199,7 +199,7 @@ fn background_processes_are_killed_when_the_task_exits() {
     world(|world| {
         let agent = world.start_agent("n1");
         for driver in ["exec", "raw_exec"] {
-            // The world's leak check after the test is the assertion.
+            // No assertion here: the leak check after the test fails if a background process survives.
             let job = batch(&format!("b-{driver}"), "setsid sleep 10000 >/dev/null 2>&1 & sleep 10000 & exit 0").driver(driver);
             let alloc = agent.api().run_one(&job);
             agent.api().wait_status(&alloc, "complete");
@@ -310,8 +310,8 @@ fn tasks_of_a_group_share_a_directory_and_a_network() {
     });
 }
 
-/// The NixOS module runs the agent with this umask. Unless the agent sets its own, tasks cannot access /run/floe and no container can be
-/// created.
+/// The NixOS module runs the agent with umask 077. Unless the agent sets its own umask, tasks cannot access /run/floe and no container can
+/// be created.
 #[test]
 fn restrictive_agent_umask_does_not_affect_tasks() {
     world(|world| {

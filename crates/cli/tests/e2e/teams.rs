@@ -1,4 +1,4 @@
-//! Several teams on one cluster: revoked tokens, namespaces and untrusted text.
+//! Multi-tenant clusters: ingress node approval, public ports, token revocation and untrusted text.
 
 mod nodes;
 mod ports;

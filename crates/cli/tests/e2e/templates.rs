@@ -47,8 +47,8 @@ fn render_error_fails_the_task_with_a_clear_message() {
     });
 }
 
-/// Runs a task whose `trap` script plants symlinks in its template's destination path, then restarts. The second render must not write to
-/// the symlinks' target.
+/// Runs a task whose `attack` script creates symlinks in its template's destination path, then restarts. The second render must not write
+/// to the symlinks' target.
 fn assert_no_symlink_escape(driver: &str, trap: &str) {
     world(|world| {
         let agent = world.start_agent("n1");

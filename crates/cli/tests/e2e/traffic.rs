@@ -26,7 +26,7 @@ pub(crate) fn wait_page(ip: impl Into<IpAddr>, port: u16) -> String {
     eventually(&format!("a page at {ip}:{port}"), || page(ip, port))
 }
 
-/// A client in the `outside` namespace that sends back-to-back requests.
+/// Sends back-to-back requests from the `outside` network namespace, which simulates another machine.
 pub(crate) struct Hammer {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<(usize, Vec<String>)>,

@@ -11,7 +11,7 @@ use nix::{
 };
 use std::{net::Ipv4Addr, os::unix::process::ExitStatusExt, process::Stdio, thread, time::Duration};
 
-/// The port of the example's page.
+/// Port on which the example serves its page.
 const PORT: u16 = 8080;
 
 fn example(name: &str) -> String {
@@ -20,7 +20,8 @@ fn example(name: &str) -> String {
 
 fn up(world: &World, arguments: &[&str]) -> Running {
     let example = example("hello.nix");
-    // As in a terminal. A test run in the background ignores SIGINT, and floe would inherit that until it installs its handler.
+    // Reset SIGINT to its default action, as in a terminal. A test that runs in the background ignores SIGINT, and floe would inherit that
+    // until it installs its handler.
     let mut all = vec!["--default-signal=INT", crate::command::FLOE, "up", example.as_str()];
     all.extend(arguments);
     Running::start(world.program("env", &all))

@@ -163,7 +163,7 @@ fn job_cannot_read_foreign_or_leased_secrets() {
         let leased = failure_message("leased", &secret_template("database/creds/app"));
         assert!(leased.contains("not supported yet") && leased.contains("\"database\""), "{leased}");
         let mut requests = stores.shared.requests.lock().unwrap().clone();
-        // The node looks for its stale registrations in Consul.
+        // Ignore the node's Consul requests, which look for stale service registrations.
         requests.retain(|path| path != "/v1/agent/services");
         assert!(
             requests.iter().all(|path| path.starts_with("/v1/sys/internal/ui/mounts/database/")) && !requests.is_empty(),

@@ -1,4 +1,4 @@
-//! WebAssembly services. Stubs of wasmtime and Spin serve their own arguments on the address that they are given.
+//! WebAssembly services. The wasmtime and Spin stubs listen on the address that they are given and serve their command line as a web page.
 
 mod slow;
 

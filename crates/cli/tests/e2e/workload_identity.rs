@@ -11,7 +11,7 @@ use crate::{
 use serde_json::{Value, json};
 use std::{fs, sync::Arc};
 
-/// Defines `api PATH [TOKEN]`, which prints the status and the body.
+/// Defines the shell function `api PATH [TOKEN]`, which calls the task API and prints the response body and status.
 const API: &str =
     r#"api() { curl -s -m 10 --unix-socket /secrets/api.sock -H "Authorization: Bearer $2" -w ' %{http_code}\n' "http://localhost$1"; }"#;
 
@@ -19,7 +19,7 @@ pub(crate) fn signing_agent<'w>(world: &'w World, name: &str) -> AgentBuilder<'w
     world.agent(name).set(|c| c["keyring"] = json!({ "file": { "path": kek(world, "a.kek") } }))
 }
 
-/// A file in the directory of task `t`; empty while it does not exist.
+/// Reads a file in the directory of task `t`. Returns an empty string if the file does not exist.
 pub(crate) fn file(agent: &Agent, alloc: &str, path: &str) -> String {
     fs::read_to_string(agent.data().join(format!("alloc/{alloc}/t/{path}"))).unwrap_or_default()
 }
@@ -28,7 +28,7 @@ fn with_token(job: Job) -> Job {
     job.task(|t| t["Identity"] = json!({ "Env": true, "File": true }))
 }
 
-/// A server, and a client that runs the tasks.
+/// Starts a server, and a client that runs the tasks.
 fn pair(world: &World, has_acls: bool) -> (Arc<Agent>, Arc<Agent>) {
     let acl = |c: &mut Value| c["acl"] = json!({ "enabled": has_acls });
     let server = signing_agent(world, "s1").server_only().set(acl).set(|c| c["server"]["oidc_issuer"] = json!("https://floe.test")).start();
@@ -139,7 +139,7 @@ fn a_secret_block_waits_for_its_variable_and_needs_the_permission() {
         api.submit(&other);
         api.wait_status(&api.wait("the read is denied", &other.path("/allocations"), alloc_with("may not read")), "failed");
 
-        // The node has the value for job "s" by now, and must not share it.
+        // The node has already fetched the value for job "s", and must not share it with another job.
         let source = "{{ (nomadVar `nomad/jobs/s`).password }}";
         let reader = |name| live_template(service(name, "exec sleep 10000"), source, "local/out", |_| {});
         let own = api.run(&reader("s").set(|j| j["Meta"] = json!({ "v": "2" })));

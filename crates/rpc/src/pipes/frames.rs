@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 /// Maximum body size of a piped call, in bytes. A larger one would delay the calls behind it.
 pub const MAX_PIPED_BYTES: usize = 64 << 10;
-/// Reserved call ID: the agent is shutting down and wants no more calls.
+/// Reserved call ID with which the serving agent announces that it is shutting down and wants no more calls.
 pub(super) const GOODBYE: u64 = 0;
 /// Maximum accepted frame size. Responses may be larger than requests.
 const MAX_FRAME_BYTES: usize = 64 << 20;

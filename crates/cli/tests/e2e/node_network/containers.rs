@@ -1,4 +1,4 @@
-//! Which network a container is in, and which ports it can bind there.
+//! Container network namespaces, and the ports that a container may bind.
 
 use super::responds;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 use serde_json::json;
 use std::{fs, sync::Arc};
 
-/// An agent, and a docker job that runs `script` and then waits.
+/// Starts an agent and builds a docker job that runs `script` and then sleeps.
 fn set_up(world: &World, script: &str) -> (Arc<Agent>, Job) {
     let layout = world.dir().join("layout");
     image(world, "app").write_layout(&layout, "v1");

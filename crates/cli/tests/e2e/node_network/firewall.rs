@@ -1,4 +1,4 @@
-//! The host's firewall changes under a running agent.
+//! Changes to the host firewall while an agent is running.
 
 use super::{job_run, responds, shell};
 use crate::{

@@ -1,4 +1,4 @@
-//! Ports respond only on the address of their host network.
+//! A port is reachable only on the address of its host network.
 
 use super::{job_run, responds, shell};
 use crate::{

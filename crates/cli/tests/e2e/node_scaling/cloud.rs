@@ -14,10 +14,10 @@ use std::{
 pub(super) const TOKEN: &str = "a-token-of-the-mock";
 pub(super) const FLOATING_ID: u64 = 42;
 pub(super) const FLOATING_ADDRESS: &str = "203.0.113.80";
-/// Smaller than any client asks for, so that every list has several pages.
+/// Smaller than the page size that any client requests, to exercise pagination.
 const PAGE_SIZE: usize = 2;
 
-/// What goes wrong with a create request.
+/// A fault to inject into a create request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fault {
     RateLimit,
@@ -41,11 +41,11 @@ pub(super) struct Project {
     pub(super) sold_out: Vec<&'static str>,
     /// Server types that are refused, each with the status, code and message.
     pub(super) refused: Vec<(&'static str, u16, &'static str, &'static str)>,
-    /// The server that has the floating IP.
+    /// The server that the floating IP is assigned to.
     pub(super) floating_holder: Option<u64>,
-    /// The servers that it was assigned to, in order.
+    /// The servers that the floating IP has been assigned to, in order.
     pub(super) assignments: Vec<u64>,
-    /// For the next create requests, in order.
+    /// Faults to inject into the next create requests, in order.
     pub(super) faults: Vec<Fault>,
     /// Create requests take effect, but get no response while this is set.
     pub(super) stalls: bool,
@@ -74,7 +74,7 @@ impl Project {
         id
     }
 
-    /// Starts an action, which has `error` as its result when it is read.
+    /// Records an action and returns it as running. Later reads show it as finished: failed with `error`, or successful if `error` is null.
     fn action(&mut self, command: &str, server: u64, error: Value) -> Value {
         let mut action = json!({
             "id": self.actions.len() + 1, "command": command, "status": "running", "progress": 0, "started": "2026-01-01T00:00:00+00:00",

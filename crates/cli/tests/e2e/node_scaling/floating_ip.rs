@@ -1,4 +1,4 @@
-//! The floating IP, against the mock.
+//! Floating IP assignment and failover, against the Hetzner Cloud mock.
 
 use super::{
     cloud::{self, Cloud, FLOATING_ADDRESS, FLOATING_ID},
@@ -10,7 +10,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// The `floating_ip` block for the nodes n1 and n2, which are the mock's servers 1 and 2.
+/// Adds nodes n1 and n2 to the mock as servers 1 and 2, and returns the `floating_ip` block for them.
 fn block(world: &World, cloud: &Cloud) -> Value {
     let servers = json!({ "n1": cloud.project().add("n1", json!({})), "n2": 2 });
     cloud.project().add("n2", json!({}));
@@ -86,7 +86,7 @@ mod slow {
             wait_assigned(&[1, 2]);
             eprintln!("from the agent's death to the request: {:?}", killed.elapsed());
 
-            // A new leader finds the address on a healthy node, and has no hold time.
+            // A new leader has no hold time (minimum delay between moves), but must leave the address on its healthy node.
             n1.start();
             server.terminate();
             server.start();
@@ -104,7 +104,7 @@ mod slow {
             wait_assigned(&[1, 2, 1]);
             eprintln!("from the drain to the request: {:?}", drained.elapsed());
 
-            // A frozen machine loses the address while its heartbeat is still valid. The restart ends the hold time.
+            // A frozen machine loses the address before its heartbeat expires. Restart the server first to clear the hold time.
             host.run(|| crate::files::floe(world, &server, &["node", "eligibility", "-enable", "n2"]).ok());
             server.terminate();
             server.start();

@@ -1,4 +1,4 @@
-//! `floe config user-data`, with files and a server on loopback as the source.
+//! `floe config user-data`, reading from files and from an HTTP server on loopback.
 
 use crate::world::world;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use std::{
     thread,
 };
 
-/// Responds to one request.
+/// Serves a single HTTP request on loopback and returns the URL.
 fn serve_once(status: u16, body: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/v1/userdata", listener.local_addr().unwrap());

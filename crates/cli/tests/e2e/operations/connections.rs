@@ -26,7 +26,7 @@ fn connect(port: u16) -> TcpStream {
     stream
 }
 
-/// A finished TLS handshake on the RPC port, without a client certificate.
+/// Connects to the RPC port and completes a TLS handshake without a client certificate.
 fn rpc_tls() -> StreamOwned<ClientConnection, TcpStream> {
     let clock = Clock::new(|| Timestamp(UNIX_EPOCH.elapsed().unwrap().as_nanos().try_into().unwrap()));
     let mut tls = ClientConnection::new(unpinned_client_config(&clock), "localhost".try_into().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Recovery messages lead to a working node with its data. The tests take their commands from the messages.
+//! Following the advice in error messages restores a working node with its data. The tests extract the commands to run from the messages.
 
 use crate::{
     agent::Agent,
@@ -13,7 +13,7 @@ use nix::mount::{MntFlags, umount2};
 use serde_json::json;
 use std::{fs, path::PathBuf};
 
-/// An operator who repairs `agent`. Commands for "a server" go to the world's first agent.
+/// Simulates an operator who repairs `agent`. Commands that need a running server go to the test's first agent.
 struct Operator<'a> {
     world: &'a World,
     agent: &'a Agent,
@@ -33,12 +33,12 @@ impl Operator<'_> {
         self.world.floe(&args.chain(extra_args.iter().copied()).collect::<Vec<_>>())
     }
 
-    /// The error with which the agent refuses to start.
+    /// Asserts that the agent refuses to start because of `cause`, and returns the error message.
     fn refusal(&self, cause: &str) -> String {
         run(self.agent.base_command()).fails(1, &[cause])
     }
 
-    /// Runs the reset that a message advises, and returns the next steps.
+    /// Runs the reset command that `message` recommends, without and then with `-confirm`. Returns the next steps that it prints.
     fn reset(&self, message: &str) -> String {
         let entries = || fs::read_dir(self.agent.data()).unwrap().count();
         let before = entries();
@@ -47,7 +47,7 @@ impl Operator<'_> {
         self.run(message, "reset", &["-confirm"]).ok()
     }
 
-    /// Follows the numbered steps below a heading, and returns the warnings of their commands.
+    /// Follows the numbered steps under `heading`, and returns the warnings that their commands print.
     fn follow(&self, steps: &str, heading: &str) -> String {
         let mut warnings = String::new();
         for step in steps.split_once(heading).unwrap().1.lines().skip(1).take_while(|line| !line.is_empty()) {
@@ -91,7 +91,7 @@ impl Database {
         database
     }
 
-    /// The task has started once more on the same data, after the previous copy stopped cleanly.
+    /// Asserts that the task has started once more on the same data, after the previous instance stopped cleanly.
     fn assert_runs_again(&mut self) {
         let read = || fs::read_to_string(&self.journal).ok().filter(|journal| journal.matches("start\n").count() > self.restarts);
         assert_eq!(eventually("the database starts", read), "start\nstop\n".repeat(self.restarts) + "start\n");
@@ -191,7 +191,7 @@ fn a_lost_log_without_quorum_and_a_damaged_snapshot_without_backup() {
         wait_voters(&first, &["s1", "s2"]);
         assert_eq!(job_ids(&second), ["before"]);
 
-        // The recovery has compacted the log, so the server depends on its snapshot.
+        // Recovery compacted the log, so the server now depends on its snapshot.
         first.kill();
         second.kill();
         for snapshot in fs::read_dir(first.data().join("server/snapshots")).unwrap() {
@@ -226,7 +226,7 @@ fn orphaned_tasks_are_stopped_and_those_of_another_agent_are_not() {
         }
         fs::remove_dir_all(world.dir().join("moved")).unwrap();
 
-        // An agent that moved its data directory keeps its tasks when another one takes the old path.
+        // An agent whose data directory was moved keeps its tasks when another agent starts at the old path.
         other.kill();
         agent.kill();
         umount2(&other.data().join("alloc"), MntFlags::MNT_DETACH).unwrap();

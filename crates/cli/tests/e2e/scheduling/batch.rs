@@ -1,4 +1,4 @@
-//! Batch work that is interrupted or runs out of time, and the metadata of a dispatch.
+//! Batch jobs that are interrupted or time out, and dispatch metadata.
 
 use super::agent_with_keyring;
 use crate::{
@@ -18,7 +18,7 @@ fn dispatch(world: &World, agent: &Agent, job: Job) -> Running {
     Running::start(world.command(&["-address", &format!("http://{}", agent.http()), "job", "dispatch", "-wait", job.id()]))
 }
 
-/// Waits for an allocation of a child of `parent` that has this status.
+/// Waits until a child job of `parent` has an allocation with client status `status`, and returns that allocation.
 fn child_alloc(agent: &Agent, parent: &str, status: &str) -> Value {
     agent.api().wait(&format!("a child of {parent} is {status}"), "/v1/allocations", |allocs| {
         allocs.as_array()?.iter().find(|a| text(&a["JobID"]).starts_with(parent) && a["ClientStatus"] == status).cloned()

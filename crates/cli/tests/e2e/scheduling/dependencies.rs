@@ -1,4 +1,4 @@
-//! `depends_on` follows the present health of its target, not the verdict of a past deployment.
+//! `depends_on` follows the current health of the target job, not the result of its last deployment.
 
 use super::{run, running};
 use crate::{
@@ -10,15 +10,15 @@ use crate::{
 };
 use serde_json::json;
 
-/// A service whose check passes while `/local/index.html` exists.
+/// Builds the job that others depend on: a service whose check passes while `/local/index.html` exists.
 fn target(prepare: &str) -> Job {
     let check = json!([{"Type": "http", "Path": "/", "Interval": "1s", "Timeout": "1s"}]);
     let job = service("store", &format!("{prepare}; exec busybox httpd -f -p 8080 -h /local")).network("bridge").dynamic_port("http", 8080);
-    // The ID of a check has the interpolated name of its service.
+    // Use an interpolated service name, because a check's ID includes the name after interpolation.
     job.with_service("store-${NOMAD_ALLOC_INDEX}", &[]).group(|g| g["Services"][0]["Checks"] = check)
 }
 
-/// Submits a dependent job, which must wait until the target's check passes.
+/// Submits a dependent job and asserts that it stays blocked until the target's check is fixed.
 fn dependent_starts_after_repair(world: &World, agent: &Agent, alloc: &str) {
     let (api, job) = (agent.api(), service("app", "exec sleep 600").group(|g| g["DependsOn"] = json!([{"Job": "store"}])));
     api.evaluate(&job);

@@ -1,4 +1,4 @@
-//! What a failed update leaves running, and how it is retried.
+//! Failed updates: which allocations keep running, and how the deployment is retried.
 
 use super::{agent_with_keyring, failing_fast, run, running};
 use crate::{
@@ -51,7 +51,7 @@ fn survivor_of_a_failed_update_is_rescheduled_at_its_own_version() {
         run(world, &agent, &job).ok();
         run(world, &agent, &failing_fast(job.clone().script("exit 1"))).fails(2, &[]);
         let survivor = id(&running(&agent, &job, 1)[0]);
-        // The task may end, and the session with it, before the command has exited.
+        // Ignore the result: the task may exit and close the exec session before the command returns.
         floe(world, &agent, &["alloc", "exec", &survivor, "/bin/sh", "-c", "touch /local/crash"]);
         let crashed = agent.api().wait_alloc(&survivor, "it is replaced", |alloc| alloc["NextAllocation"] != "");
         let replacement = agent.api().wait_status(crashed["NextAllocation"].as_str().unwrap(), "running");

@@ -65,7 +65,7 @@ fn a_node_that_does_not_acknowledge_delays_the_signal_but_not_the_kill_timeout()
         let job = on_node("n1", crate::job::web("shop").script(script).with_service("shop", &[])).task(|t| t["KillTimeout"] = json!("4s"));
         let alloc = api.run_one(&job);
         api.wait_output(&alloc, "t", "ready");
-        // The other node must have seen a catalog that differs from the one after the stop.
+        // Change the catalog first. Otherwise the stop would restore a catalog that the other node has already acknowledged.
         api.run_one(&on_node("n1", checked_web("later")));
         eventually("the name resolves", || host.run(|| lookup("172.26.64.1:53", "later.service.consul").ok()));
         other.signal(nix::sys::signal::Signal::SIGSTOP);
@@ -92,7 +92,7 @@ fn node_avoids_a_dead_peer_but_not_a_frozen_agent_during_a_server_outage() {
             server.api().run_one(&on_node(node, crate::job::web(node).with_service("shop", &[])));
         }
         let address = eventually("the name resolves", || hosts[1].run(|| lookup("172.26.64.1:53", "shop.service.floe").ok()));
-        // How many instances 30 requests reach; `None` if one fails.
+        // Returns the number of distinct instances that 30 requests reach, or `None` if a request fails.
         let reached = || {
             let to = (address, 8080).into();
             let page = |_| TcpStream::connect_timeout(&to, Duration::from_millis(300)).and_then(|_| Request::get("/").send(to)).ok();

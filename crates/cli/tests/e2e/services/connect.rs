@@ -1,4 +1,4 @@
-//! `connect`: upstreams within a node and between nodes, and everything else kept out.
+//! The `connect` block: declared upstreams work within and between nodes, and all other access is blocked.
 
 use super::{check, on_node, two_nodes, wait_health};
 use crate::{
@@ -24,7 +24,7 @@ fn with_connect(job: Job, port: &str, proxy: Value) -> Job {
     job.group(|g| g["Services"] = json!([service]))
 }
 
-/// Sends the bytes, closes that direction, and returns the response.
+/// Sends `bytes`, shuts down the write half, and returns the response.
 fn exchange(mut stream: TcpStream, bytes: &[u8]) -> Vec<u8> {
     let (mut writer, mut response) = (stream.try_clone().unwrap(), Vec::new());
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();

@@ -1,4 +1,4 @@
-//! Jobs written for Consul, on a cluster without one.
+//! Jobs written for Consul, on a cluster without Consul.
 
 use super::{checked_web, page_path, wait_health};
 use crate::{

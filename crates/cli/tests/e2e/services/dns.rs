@@ -1,4 +1,6 @@
-//! The node's DNS server, as tasks and the host see it.
+//! The node's DNS server, queried from tasks and from the host.
+//!
+//! While the agent is down, a separate standby process keeps responding to queries.
 
 use super::{checked_web, page_path, wait_health};
 use crate::{
@@ -20,22 +22,22 @@ use std::{
     time::Duration,
 };
 
-/// The gateway of a world's first agent.
+/// DNS address on the bridge gateway of the test's first agent.
 const GATEWAY: &str = "172.26.64.1:53";
 const NXDOMAIN: u8 = 3;
 
-/// A query for the A records of a name.
+/// Encodes a query for the A records of `name`.
 fn query(name: &str) -> Vec<u8> {
     let labels = name.split('.').flat_map(|label| [u8::try_from(label.len()).unwrap()].into_iter().chain(label.bytes()));
     b"\0\x07\x01\0\0\x01\0\0\0\0\0\0".iter().copied().chain(labels).chain(*b"\0\0\x01\0\x01").collect()
 }
 
-/// The address in the last record, or the response code.
+/// Returns the address in the last record, or the response code if there are no answers.
 fn outcome(response: &[u8]) -> Result<Ipv4Addr, u8> {
     if response[7] == 0 { Err(response[3] & 0x0f) } else { Ok((*response.last_chunk::<4>().unwrap()).into()) }
 }
 
-/// One attempt, without a retry. `None` if there is no response.
+/// Sends one UDP query without retrying. Returns `None` if there is no response.
 fn exchange(server: &str, packet: &[u8], seconds: u64) -> Option<Vec<u8>> {
     let (socket, mut buffer) = (UdpSocket::bind("0.0.0.0:0").unwrap(), [0; 512]);
     socket.set_read_timeout(Some(Duration::from_secs(seconds))).unwrap();
@@ -93,13 +95,13 @@ fn tasks_resolve_passing_instances_of_their_namespace() {
     });
 }
 
-/// A DNS server on static port 53 that knows every name below `test`.
+/// Builds a job that runs a DNS server on static port 53 and resolves every name under `.test` to `answer`.
 fn dnsmasq(mode: &str, to: u16, answer: Ipv4Addr) -> Job {
     let script = format!("exec dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --port=$NOMAD_PORT_dns --address=/test/{answer}");
     service(mode, &script).network(mode).static_port("dns", 53, to)
 }
 
-/// What glibc resolves names to in a new task: the first word of each answer, or `-`.
+/// Resolves `names` with glibc in a new task. Returns the space-separated addresses, with `-` for a failed lookup.
 fn resolved(agent: &Agent, job: &str, mode: &str, names: &str) -> String {
     let script = format!("for name in {names}; do echo $(getent hosts $name || echo -) | cut -d' ' -f1; done; echo end; exec sleep 10000");
     let alloc = agent.api().run_one(&service(job, &script).network(mode));
@@ -120,7 +122,7 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
             assert_eq!(outcome(&eventually("the job responds", query_host)), Ok(job_answer));
             assert_eq!([GATEWAY, "127.0.0.153:53"].map(|server| lookup(server, "0a000001.addr.floe")), [Ok(node_answer); 2]);
         };
-        // Like systemd-resolved.
+        // Bind the stub resolver address, as systemd-resolved does.
         let stub = UdpSocket::bind("127.0.0.53:53").unwrap();
         let mapped = dnsmasq("bridge", 5353, job_answer);
         agent.api().run_one(&mapped);
@@ -146,7 +148,7 @@ fn a_job_serves_port_53_beside_the_nodes_server() {
             exchange(GATEWAY, &query("0a000001.addr.floe"), 1).filter(|r| outcome(r) == Ok(node_answer))
         });
 
-        // The standby would serve the host for another minute.
+        // Disable DNS, or the standby process would keep serving the host for a minute after the test.
         agent.api().stop_all_jobs();
         assert!(agent.terminate().success());
         agent.reconfigure(|c| c["client"]["dns"] = json!({ "enabled": false }));
@@ -179,7 +181,7 @@ fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
     world(|world| {
         let upstream = UdpSocket::bind("127.0.0.1:0").unwrap();
         upstream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        // Nothing listens on the first one.
+        // Nothing listens on the first upstream.
         let dns = json!({ "upstreams": ["127.0.0.1:1", upstream.local_addr().unwrap()], "host_address": "127.0.0.153" });
         let agent = world.agent("n1").set(|c| c["client"]["dns"] = dns).start();
         let mock = thread::spawn(move || {
@@ -209,7 +211,7 @@ fn other_names_are_forwarded_only_for_the_node_and_garbage_harms_nothing() {
         stream.read_to_end(&mut response).unwrap();
         assert_eq!(outcome(&response[2..]), Ok(Ipv4Addr::new(10, 0, 0, 1)));
 
-        // The standby would serve the host for another minute.
+        // The standby process serves the host for a minute after the agent stops. Check that, then disable DNS to stop it.
         assert!(agent.terminate().success());
         assert_eq!(lookup("127.0.0.153:53", "0a000001.addr.floe"), Ok(Ipv4Addr::new(10, 0, 0, 1)));
         agent.reconfigure(|c| c["client"]["dns"] = json!({ "enabled": false }));
@@ -225,12 +227,13 @@ fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_down() {
         server.api().run_one(&checked_web("web"));
         eventually("the instance passes", || lookup(GATEWAY, "web.service.consul").ok());
         let address = lookup(GATEWAY, "web.service.floe").unwrap();
-        // The journal is written just after the update.
+        // Poll, because the catalog journal is written shortly after the update.
         let journal = client.data().join("client/catalog/journal");
         eventually("the journal has it", || fs::read(&journal).unwrap().windows(7).any(|word| word == b"passing").then_some(()));
         assert!(server.terminate().success());
         let is_done = AtomicBool::new(false);
-        // A query that the agent has read when SIGKILL arrives is lost. Resolvers repeat it, but `lookup` does not.
+        // Pause lookups during the kill. A query that the agent has already read when SIGKILL arrives is lost; resolvers retry, but
+        // `lookup` does not.
         let in_flight = Mutex::new(());
         thread::scope(|scope| {
             let lookups = scope.spawn(|| {
@@ -266,7 +269,7 @@ fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_down() {
     });
 }
 
-/// The process IDs of the world's DNS standbys.
+/// Returns the PIDs of this test's DNS standby processes.
 fn standbys(world: &crate::world::World) -> Vec<String> {
     let wanted = format!("dns-standby\0{}/", world.dir().display());
     let is_standby = |entry: &fs::DirEntry| fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.contains(&wanted));

@@ -1,4 +1,4 @@
-//! Claims to host names, paths and ports. The tests with Caddy are in `https`.
+//! Ownership of ingress host names, paths and ports. The tests that run Caddy are in the `https` module.
 
 use super::checked_web;
 use crate::{

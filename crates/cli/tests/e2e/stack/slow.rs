@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 use std::{collections::BTreeSet, path::Path, process::Command, thread, time::Duration};
 
-/// Well past the default heartbeat TTL and grace.
+/// Length of a simulated outage, well above the default heartbeat TTL plus grace period.
 const OUTAGE: Duration = Duration::from_secs(25);
 
 /// Builds the images, which needs the machine's own network, and returns the example's directory.
@@ -24,7 +24,8 @@ fn number(page: &str, name: &str) -> u64 {
     page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap_or_else(|| panic!("no {name:?} in {page}"))
 }
 
-/// Visits the page from another machine until both instances have responded with `greeting`. Each visit must find all earlier rows.
+/// Requests the page from another machine until both instances have responded with `greeting`. The visit count, which the database stores,
+/// must grow with each request.
 fn visit(world: &World, greeting: &str, visits: &mut u64) {
     let mut instances = BTreeSet::new();
     eventually("both instances respond through the proxy", || {

@@ -1,4 +1,4 @@
-//! Three nodes have a volume of the same name, and replacements stay with the one that was written.
+//! Volume claims: when several nodes have a volume of the same name, replacement allocations stay on the node that has the data.
 
 use super::{assert_has, power_off, printed};
 use crate::{
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 const SCRIPT: &str = "echo row >>/data/rows; echo rows: $(busybox wc -l </data/rows).; exec busybox sleep 10000";
 
-/// One group for each kind of volume.
+/// Builds a job with one group for each kind of volume.
 fn database(image: &Value) -> Job {
     let job = service("db", SCRIPT).restarts(3, 1).driver("docker").task(|t| {
         (t["Config"]["image"], t["Config"]["network_mode"]) = (image.clone(), json!("host"));

@@ -1,4 +1,4 @@
-//! Volumes that are files or sockets, shares without ID-mapped mounts, and Compose's syntax.
+//! Volumes that are files or sockets, network shares without ID-mapped mounts, and Docker Compose syntax.
 
 use super::{assert_has, printed};
 use crate::{
@@ -47,7 +47,8 @@ fn mount_new(fs_type: &str, path: &Path) {
     mount(Some(fs_type), path, Some(fs_type), MsFlags::empty(), Some("mode=0777")).unwrap();
 }
 
-/// `local`, with the share `local/share` and the mappable `local/disk` below it.
+/// Creates the directory `local`, with a share mounted at `local/share` and a tmpfs, which supports ID-mapped mounts, at `local/disk`.
+/// Returns the paths of the share and of `local`.
 fn storage(world: &World, mount_share: fn(&World, &Path)) -> (PathBuf, PathBuf) {
     let local = world.dir().join("local");
     mount_share(world, &local.join("share"));

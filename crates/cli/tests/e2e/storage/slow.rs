@@ -1,4 +1,5 @@
-//! With real programs: the example's PostgreSQL on three nodes that all have its volume, and a FUSE file system.
+//! Storage tests with real software: the example's PostgreSQL on three nodes that each have a volume of the same name, and a FUSE file
+//! system.
 
 use super::{assert_has, power_off, printed};
 use crate::{

@@ -1,4 +1,4 @@
-//! The servers decide which clients are ingress nodes, and what they are called.
+//! The servers, not the clients, control node names and which clients are ingress nodes.
 
 use super::job_file;
 use crate::{

@@ -1,4 +1,4 @@
-//! Sessions and streams end with their token, also through a client agent and the task API.
+//! Exec sessions and streams close when their token is revoked, including those that go through a client agent or the task API.
 
 use crate::{
     api::text,

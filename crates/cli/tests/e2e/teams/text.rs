@@ -39,7 +39,7 @@ fn a_job_cannot_control_the_terminal_or_register_an_invalid_service_name() {
         let missing = service("missing", "").task(|t| t["Config"] = json!({ "command": HOSTILE }));
         let named = web("named").with_service("${NOMAD_META_n}", &[]).set(|j| j["Meta"] = json!({ "n": HOSTILE }));
         for (job, reason) in [(missing, "command"), (named, "service name")] {
-            // The deployment fails with its allocation, instead of at a deadline.
+            // Disable the progress deadline, so that the deployment fails as soon as its allocation does.
             let job = job.set(|j| j["Update"]["ProgressDeadline"] = json!(0));
             expect_escaped(&["job", "run", &job_file(world, &job)]);
             let alloc = id(&eventually("the job is placed", || api.allocs(&job).pop()));

@@ -1,4 +1,4 @@
-//! Snapshots of a world's resources, compared before and after a test to detect leaks.
+//! Snapshots of the resources in a test's simulated machine (its "world"), compared before and after the test to detect leaks.
 
 use std::{
     collections::BTreeSet,
@@ -45,7 +45,7 @@ impl Markers {
     }
 }
 
-/// Links, tables, mounts, files, cgroups and processes.
+/// A snapshot of a world's network links, nftables tables, mounts, files, cgroups and processes.
 #[derive(Debug)]
 pub(crate) struct Footprint {
     links: BTreeSet<String>,
@@ -84,7 +84,7 @@ impl Footprint {
         add("link", &self.links, &before.links, &ours);
         add("nftables", &self.tables, &before.tables, &|t| {
             t.strip_prefix("table ip ").or_else(|| t.strip_prefix("table ip6 ")).is_some_and(|name| {
-                // Service addresses and names keep working while the agent is stopped.
+                // The service address and DNS tables stay, so that both keep working while the agent is stopped.
                 ours(name.trim_end_matches("-isolation").trim_end_matches("-dns"))
                     || name.split_once("-services").is_some_and(|(bridge, _)| ours(bridge))
             })

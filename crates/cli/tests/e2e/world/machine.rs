@@ -1,4 +1,4 @@
-//! The real machine that hosts all worlds: prerequisite checks and leak detection.
+//! Prerequisite checks and leak detection on the real machine, which hosts the tests' simulated machines ("worlds").
 
 use std::{
     collections::BTreeSet,

@@ -1,5 +1,5 @@
-//! Test CAs, agents, and hosts that serve calls on loopback. Each host has its own thread and runtime, so a test can wait for it to stop
-//! without the test's own connections noticing.
+//! Test CAs, agent credentials, and test servers ([`Host`]) on loopback. Each host has its own thread and runtime, so a test can block
+//! until the host stops without its own connection tasks running and noticing the close.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test file uses its part")]
 
 use bytes::Bytes;
@@ -55,12 +55,12 @@ pub fn clock() -> Clock {
     Clock::new(|| NOW)
 }
 
-/// An agent that is certified by `issuer` and trusts the CAs in `trusted`.
+/// Credentials for an agent that is certified by `issuer` and trusts the CAs in `trusted`.
 pub fn agent_trusting(issuer: &Ca, trusted: &[&Ca], role: Role) -> Credentials {
     agent_with_clock(clock(), issuer, trusted, role)
 }
 
-/// An agent whose clock is behind by `lag`.
+/// Credentials for an agent whose clock is behind by `lag`.
 pub fn lagging_agent(cluster: &Ca, lag: Nanos, role: Role) -> Credentials {
     agent_with_clock(Clock::new(move || NOW.plus(Nanos(-lag.0))), cluster, &[cluster], role)
 }
