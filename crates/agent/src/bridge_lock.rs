@@ -1,4 +1,4 @@
-//! Allows one agent per bridge. Two agents on the same bridge would remove each other's networks as leftovers.
+//! Allows one agent per bridge. Two agents on the same bridge would remove each other's networks as orphans.
 
 use anyhow::{Context, bail};
 use nix::fcntl::{Flock, FlockArg};

@@ -1,10 +1,11 @@
-//! Secrets that systemd could not load. It would fail without naming the file, so the NixOS module supplies a placeholder that does.
+//! Detects missing secret files among the unit's systemd credentials. systemd would fail without naming the missing file, so the NixOS
+//! module substitutes a placeholder credential that contains the file's path.
 
 use crate::files;
 use anyhow::{Context, ensure};
 use std::{fs, path::Path};
 
-/// A placeholder is this, followed by the path of the missing file.
+/// The prefix of a placeholder credential. The path of the missing file follows it.
 const PLACEHOLDER: &str = "floe-missing-secret ";
 const MAX_PLACEHOLDER_BYTES: usize = 4096;
 

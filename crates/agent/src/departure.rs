@@ -129,7 +129,8 @@ impl ShutdownDrain {
     async fn drain(&self, spec: &DrainSpec, report: impl Fn(&str)) -> anyhow::Result<String> {
         let node = self.with_retries(|| self.api.node(self.node.as_str())).await?;
         let was_eligible = node.scheduling_eligibility == SchedulingEligibility::Eligible;
-        // A second marker would lose the fact that the node was eligible before the first drain.
+        // Keep the marker if this agent has already drained the node: a second marker would lose the fact that the node was eligible before
+        // the first drain.
         let is_drained =
             !was_eligible && self.read_marker().ok().flatten().is_some_and(|marker| is_own_drain(&marker, node.last_drain.as_ref()));
         // A drain started by another caller keeps its own deadline, and this agent does not end it.
@@ -241,7 +242,7 @@ struct Remaining {
     migrating: usize,
     /// Allocations that cannot be placed elsewhere, and the system allocations that wait for them.
     stuck: usize,
-    /// Allocations that the servers marked lost during the drain, which also completes a drain.
+    /// Allocations that the servers marked lost during the drain. Losing allocations also completes a drain.
     lost: usize,
 }
 
@@ -262,7 +263,7 @@ impl Remaining {
         }
     }
 
-    /// `evals` returns the evaluations of an allocation's job.
+    /// Counts the migrating and stuck allocations. `evals` returns the evaluations of an allocation's job.
     fn count<'a>(allocs: &'a [Allocation], evals: impl Fn(&Allocation) -> &'a [Evaluation]) -> Self {
         let remaining: Vec<&Allocation> = allocs.iter().filter(|a| !a.client_status.is_terminal()).collect();
         let is_marked =

@@ -44,7 +44,8 @@ impl Logind {
     pub(super) async fn wait_for(&mut self, wanted: ShutdownEvent) -> anyhow::Result<()> {
         loop {
             let signal = self.announcements.try_next().await?.context("the system bus connection closed")?;
-            // The bus checks the sender only for broadcasts. Any process can send a signal directly to this connection.
+            // Accept only broadcast signals, because the bus checks the sender only for those. Any process can send a signal directly to
+            // this connection.
             if signal.header().destination().is_none() && signal.body().deserialize::<bool>()? == (wanted == ShutdownEvent::Announced) {
                 return Ok(());
             }

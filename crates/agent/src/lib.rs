@@ -46,7 +46,7 @@ fn print_warning(text: &str) {
     let _ = writeln!(std::io::stderr(), "Warning: {text}");
 }
 
-/// Clears the record that a stopped agent, with the data directory `data`, was a Raft member.
+/// Clears the stored Raft membership of the stopped agent that uses `data_dir`.
 pub fn clear_membership(data_dir: &Path) -> anyhow::Result<()> {
     identity::IdentityFile::at(data_dir).clear_membership()
 }
@@ -64,7 +64,8 @@ pub fn command(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     run_agent(args).inspect_err(report_failure)
 }
 
-/// Makes an error the unit's status. While systemd waits to restart a unit, `systemctl status` shows none of its earlier log lines.
+/// Reports an error as the systemd unit's status. While systemd waits to restart a unit, `systemctl status` shows none of its earlier log
+/// lines.
 fn report_failure(error: &anyhow::Error) {
     Supervisor::from_environment().failed(&format!("{error:#}"));
 }

@@ -1,4 +1,4 @@
-//! A `tracing` layer that feeds `/v1/agent/monitor`, at the level that its callers ask for.
+//! A `tracing` layer that publishes log lines to `/v1/agent/monitor`, at the most verbose level that any subscriber has requested.
 
 use floe_server::monitor::{Line, max_level, publish};
 use std::{

@@ -56,7 +56,7 @@ impl Supervisor {
             }
         };
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
-        // The variables may have been meant for a parent process.
+        // Check `WATCHDOG_PID`, because the watchdog variables may have been meant for a parent process.
         let is_for_us = variable("WATCHDOG_PID").is_none() || number("WATCHDOG_PID") == Some(u64::from(pid));
         let watchdog = number("WATCHDOG_USEC").filter(|usec| is_for_us && *usec > 0).map(Duration::from_micros);
         Self(Some(Arc::new(Inner { address, watchdog, is_ready: AtomicBool::new(false) })))
@@ -70,10 +70,10 @@ impl Supervisor {
         inner.notify(&format!("{first}STATUS={}", one_line(status)));
     }
 
-    /// The process is about to exit with this error.
+    /// Reports the error with which the process is about to exit.
     pub(crate) fn failed(&self, error: &str) {
         if let Some(inner) = &self.0 {
-            // systemd drops a message of more than 4 KiB.
+            // Truncate the error, because systemd drops messages larger than 4 KiB.
             inner.notify(&format!("STATUS={}", one_line(error).chars().take(900).collect::<String>()));
         }
     }
@@ -116,7 +116,7 @@ impl Supervisor {
         keepalive.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             keepalive.tick().await;
-            // A new task needs a free worker, so no keepalive is sent when all workers are stuck.
+            // Spawn an empty task first. It needs a free worker thread, so no keepalive is sent when all workers are stuck.
             if tokio::spawn(async {}).await.is_ok() {
                 inner.notify("WATCHDOG=1");
             }

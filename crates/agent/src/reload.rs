@@ -42,8 +42,8 @@ pub(super) struct ReloadRequests {
 }
 
 impl ReloadRequests {
-    /// Installs the SIGHUP handler, unless the agent has no configuration file, in which case it exits with its terminal. A signal that
-    /// arrives during startup is handled afterwards.
+    /// Installs the SIGHUP handler, unless the agent has no configuration file: such an agent exits on SIGHUP, when its terminal closes. A
+    /// signal that arrives during startup is handled afterwards.
     pub(super) fn listen(args: &AgentArgs, api: mpsc::Receiver<ReloadRequest>) -> anyhow::Result<Self> {
         let hangup = (!args.config.is_empty()).then(|| signal(SignalKind::hangup())).transpose().context("install the SIGHUP handler")?;
         Ok(Self { hangup, api })
@@ -85,7 +85,7 @@ impl<'a> Reloader<'a> {
             Ok(reloaded) => tracing::info!("{}", summary(reloaded)),
             Err(error) => tracing::error!(error, "the configuration is rejected; the agent keeps its previous configuration"),
         }
-        // systemd resumes on this message, so it is notified before the caller.
+        // Notify systemd before the caller, because systemd waits for this message to finish the reload.
         lifecycle.supervisor.reloaded(&match &result {
             Ok(reloaded) if reloaded.need_restart.is_empty() => agent.status(),
             Ok(reloaded) => format!("{}; {}", agent.status(), summary(reloaded)),
@@ -146,7 +146,7 @@ pub(super) fn reexec() -> anyhow::Error {
     anyhow::Error::new(error).context("restart the agent")
 }
 
-/// Serializes a configuration's options, with resolved values for those that a flag or the machine can determine.
+/// Serializes a configuration's options. Options that can come from a flag or from the machine get their resolved values.
 fn options(config: &AgentConfig) -> anyhow::Result<Value> {
     let options = ConfigFile {
         region: config.region.clone(),

@@ -98,8 +98,8 @@ impl Agent {
     pub async fn start(config: &AgentConfig, lifecycle: &Lifecycle) -> anyhow::Result<Agent> {
         if config.client {
             Self::check_host()?;
-            // A unit's UMask=0077 would make directories that tasks traverse (/run/floe, their root file systems) inaccessible, and tasks
-            // would inherit it. Secret files are created with an explicit mode.
+            // Reset the umask. A unit's UMask=0077 would make directories that tasks traverse (/run/floe, their root file systems)
+            // inaccessible, and tasks would inherit it. Secret files are created with an explicit mode.
             umask(FileMode::from_bits_truncate(0o022));
         }
         let bridge = config.client.then(|| BridgeLock::acquire(&config.network.bridge)).transpose()?;
@@ -107,14 +107,14 @@ impl Agent {
         let data_dir = DataDir::open(&path)?;
         let ports = Listeners::open(SocketAddr::new(config.http_bind, config.http_port), config.api.as_ref()).await?;
         let rpc_listener = listen(SocketAddr::new(config.bind, config.rpc_port), "RPC").await?;
-        // Written before the agent may wait to join, because callers query it as soon as it reports readiness.
+        // Write the token before the agent may wait to join, because callers query the agent as soon as it reports readiness.
         let operator_token = init_operator_token(config, ports.primary.address.port());
         let identity = match config.tls {
             true => {
                 let pending = PendingJoin::new(&rpc_listener, &ports.primary, lifecycle);
                 let identity = lifecycle.restart.run_until_cancelled(identity::open(config, &path, &pending)).await.transpose()?;
                 pending.finish().await;
-                // A restart may have been promised to a caller just as the wait ended.
+                // Check for a restart again: a reload request may have been accepted just as the wait ended.
                 let identity = identity.filter(|_| !lifecycle.restart.is_cancelled());
                 Some(Arc::new(identity.ok_or_else(reload::reexec)?))
             }
@@ -344,12 +344,13 @@ impl Agent {
     pub async fn stop(&self, shutdown: Shutdown) {
         self.stop.cancel();
         if let Some(client) = &self.client {
-            // Tasks cannot be reattached once their data directory is removed.
+            // Stop the tasks if the data directory is temporary, because they cannot be reattached once it is removed.
             if shutdown == Shutdown::StopTasks || self.temp_dir.is_some() {
                 client.shut_down("the agent is stopping").await;
             } else {
                 let ((), is_shutting_down) = tokio::join!(client.detach(), super::departure::is_machine_shutting_down());
-                // Tasks end with their machine, so a grace would only delay their replacement.
+                // Request a restart grace period from the servers, unless the machine is shutting down: its tasks then stop anyway, and a
+                // grace period would only delay their replacement.
                 if !is_shutting_down {
                     client.announce_restart().await;
                 }

@@ -1,5 +1,5 @@
-//! The data directory of an agent that leaves nothing behind. The path is fixed per network namespace, so the next agent finds and stops
-//! the tasks that a killed agent left running.
+//! A temporary data directory, removed when the agent stops. The path is fixed per network namespace, so the next agent finds and stops the
+//! tasks that a killed agent left running.
 
 use anyhow::Context;
 use floe_consensus::DataDir;
@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The parent directory: on disk, and where no other user can create the path first.
+/// The parent directory. It is on disk rather than in memory, and no other user can create the path first.
 const PARENT: &str = "/var/lib";
 
 /// A data directory that is removed when its agent stops.

@@ -1,4 +1,5 @@
-//! `floe config user-data`: turns the user data of an autoscaled machine into agent configuration. No error repeats the join token.
+//! `floe config user-data`: turns the user data of an autoscaled machine into agent configuration. Error messages never include the join
+//! token.
 
 use crate::files;
 use anyhow::{Context, anyhow, bail, ensure};
@@ -12,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-/// Hetzner's limit.
+/// Hetzner's limit on the size of user data.
 const MAX_USER_DATA_BYTES: usize = 32 << 10;
 const DEADLINE: Duration = Duration::from_secs(5);
 const FIELDS: [&str; 4] = ["name", "node_pool", "join_token", "servers"];
@@ -47,7 +48,7 @@ pub async fn install_user_data(args: &UserDataArgs) -> anyhow::Result<String> {
             write_if_changed(&config_file, &config.to_string())?;
             name
         }
-        // A member must be able to restart while the metadata service is away.
+        // Fall back to the stored configuration, so that a node that has joined can restart while the metadata service is unreachable.
         Err(error) => {
             let Some(name) = stored_name(&config_file) else { return Err(error).inspect_err(crate::report_failure) };
             crate::print_warning(&format!("{error:#}; keeping {}", config_file.display()));
@@ -65,7 +66,7 @@ fn stored_name(config_file: &Path) -> Option<String> {
     Some(config.get("name")?.as_str()?.to_owned())
 }
 
-/// An unchanged file is not written, so that the agent can restart on a full disk.
+/// Writes the file only if its content differs, so that the agent can restart on a full disk.
 fn write_if_changed(path: &Path, text: &str) -> anyhow::Result<()> {
     if std::fs::read(path).is_ok_and(|old| old == text.as_bytes()) { Ok(()) } else { files::write_atomic(path, text.as_bytes(), true) }
 }
@@ -99,7 +100,7 @@ struct UserData {
 fn parse(bytes: &[u8]) -> anyhow::Result<UserData> {
     let expected = format!("expected a JSON object with {}", FIELDS.join(", "));
     ensure!(!bytes.trim_ascii().is_empty(), "it is empty; {expected}");
-    // Errors of typed decoding would quote values.
+    // Decode as untyped JSON, because errors from typed decoding would quote values, such as the join token.
     let fields: Map<String, Value> = match serde_json::from_slice(bytes) {
         Ok(Value::Object(fields)) => fields,
         Ok(_) => bail!("{expected}"),

@@ -1,4 +1,5 @@
-//! Go's built-in functions, adapted to floats and to the types of [`crate::items`], and the hooks that [`crate::rewrite`] inserts.
+//! Go's built-in functions, adapted to floats and to the variable item types of [`crate::items`], and the helper functions (`_print`,
+//! `_test` and so on) that [`crate::rewrite`] inserts into templates.
 
 use crate::{
     bytes, items,
@@ -37,7 +38,8 @@ fn hook(args: &[Value], convert: impl Fn(&Value) -> Value) -> FuncResult {
     Ok(args.first().map_or(Value::NoValue, convert))
 }
 
-/// An item as its string, or a whole float as an integer. Go would print a million as `1e+06`, which few programs accept.
+/// Converts a variable item or metadata to its string, and a whole float to an integer; `None` for other values. Go would print a million
+/// as `1e+06`, which few programs accept.
 fn scalar(value: &Value) -> Option<Value> {
     items::as_printed(value).cloned().or_else(|| as_integer(value).map(Value::from))
 }
@@ -46,7 +48,7 @@ fn scalars(args: &[Value]) -> Vec<Value> {
     args.iter().map(|value| scalar(value).unwrap_or_else(|| value.clone())).collect()
 }
 
-/// A value as it is printed and compared.
+/// Converts a value, recursively, to the form in which it is printed and compared.
 pub(crate) fn plain(value: &Value) -> Value {
     scalar(value).unwrap_or_else(|| match value {
         Value::Array(values) => Value::Array(all_plain(values)),
@@ -61,7 +63,7 @@ fn all_plain(values: &[Value]) -> Vec<Value> {
     values.iter().map(plain).collect()
 }
 
-/// Makes an empty item and `0.0` false, and leaves everything else as it is.
+/// Prepares a value for a truth test, so that an empty variable item and `0.0` are false. Other values are unchanged.
 fn condition(value: &Value) -> Value {
     scalar(value).filter(crate::data::is_empty).unwrap_or_else(|| value.clone())
 }

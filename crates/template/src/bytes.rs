@@ -8,7 +8,7 @@ use crate::lookup::{has_binary, mark_binary};
 /// Byte `b` is encoded as the code point `BASE + b`.
 const BASE: u32 = 0x10_FF00;
 
-/// The byte that a character stands for.
+/// The raw byte that `c` encodes, if it is an escape character and this rendering has read binary data.
 pub(crate) fn escaped_byte(c: char) -> Option<u8> {
     u8::try_from(u32::from(c).checked_sub(BASE)?).ok().filter(|byte| !byte.is_ascii() && has_binary())
 }

@@ -1,4 +1,5 @@
-//! `service` and `services`, as consul-template has them. They read the built-in catalog, and also the node's Consul if it has one.
+//! The consul-template functions `service` and `services`. They read floe's built-in service catalog, and also Consul if the node is
+//! configured for it.
 
 use crate::{
     lookup::{env_var, expect_args, expect_args_between, fail, lookup, map, stores, string_arg, tags},
@@ -10,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type FuncResult = Result<Value, FuncError>;
 
-/// `TAG.NAME@DATACENTER|STATUS,STATUS`, of which only the name is required.
+/// A parsed service query: `TAG.NAME@DATACENTER|STATUS,STATUS`. Only the name is required.
 struct Selector<'a> {
     tag: Option<&'a str>,
     name: &'a str,
@@ -32,7 +33,7 @@ impl<'a> Selector<'a> {
             match (word, word.parse::<CheckStatus>()) {
                 ("any", _) => statuses.extend(CheckStatus::ALL),
                 ("", _) => statuses.push(CheckStatus::Passing),
-                // A service in Consul's maintenance mode is critical here.
+                // Accept this filter but match nothing: a service in Consul's maintenance mode counts as critical here.
                 ("maintenance", _) => {}
                 (_, Ok(status)) => statuses.push(status),
                 (_, Err(_)) => return fail("service: the filter must list passing, warning, critical or any"),
@@ -63,7 +64,7 @@ pub(crate) fn service(args: &[Value]) -> FuncResult {
     let mut instances = read(Dependency::Service(selector.name.to_owned()));
     if stores().contains_key(&Store::Consul) {
         let name = selector.datacenter.map_or_else(|| selector.name.to_owned(), |datacenter| format!("{}@{datacenter}", selector.name));
-        // The built-in catalog already has this namespace's instances, and is more current.
+        // Skip Consul's instances from the job's namespace: the built-in catalog already has them, and is more current.
         let namespace = env_var("NOMAD_NAMESPACE");
         let is_foreign = |instance: &ServiceRegistration| namespace.as_deref() != Some(instance.namespace.as_str());
         instances.extend(read(Dependency::ConsulService(name)).into_iter().filter(is_foreign));

@@ -1,4 +1,4 @@
-//! Lists, maps, JSON and YAML.
+//! Template functions for lists, maps, JSON, YAML and TOML.
 
 use crate::{
     bytes::escaped_byte,
@@ -130,7 +130,7 @@ pub(crate) fn explode(args: &[Value]) -> FuncResult {
     explode_paths("explode", values.collect())
 }
 
-/// Replaces items by their values, so that they are not merged as maps.
+/// Replaces variable items with their string values. Items are represented as objects, and would otherwise be merged as maps.
 fn without_items(value: &Value) -> Value {
     match unwrap(value) {
         Value::Map(entries) | Value::Object(entries) => {
@@ -175,7 +175,7 @@ fn insert_path(into: &mut HashMap<String, Value>, path: &str, value: Value) -> R
             Value::Map(nested) | Value::Object(nested) => insert_path(nested, rest, value),
             _ => Err(()),
         },
-        // Some stores have a key for the directory itself.
+        // Skip the key that some stores have for the directory itself.
         None if path.is_empty() => Ok(()),
         None => {
             into.insert(path.to_owned(), value);
@@ -247,7 +247,8 @@ pub(crate) fn from_json(value: serde_json::Value) -> Value {
     convert(value, Value::from)
 }
 
-/// Go reads every JSON number as a float. One that a float cannot hold exactly stays an integer here.
+/// Converts a JSON integer to a float, because Go reads every JSON number as one. An integer that a float cannot hold exactly stays an
+/// integer.
 fn json_number(n: i64) -> Value {
     if n.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS { float(n as f64) } else { Value::from(n) }
 }
@@ -303,7 +304,7 @@ pub(crate) fn json_unescaped_pretty(args: &[Value]) -> FuncResult {
 
 /// Omits the trailing newline, like consul-template.
 pub(crate) fn yaml(args: &[Value]) -> FuncResult {
-    // A folded scalar would break `key: {{ .token | toYAML }}` in an indented block.
+    // Disable line folding, because a folded scalar would break `key: {{ .token | toYAML }}` in an indented block.
     let options = serde_saphyr::ser_options! { folded_wrap_chars: crate::MAX_OUTPUT_BYTES };
     serialize("toYAML", args, |value| serde_saphyr::to_string_with_options(value, options)).map(|s| Value::from(s.trim_end_matches('\n')))
 }
@@ -313,7 +314,7 @@ pub(crate) fn toml(args: &[Value]) -> FuncResult {
     serialize("toTOML", args, |value| toml::to_string(&without_nulls(value))).map(|s| Value::from(s.trim()))
 }
 
-/// TOML has no null, so such keys are left out.
+/// Removes keys with null values, because TOML has no null.
 fn without_nulls(value: &serde_json::Value) -> serde_json::Value {
     match value {
         serde_json::Value::Object(entries) => {
@@ -340,7 +341,7 @@ pub(crate) fn parse_yaml(args: &[Value]) -> FuncResult {
     })
 }
 
-/// The errors of `parse` must give a position and never quote the input.
+/// Parses the text argument with `parse`, whose errors must give a position and never quote the input.
 fn parse_with(
     name: &str,
     args: &[Value],
@@ -350,7 +351,7 @@ fn parse_with(
     expect_args(name, args, 1)?;
     let source = string_arg(name, args, 0)?;
     if source.is_empty() {
-        // Empty text may be the placeholder for a missing value.
+        // Return an empty map, because empty text may be the placeholder for a missing value.
         return Ok(map(HashMap::new()));
     }
     parse(&source).map_or_else(|reason| fail(format!("{name}: {reason}")), |v| Ok(convert(v, integer)))

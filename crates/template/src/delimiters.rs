@@ -1,8 +1,8 @@
-//! Rewrites custom delimiters to `{{` and `}}`, the only ones that the engine reads.
+//! Rewrites custom delimiters to `{{` and `}}`, the only ones that the template engine supports.
 
 use crate::Delimiters;
 
-/// The same template with `{{` and `}}`. Braces that are plain text there become an action that prints them.
+/// Returns the template with its delimiters replaced by `{{` and `}}`. A literal `{{` in the text becomes an action that prints it.
 pub(crate) fn normalise(source: &str, delimiters: &Delimiters) -> String {
     let left = if delimiters.left.is_empty() { "{{" } else { &delimiters.left };
     let right = if delimiters.right.is_empty() { "}}" } else { &delimiters.right };

@@ -48,7 +48,7 @@ fn allowed_path(name: &str, args: &[Value], store: Store) -> Result<String, Func
     }
 }
 
-/// The API paths that a KV v2 path without `data/` can mean, one for each possible mount point.
+/// Lists the API paths that a Vault KV v2 path without `data/` could refer to, one for each possible mount point.
 fn kv2_paths(path: &str) -> impl Iterator<Item = String> {
     let splits = path.match_indices('/').map(|(at, _)| path.split_at(at));
     splits.take_while(|(_, rest)| !is_kv2_api_path(rest.trim_start_matches('/'))).map(|(mount, rest)| format!("{mount}/data{rest}"))
@@ -83,7 +83,7 @@ pub(crate) fn secret(args: &[Value]) -> FuncResult {
     match lookup(dependency.clone()) {
         // Use an object, so that a typo such as `.data` is an error instead of empty text.
         Some(Found::Secret(data, lease_seconds)) => {
-            // Secrets with a lease are rejected when they are fetched.
+            // `LeaseID` and `Renewable` are constant, because secrets with a lease are rejected when they are fetched.
             let lease = [("LeaseDuration", Value::from(lease_seconds)), ("LeaseID", Value::from("")), ("Renewable", Value::from(false))];
             let fields = lease.into_iter().chain([("Data", from_json((*data).clone()))]);
             Ok(Value::Object(fields.map(|(name, value)| (name.to_owned(), value)).collect()))

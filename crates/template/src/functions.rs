@@ -96,7 +96,7 @@ pub(crate) fn for_store(store: Store) -> &'static [&'static str] {
     }
 }
 
-/// Functions of other renderers of these templates, which get a "not supported yet" error.
+/// Functions that consul-template has but floe does not. They get a "not supported yet" error.
 const UNSUPPORTED: &[&str] = &[
     "connect",
     "partitions",

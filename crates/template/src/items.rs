@@ -1,6 +1,7 @@
 //! The types that `nomadVar` and `nomadVarList` return, with their fields and methods.
 //!
-//! An item has `.Key` and `.Value` and prints as its value. Metadata prints as its path. Both are objects with a hidden field that marks the type.
+//! An item is one key-value pair of a variable: it has `.Key` and `.Value`, and prints as its value. A variable's metadata prints as its
+//! path. Both are represented as objects with a hidden marker field that identifies the type.
 
 use crate::{
     builtins::plain,
@@ -12,9 +13,9 @@ use std::collections::{BTreeMap, HashMap};
 
 type Fields = HashMap<String, Value>;
 
-/// Marks an item, and holds the path of its variable.
+/// The marker field of an item. Its value is the path of the item's variable.
 const ITEM: &str = "\0item";
-/// Marks metadata.
+/// The marker field of a metadata object.
 pub(crate) const METADATA: &str = "\0metadata";
 
 fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
@@ -25,7 +26,7 @@ fn item(path: &str, key: &str, value: &str) -> Value {
     object([(ITEM, path.into()), ("Key", key.into()), ("Value", value.into())])
 }
 
-/// A map of items, in which a missing key is empty. `path` is empty when they belong to no variable.
+/// Builds a map of items, in which a missing key yields an empty item. `path` is empty if the items belong to no variable.
 pub(crate) fn item_map<'a>(path: &str, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
     map(pairs.map(|(key, value)| (key.to_owned(), item(path, key, value))).collect())
 }
@@ -54,7 +55,7 @@ fn marked<'a>(value: &'a Value, mark: &str) -> Option<&'a Fields> {
     }
 }
 
-/// An item's value; anything else as it is.
+/// Returns an item's value, or any other value unchanged.
 pub(crate) fn unwrap(value: &Value) -> &Value {
     marked(value, ITEM).and_then(|item| item.get("Value")).unwrap_or(value)
 }
@@ -64,7 +65,7 @@ pub(crate) fn as_printed(value: &Value) -> Option<&Value> {
     marked(value, ITEM).and_then(|item| item.get("Value")).or_else(|| marked(value, METADATA)?.get("Path"))
 }
 
-/// Any one item, if the map holds only items.
+/// Returns the item with the smallest key, if the map holds only items.
 fn any_item(entries: &Fields) -> Option<&Fields> {
     let all_items = entries.values().all(|value| marked(value, ITEM).is_some());
     marked(entries.iter().take_while(|_| all_items).min_by_key(|(key, _)| *key)?.1, ITEM)
@@ -75,11 +76,11 @@ pub(crate) fn zero_value(entries: &Fields) -> Option<Value> {
     any_item(entries).map(|_| item("", "", ""))
 }
 
-/// `receiver.name`, for a receiver of any type.
+/// Evaluates `receiver.name` for a receiver of any type.
 pub(crate) fn field(receiver: &Value, name: &str) -> Result<Value, FuncError> {
     let found = match receiver {
         Value::NoValue => Some(Value::NoValue),
-        // A function or a condition has unwrapped the item.
+        // The receiver was an item, but a function or a condition has already converted it to a string.
         Value::String(_) if name == "Value" => Some(receiver.clone()),
         Value::Object(fields) => fields.get(name).cloned().or_else(|| method(receiver, fields, name)),
         Value::Map(fields) => {
@@ -106,7 +107,7 @@ fn method(receiver: &Value, fields: &Fields, name: &str) -> Option<Value> {
         "Tuples" => list(|key, value| object([("K", key), ("V", value)])),
         "ItemsMap" => any_item(fields).map(|_| map(fields.iter().map(|(key, item)| (key.clone(), plain(item))).collect())),
         "Metadata" => parent().map(|(path, variable)| metadata(&path, &variable)).or_else(|| match fields.get("Items")? {
-            // The receiver is a `.Parent`.
+            // The receiver is the result of `.Parent`, so look the method up on its items.
             items @ (Value::Map(entries) | Value::Object(entries)) => method(items, entries, name),
             _ => None,
         }),

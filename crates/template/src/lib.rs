@@ -71,7 +71,7 @@ pub struct Delimiters {
 /// Options for parsing and rendering a template.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RenderOptions {
-    /// Its delimiters.
+    /// The action delimiters.
     pub delimiters: Delimiters,
     /// Whether a missing map key fails the rendering, instead of printing `<no value>`.
     pub error_on_missing_key: bool,
@@ -116,7 +116,7 @@ pub fn check(source: &str, delimiters: &Delimiters) -> Result<BTreeSet<Store>, T
     parse(source, delimiters)?;
     let reads = |store: &Store| {
         let store_functions = functions::for_store(*store);
-        // Parsing fails without these functions only if the template calls one.
+        // Detect calls by parsing without the store's functions, which fails only if the template calls one.
         store_functions.iter().any(|name| source.contains(name)) && parse_without(store_functions, source, delimiters).is_err()
     };
     Ok([Store::Vault, Store::Consul].into_iter().filter(reads).collect())
@@ -135,7 +135,8 @@ pub fn render(source: &str, options: &RenderOptions, values: &Values) -> Result<
     let mut output = None;
     match result {
         Ok(rendered) => output = Some(rendered).filter(|_| session.missing.is_empty()),
-        // A placeholder for a missing value can cause spurious errors, so ignore those. A denial is final.
+        // A placeholder for a missing value can cause spurious errors, so ignore errors while values are missing. A denied read is always
+        // reported.
         Err(_) if !session.missing.is_empty() && !session.denied => {}
         Err(error) => return Err(TemplateError::Render(describe_error(&error, &session, &rewritten))),
     }
@@ -154,7 +155,7 @@ fn describe_error(error: &ExecError, session: &lookup::Session, rewritten: &Rewr
         .clone()
         .or(field)
         .unwrap_or_else(|| "it failed; details are hidden because they may contain a secret".to_owned());
-    // The engine's messages for its limits quote no value.
+    // Limit errors are safe to show, because the engine's messages for them contain no values.
     let is_limit = [
         format!("a function produced a value larger than the {MAX_OUTPUT_BYTES} allowed"),
         format!("the render would write more than the {MAX_OUTPUT_BYTES} bytes allowed"),
@@ -168,11 +169,11 @@ fn describe_error(error: &ExecError, session: &lookup::Session, rewritten: &Rewr
     }
 }
 
-/// Reads `KEY=VALUE` lines, as a template with `env = true` renders them: blank lines and `#` comments are skipped, a value may stand in
-/// single quotes, or in double quotes with the escapes of JSON, as `toJSON` writes it.
+/// Parses the `KEY=VALUE` lines that a template with `env = true` renders. Blank lines and `#` comments are skipped. A value may be in
+/// single quotes, or in double quotes with JSON escapes, as `toJSON` writes it.
 ///
 /// # Errors
-/// Names the first line that is neither, without what it holds.
+/// If a line is malformed. The error gives the line number, but not the line's content.
 pub fn parse_env_file(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut vars = Vec::new();
     for (number, line) in text.lines().enumerate() {

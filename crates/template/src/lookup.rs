@@ -23,9 +23,9 @@ pub(crate) struct Session {
     strict: bool,
     pub(crate) reads: BTreeSet<Dependency>,
     pub(crate) missing: BTreeSet<Dependency>,
-    /// The message of the last failed function. Unlike the engine's messages, these never quote variable content.
+    /// The message of the last failed function. Unlike the engine's messages, it never quotes variable content.
     pub(crate) last_error: Option<String>,
-    /// The template requested something forbidden, which no later value can change.
+    /// Whether the template requested something forbidden. Values that arrive later cannot change this.
     pub(crate) denied: bool,
     /// Strings may hold bytes that are not UTF-8; see [`crate::bytes`].
     has_binary: bool,
@@ -173,7 +173,7 @@ pub(crate) fn has_vault_token() -> bool {
     SESSION.with(|s| s.borrow().values.has_vault_token)
 }
 
-/// `PATH` or `PATH@NAMESPACE`. The servers decide whether the task may read it.
+/// Parses a `PATH` or `PATH@NAMESPACE` argument. The servers decide whether the task may read the variable.
 fn variable_name(name: &str, args: &[Value]) -> Result<String, FuncError> {
     let path = if args.is_empty() { String::new() } else { string_arg(name, args, 0)? };
     if path.len() > crate::MAX_STORE_PATH_BYTES {

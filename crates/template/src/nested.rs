@@ -1,4 +1,5 @@
-//! `executeTemplate`, which renders a `define` block to a string. The engine's functions have no state, so it is thread-local.
+//! `executeTemplate`, which renders a `define` block to a string. The engine's functions are stateless, so the call state is kept in a
+//! thread-local.
 
 use crate::{
     MAX_ITERATIONS,
@@ -14,7 +15,7 @@ const MAX_DEPTH: usize = 8;
 
 #[derive(Default)]
 struct Calls {
-    /// One copy of the template per level; a call holds one until it returns.
+    /// The unused copies of the template, one per nesting level. A call holds one until it returns.
     idle: Vec<Template>,
     count: usize,
 }
@@ -44,7 +45,7 @@ pub(crate) fn execute(args: &[Value]) -> Result<Value, FuncError> {
         return fail(format!("executeTemplate: over {MAX_CALLS} calls, or over {MAX_DEPTH} inside each other"));
     };
     template.name = name;
-    // The engine counts the iterations of each call separately.
+    // Give each call a fraction of the iteration limit, because the engine counts the iterations of each call separately.
     template.limits.total_iterations = Some(MAX_ITERATIONS / 100);
     let result = template.render(&Context::from(args.get(1).cloned().unwrap_or(Value::NoValue)));
     CALLS.with_borrow_mut(|calls| calls.idle.push(template));

@@ -95,7 +95,7 @@ pub(crate) fn maximum(args: &[Value]) -> FuncResult {
     calculate("maximum", args, |a, b| Some(a.max(b)), f64::max).map(|max| argument_equal_to(max, args))
 }
 
-/// Keeps an integer an integer when it was compared with a float.
+/// Returns the argument that equals `result`, so that an integer stays an integer after a comparison with a float.
 fn argument_equal_to(result: Value, args: &[Value]) -> Value {
     args.iter().find(|argument| **argument == result).cloned().unwrap_or(result)
 }
@@ -118,7 +118,7 @@ fn parse<T: Into<Value>>(name: &str, expected: &str, args: &[Value], read: impl 
     expect_args(name, args, 1)?;
     let source = string_arg(name, args, 0)?;
     if source.is_empty() {
-        // Empty text may be the placeholder for a missing value.
+        // Return zero, because empty text may be the placeholder for a missing value.
         return Ok(Value::from(0));
     }
     read(&source).map_or_else(|| fail(format!("{name}: the text is not {expected}")), |n| Ok(n.into()))

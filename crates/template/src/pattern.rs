@@ -38,7 +38,7 @@ fn take_while(rest: &mut &str, max: usize, predicate: impl Fn(&char) -> bool) ->
     taken
 }
 
-/// Whether `n}`, `n,}` or `n,m}` follows.
+/// Whether `rest` starts with the remainder of a repetition: `n}`, `n,}` or `n,m}`.
 fn is_repetition(mut rest: &str) -> bool {
     let min = take_while(&mut rest, usize::MAX, char::is_ascii_digit);
     take(&mut rest, ",");
@@ -50,7 +50,7 @@ fn literal(c: char) -> String {
     regex::escape(c.encode_utf8(&mut [0; 4]))
 }
 
-/// Translates what follows a backslash. A character class is returned in brackets.
+/// Translates the escape sequence after a backslash. A character class is returned in brackets.
 fn escape(rest: &mut &str) -> String {
     let Some(c) = next(rest) else { return "\\".to_owned() };
     let set = |members: &str| format!("[{}{members}]", if c.is_ascii_uppercase() { "^" } else { "" });
@@ -80,7 +80,7 @@ fn through_brace(rest: &mut &str) -> String {
     text
 }
 
-/// Translates what follows an opening bracket.
+/// Translates the character class after an opening bracket.
 fn class(rest: &mut &str, out: &mut String) {
     out.push_str(if take(rest, "^") { "[^" } else { "[" });
     while let Some(low) = member(rest) {

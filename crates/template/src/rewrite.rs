@@ -1,12 +1,13 @@
-//! Rewrites a template so that the engine evaluates it as Go does. The functions with an underscore are in [`crate::builtins`].
+//! Rewrites a template so that the engine evaluates it as Go does. The inserted functions, whose names start with an underscore, are
+//! defined in [`crate::builtins`].
 //!
 //! | source | becomes | because the engine |
 //! |---|---|---|
 //! | `"\101"`, `` `\n` `` | `"A"`, `"\\n"` | misreads escapes |
 //! | `2.0` | `(_float 2.0)` | reads it as an integer |
-//! | `{{ X }}`, `if X`, `range X` | X piped to `_print`, `_test`, `_range` | has no `String` methods, and takes `0.0` for true |
+//! | `{{ X }}`, `if X`, `range X` | X piped to `_print`, `_test`, `_range` | has no `String` methods, and treats `0.0` as true |
 //! | `$v.a.b` | `(_field "a.b" $v)` | has no methods on maps, and no zero values |
-//! | `else with X` | `else`, `with X`, and one more `end` | lacks it |
+//! | `else with X` | `else`, `with X`, and one more `end` | does not support `else with` |
 
 use crate::tokens::{self, Kind, Token, take};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -19,9 +20,10 @@ pub(crate) struct Rewritten {
     source: String,
     /// For each token, its offset in `text` and its distance from the end of `source`.
     origins: Vec<(usize, usize)>,
-    /// For each open block, how many `else with` it has had.
+    /// For each open block, the number of `else with` clauses so far.
     blocks: Vec<usize>,
-    /// `_field` copies its receiver, so it is used only in templates that can have a map of items.
+    /// Whether field accesses are rewritten to `_field`. It copies its receiver, so it is used only in templates that call `nomadVar*` or
+    /// `splitToMap`, which return maps of items.
     hooks_fields: bool,
 }
 
@@ -39,7 +41,7 @@ impl Rewritten {
         Ok(out)
     }
 
-    /// The source position of a position that the engine reports.
+    /// Maps a position that the engine reports in the rewritten text to a position in the source.
     pub(crate) fn locate(&self, line: usize, column: usize) -> String {
         let offset = self.text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum::<usize>() + column;
         self.position(self.origins.iter().rfind(|(at, _)| *at < offset).map_or(self.source.len(), |(_, remaining)| *remaining))
@@ -98,7 +100,7 @@ impl Rewritten {
                 if token.text != "," {
                     self.text += if is_tested { " (_test " } else { " " };
                 }
-                // A field with arguments is left as it is, for the engine to refuse.
+                // Leave a field that is called with arguments unchanged, so that the engine rejects it.
                 let is_called = index == 0 && (is_piped || operands > 1);
                 self.token(token, self.hooks_fields && !is_called);
                 self.text += if is_tested { ")" } else { "" };
@@ -147,7 +149,7 @@ fn literal(source: &str, value: &[u8]) -> String {
         (true, _, Ok(text)) if text.chars().count() == 1 => text.chars().map(u32::from).sum::<u32>().to_string(),
         (true, ..) => "''".to_owned(),
         (false, _, Ok(text)) => {
-            // The engine reads `\\"` as an escaped quote.
+            // Write a trailing backslash as a Unicode escape, because the engine reads `\\"` as an escaped quote.
             let (text, end) = text.strip_suffix('\\').map_or((text, ""), |text| (text, r"\U0000005C"));
             format!("\"{}{end}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
         }

@@ -192,7 +192,7 @@ fn to_int(value: &Value) -> i64 {
     }
 }
 
-/// An integer in Go's syntax, where a leading zero means octal. Decimals are cut off.
+/// Parses an integer in Go's syntax, where a leading zero means octal. A fractional part is truncated.
 fn go_integer(text: &str) -> Option<i64> {
     let text = text.split_once('.').filter(|(_, decimals)| decimals.bytes().all(|b| b.is_ascii_digit())).map_or(text, |(whole, _)| whole);
     let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));

@@ -20,7 +20,7 @@ fn variable(path: &str, items: &[(&str, &str)]) -> (Dependency, Found) {
     (Dependency::Variable(path.to_owned()), Found::Variable(Arc::new(found)))
 }
 
-/// The response to a list request for `prefix`.
+/// The result of listing the variables with `prefix`.
 fn listing(prefix: &str, paths: &[&str]) -> (Dependency, Found) {
     let metadata = VariableItems { namespace: "default".into(), create_index: 5, modify_index: 7, items: Default::default() };
     let listed = paths.iter().map(|path| ((*path).to_owned(), metadata.clone())).collect();
@@ -434,7 +434,7 @@ fn maps_are_merged_and_exploded() {
     assert!(run("{{ mergeMap 1 2 }}").unwrap_err().to_string().contains("argument 1 must be a map"));
 }
 
-/// The values of a node that reads both stores, with these known dependencies.
+/// Template inputs for a node that is configured for both Vault and Consul, with these dependencies already fetched.
 fn store_values(found: Vec<(Dependency, Found)>) -> Values {
     let prefixes = |list: &[&str]| list.iter().map(|f| (*f).to_owned()).collect::<Vec<_>>();
     let stores = [(Store::Vault, prefixes(&["kv/data/web", "kv/data/shared"])), (Store::Consul, prefixes(&["app"]))].into();

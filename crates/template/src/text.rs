@@ -41,7 +41,7 @@ pub(crate) fn to_lower(args: &[Value]) -> FuncResult {
 }
 
 pub(crate) fn to_upper(args: &[Value]) -> FuncResult {
-    // Go maps one character to one, so ß stays.
+    // Keep characters whose upper case is several characters, such as ß, because Go maps each character to exactly one.
     unary("toUpper", args, |s| s.chars().map(|c| c.to_uppercase().next().filter(|_| c.to_uppercase().len() == 1).unwrap_or(c)).collect())
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn regex_replace_all(args: &[Value]) -> FuncResult {
     Ok(Value::from(out))
 }
 
-/// Go's `strings.Split` of the trimmed text, and nothing if that is empty.
+/// Splits the trimmed text like Go's `strings.Split`. Empty text yields no fields.
 fn fields<'a>(subject: &'a str, separator: &'a str) -> impl Iterator<Item = &'a str> {
     let subject = subject.trim();
     let keeps_empty = !subject.is_empty() && !separator.is_empty();

@@ -1,12 +1,12 @@
 //! Splits one template action into tokens for [`crate::rewrite`], and reads Go's string literals.
 
-/// Deepest nesting of parentheses.
+/// Maximum nesting depth of parentheses.
 const MAX_DEPTH: usize = 100;
 
 pub(crate) struct Token<'a> {
     /// The token's source text. For a group, the opening parenthesis.
     pub(crate) text: &'a str,
-    /// The length of the source from this token to its end.
+    /// The number of source bytes from the start of this token to the end of the source.
     pub(crate) remaining: usize,
     pub(crate) kind: Kind<'a>,
 }

@@ -19,7 +19,7 @@ pub enum Store {
 }
 
 impl Store {
-    /// The name of its block in the agent configuration.
+    /// The name of the store's block in the agent configuration.
     pub fn block(self) -> &'static str {
         match self {
             Store::Vault => "vault",
@@ -42,7 +42,7 @@ impl fmt::Display for Store {
 pub enum Dependency {
     /// The variable at this path, in the job's namespace unless the path ends with `@NAMESPACE`.
     Variable(String),
-    /// The variables with this prefix that the task may list; the namespace is as for one variable.
+    /// The variables with this prefix that the task may list. The namespace is chosen as for [`Dependency::Variable`].
     Variables(String),
     /// A request to Vault with the task's own token.
     Vault(crate::VaultRequest),
@@ -65,7 +65,7 @@ pub enum Dependency {
 }
 
 impl Dependency {
-    /// The external store that provides it; `None` if the cluster or the node does.
+    /// The external store that provides this dependency; `None` if the cluster or the node does.
     pub fn store(&self) -> Option<Store> {
         match self {
             Dependency::Secret(_) | Dependency::Vault(_) => Some(Store::Vault),
@@ -98,13 +98,13 @@ impl fmt::Display for Dependency {
 /// A variable with its items.
 #[derive(Clone, PartialEq, Eq)]
 pub struct VariableItems {
-    /// Its namespace.
+    /// The variable's namespace.
     pub namespace: Namespace,
-    /// The Raft index of its creation.
+    /// The Raft index at which the variable was created.
     pub create_index: u64,
-    /// The Raft index of its last change.
+    /// The Raft index at which the variable was last changed.
     pub modify_index: u64,
-    /// Its key-value pairs.
+    /// The variable's key-value pairs.
     pub items: StringMap,
 }
 

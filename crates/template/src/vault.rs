@@ -15,10 +15,10 @@ type FuncResult = Result<Value, FuncError>;
 /// Maximum number of `KEY=VALUE` arguments of a write.
 const MAX_ARGUMENTS: usize = 64;
 
-/// What a request does.
+/// The kind of a Vault request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VaultOperation {
-    /// Reads a secret, which a dynamic engine generates.
+    /// Reads a secret. A dynamic secrets engine generates it on demand.
     #[default]
     Read,
     /// Lists the keys below a path.
@@ -27,10 +27,10 @@ pub enum VaultOperation {
     Write,
 }
 
-/// A request to Vault. Equal requests of a task share one response. The default sorts before all others.
+/// A request to Vault. A task's identical requests share one response. The default value sorts before all other requests.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VaultRequest {
-    /// What it does.
+    /// The kind of request.
     pub operation: VaultOperation,
     /// The path, without `/v1/`.
     pub path: String,
@@ -45,7 +45,7 @@ impl fmt::Debug for VaultRequest {
 }
 
 impl VaultRequest {
-    /// A read of `PATH` or `PATH?KEY=VALUE&...`.
+    /// Parses `PATH` or `PATH?KEY=VALUE&...` into a read request.
     ///
     /// # Errors
     /// When the path is too long, or has an empty, `.` or `..` segment.
@@ -64,7 +64,7 @@ impl VaultRequest {
     }
 }
 
-/// A read, or a write if there are arguments after the path.
+/// Builds a request from the function's arguments: a read, or a write if there are arguments after the path.
 fn request(name: &str, args: &[Value]) -> Result<VaultRequest, FuncError> {
     expect_args_between(name, args, 1, MAX_ARGUMENTS + 1)?;
     if !has_vault_token() {
@@ -130,7 +130,7 @@ pub(crate) fn secret(args: &[Value]) -> FuncResult {
     }))
 }
 
-/// `secrets PATH`: the keys directly below it.
+/// `secrets PATH`: the keys directly below the path.
 pub(crate) fn secrets(args: &[Value]) -> FuncResult {
     expect_args("secrets", args, 1)?;
     let request = VaultRequest { operation: VaultOperation::List, ..request("secrets", args)? };
@@ -138,14 +138,14 @@ pub(crate) fn secrets(args: &[Value]) -> FuncResult {
     Ok(keys.map_or(Value::Array(Vec::new()), from_json))
 }
 
-/// `pkiCert PATH KEY=VALUE...`: issues a certificate. Its fields are also below `.Data`.
+/// `pkiCert PATH KEY=VALUE...`: issues a certificate. The result's fields are also available under `.Data`.
 pub(crate) fn pki_cert(args: &[Value]) -> FuncResult {
     const FIELDS: [(&str, &str); 4] =
         [("Cert", "/data/certificate"), ("Key", "/data/private_key"), ("CA", "/data/issuing_ca"), ("CAChain", "/data/ca_chain")];
     let request = VaultRequest { operation: VaultOperation::Write, ..request("pkiCert", args)? };
     Ok(response("pkiCert", request)?.map_or(Value::NoValue, |response| {
         let mut response = Json::clone(&response);
-        // Each PEM block ends with a newline, so that blocks can be concatenated.
+        // End each PEM block with a newline, so that blocks can be concatenated.
         for (_, pointer) in FIELDS {
             match response.pointer_mut(pointer) {
                 Some(Json::Array(chain)) => chain.iter_mut().for_each(end_line),
@@ -172,7 +172,8 @@ mod tests {
     use crate::{RenderOptions, Values, render};
     use serde_json::json;
 
-    /// Renders, giving each request this response. Returns the text and the requests in their order.
+    /// Renders `source`, answering every Vault request with `response`. Returns the text and the requests in the order in which they were
+    /// made.
     fn run(source: &str, response: &Json) -> (String, Vec<VaultRequest>) {
         let (mut values, mut requests) = (Values { has_vault_token: true, ..Values::default() }, Vec::new());
         loop {

@@ -6,7 +6,7 @@ use floe_server::AuditConfig;
 
 const MAX_FILES: u32 = 1_000;
 
-/// A relative path is in the data directory.
+/// Builds the audit log settings; `None` if auditing is disabled. A relative path is relative to the data directory.
 pub(super) fn configured(block: &AuditBlock) -> anyhow::Result<Option<AuditConfig>> {
     let (megabytes, max_files) = (block.max_file_size.unwrap_or(100), block.max_files.unwrap_or(10));
     ensure!(megabytes > 0, "audit.max_file_size must be at least 1");

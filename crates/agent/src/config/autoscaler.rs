@@ -1,4 +1,4 @@
-//! The `autoscaler` block: whether the servers evaluate scaling policies, and which services they may call. Reads no token.
+//! The `autoscaler` block: whether the servers evaluate scaling policies, and which services they may call. Token files are not read here.
 
 use super::{AutoscalerBlock, check, pool_scaling};
 use anyhow::{Context, bail};

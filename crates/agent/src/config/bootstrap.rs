@@ -36,7 +36,7 @@ pub(super) fn secret(server: &ServerBlock) -> anyhow::Result<Option<BootstrapSec
     read_secret("bootstrap secret", &server.bootstrap_secret_file)
 }
 
-/// The roles in `server.hosts`.
+/// Parses `server.hosts` into a role for each host name.
 pub(super) fn hosts(server: &ServerBlock) -> anyhow::Result<BTreeMap<String, Role>> {
     if !server.hosts.is_empty() && server.bootstrap_secret_file.is_empty() {
         bail!("server.hosts needs server.bootstrap_secret_file, from which host secrets are derived: set it, or remove the hosts");

@@ -11,21 +11,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Decoding stops after about this many problems.
 const MAX_PROBLEMS: usize = 50;
-/// Each converted value costs a pass over the document.
+/// Maximum number of decoding passes. Each value that needs a type conversion costs one pass over the document.
 const MAX_PASSES: usize = 256;
-/// How many ignored keys one warning names.
+/// Maximum number of ignored keys listed in one warning.
 const MAX_NAMED_KEYS: usize = 20;
 
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) problems: Vec<String>,
     pub(super) warnings: Vec<String>,
-    /// Keys by reason.
+    /// Ignored keys, grouped by the reason for ignoring them.
     ignored: BTreeMap<&'static str, Vec<String>>,
     converted: BTreeSet<String>,
 }
 
-/// The configuration without its faulty keys; `None` if there are too many.
+/// Decodes the configuration, dropping and reporting invalid keys. Returns no configuration if there are too many.
 pub(super) fn decode(mut document: Value) -> (Option<ConfigFile>, Findings) {
     let mut findings = Findings { warnings: nomad::translate(&mut document), ..Findings::default() };
     if let Some(Value::Object(plugins)) = get(&mut document, "plugin") {
@@ -44,7 +44,7 @@ pub(super) fn decode(mut document: Value) -> (Option<ConfigFile>, Findings) {
 }
 
 impl Findings {
-    /// The decoder stops at the first wrong type, so each pass converts or removes what it reports.
+    /// Decodes repeatedly, each time converting or removing the reported values, because the decoder stops at the first type error.
     fn decode_leniently(&mut self, mut document: Value) -> Option<ConfigFile> {
         for _ in 0..MAX_PASSES {
             match wire::from_value::<ConfigFile>(document.clone()) {
@@ -95,7 +95,8 @@ impl Findings {
     }
 }
 
-/// HCL1 converts between strings and the other scalars, and `client.options` writes lists with commas.
+/// Converts `value` to the type that the decoder's error `message` expects. HCL1 converts between strings and other scalars, and
+/// `client.options` uses comma-separated lists.
 fn convert(value: &Value, message: &str) -> Option<Value> {
     let text = if value.is_number() || value.is_boolean() { value.to_string() } else { value.as_str()?.to_owned() };
     match (message.rsplit_once("expected ")?.1, text.as_str()) {

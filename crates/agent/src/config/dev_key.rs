@@ -18,8 +18,8 @@ pub(super) fn create(data_dir: &Path) -> anyhow::Result<()> {
     crate::files::write_atomic(&path, key.as_bytes(), false)
 }
 
-/// Opens the configured keys and the development key, if there is one. Beside configured keys it only decrypts, so that variables survive the
-/// move to a real key.
+/// Opens the configured keys and the development key, if there is one. When keys are configured, the development key is used only to
+/// decrypt, so that variables survive the move to a real key.
 pub(super) fn open_with(configured: &[KekConfig], data_dir: &Path) -> anyhow::Result<Option<Keks>> {
     // This refuses configured keys inside the data directory.
     let keks = Keks::load(configured.to_vec(), Some(data_dir))?;

@@ -2,7 +2,7 @@
 
 use super::{AgentConfig, ConfigFile, artifacts, bootstrap, check, containers, drivers, host_networks, images, logs, volumes};
 
-/// The first problem of each block that can be checked on its own.
+/// Returns the first error of each block that can be validated independently.
 pub(super) fn block_problems(file: &ConfigFile) -> impl Iterator<Item = anyhow::Error> {
     let client = &file.client;
     [
@@ -31,7 +31,7 @@ pub(super) fn error(mut problems: Vec<String>) -> anyhow::Error {
     }
 }
 
-/// Settings that do less than they seem to.
+/// Returns warnings about settings that are valid but ineffective.
 pub(super) fn warnings(config: &AgentConfig) -> impl Iterator<Item = String> {
     let file = &config.file;
     let joins = || config.retry_join.iter().chain(&file.client.servers);

@@ -1,4 +1,4 @@
-//! `client.dns`.
+//! The `client.dns` block: settings of the node's DNS server.
 
 use super::file::DnsBlock;
 use anyhow::{anyhow, bail};
@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 const DNS_PORT: u16 = 53;
 const CONSUL_DNS_PORT: u16 = 8600;
 
-/// `None` if the server is disabled.
+/// Builds the DNS server's settings; `None` if it is disabled.
 pub(super) fn configured(block: &DnsBlock, has_consul: bool) -> anyhow::Result<Option<DnsSettings>> {
     let upstreams = block.upstreams.iter().map(|text| server("upstreams", text, DNS_PORT)).collect::<anyhow::Result<Vec<_>>>()?;
     let consul = match block.consul_address.as_str() {

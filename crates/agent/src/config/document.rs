@@ -1,4 +1,4 @@
-//! Configuration files as one JSON document, before it is decoded.
+//! Reads configuration files into a single JSON document, and edits it by dotted path before it is decoded.
 
 use crate::files::{has_extension, read_text};
 use anyhow::{Context, anyhow, bail};
@@ -39,14 +39,14 @@ fn read_file(path: &Path) -> anyhow::Result<Value> {
     let mut document = if has_extension(path, &["json"]) || text.trim_start().starts_with('{') {
         serde_json::from_str(text)?
     } else {
-        // Nomad reads HCL1, and floe also takes HCL2. The error omits the source line, which may hold a secret.
+        // Accept HCL2, and fall back to the HCL1 that Nomad reads. The error omits the source line, which may hold a secret.
         let first_line = |error: floe_jobspec::ParseErrors| anyhow!("{}", error.to_string().lines().next().unwrap_or_default());
         hcl::from_str(text)
             .or_else(|_| floe_jobspec::parse_hcl1(text, &path.file_name().unwrap_or_default().to_string_lossy()))
             .map_err(first_line)?
     };
     let Value::Object(blocks) = &mut document else { bail!("expected a JSON object") };
-    // Each keyring block is a key of its own.
+    // Merge repeated blocks, except `keyring` blocks: each of those defines a separate encryption key.
     for (key, block) in blocks.iter_mut().filter(|(key, _)| !key.eq_ignore_ascii_case("keyring")) {
         let is_other_cluster = |block: &Value| block.get("name").is_some_and(|name| name != "default");
         let mut repeats = block.as_array().map_or(std::slice::from_ref(&*block), Vec::as_slice).iter();
@@ -58,7 +58,7 @@ fn read_file(path: &Path) -> anyhow::Result<Value> {
     Ok(document)
 }
 
-/// Merges each list of objects, which is how a repeated block is read, into one object.
+/// Merges each list of objects into one object. Repeated blocks are parsed as such lists.
 fn merge_repeated(value: &mut Value) {
     match value {
         Value::Object(block) => block.values_mut().for_each(merge_repeated),
@@ -84,7 +84,7 @@ fn merge(base: &mut Value, overlay: Value) {
     }
 }
 
-/// The object that holds a dotted path, and the key in it. Keys match in any case, and may contain dots themselves.
+/// Resolves a dotted path to its parent object and the key within it. Keys match case-insensitively, and may themselves contain dots.
 fn locate<'a>(document: &'a mut Value, path: &str) -> Option<(&'a mut Map<String, Value>, String)> {
     let block = document.as_object_mut()?;
     let is_prefix = |key: &&String| {
@@ -106,7 +106,7 @@ pub(super) fn take(document: &mut Value, path: &str) -> Option<Value> {
     locate(document, path).and_then(|(block, key)| block.remove(&key))
 }
 
-/// Sets a key, and creates the blocks that lead to it.
+/// Sets the value at a dotted path, creating any missing parent blocks.
 pub(super) fn set(document: &mut Value, path: &str, value: Value) {
     merge(document, path.rsplit('.').fold(value, |inner, key| json!({ key: inner })));
 }

@@ -65,7 +65,7 @@ wire! {
         "extra_claims" extra_claims: StringMap,
     }
 
-    /// The Vault that tasks log in to and templates read.
+    /// The Vault server that tasks log in to and that templates read from.
     pub(crate) struct VaultBlock {
         "enabled" enabled: Option<bool>,
         "address" address: String,
@@ -82,7 +82,7 @@ wire! {
         "poll_interval" poll_interval: Option<Nanos>,
     }
 
-    /// The Consul that templates read.
+    /// The Consul agent that templates read from.
     pub(crate) struct ConsulBlock {
         "address" address: String,
         "token_file" token_file: String,
@@ -256,7 +256,7 @@ wire! {
         "host_volume_plugin_dir" host_volume_plugin_dir: String,
     }
 
-    /// HTTPS ingress through a Caddy on this node.
+    /// HTTPS ingress through a Caddy proxy on this node.
     pub(crate) struct IngressBlock {
         "directory" directory: String,
         "http_port" http_port: Option<u16>,

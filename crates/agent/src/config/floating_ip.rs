@@ -1,4 +1,4 @@
-//! The `floating_ip` block. Reads no token.
+//! The `floating_ip` block. The API token file is not read here.
 
 use super::pool_scaling::{self, HcloudBlock};
 use anyhow::{Context, ensure};
@@ -38,7 +38,7 @@ mod tests {
 
     const GUIDE: &str = include_str!("../../../../docs/guide/floating-ip.md");
 
-    /// The guide's example with one replacement. Loading it calls no API.
+    /// Loads the guide's example with `from` replaced by `to`. Loading makes no API calls.
     fn example(from: &str, to: &str) -> Result<FloatingIpConfig, String> {
         let block = &GUIDE[GUIDE.find("    floating_ip {").unwrap()..];
         let block = block[..block.find("\n    }\n").unwrap() + 7].replace("https://api.hetzner.cloud", "http://127.0.0.1:1");

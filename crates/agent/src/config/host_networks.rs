@@ -8,7 +8,7 @@ use floe_network::{Subnet, config::MAX_INTERFACE_NAME};
 use std::net::IpAddr;
 
 const MAX_NAME_BYTES: usize = 128;
-/// The spellings of "the default route's interface" in Nomad's address templates, without white space.
+/// Nomad address templates that select the default route's interface, with whitespace removed.
 const DEFAULT_ROUTE: [&str; 2] = [r#"{{GetDefaultInterfaces|attr"name"}}"#, r#"{{GetDefaultInterfaces|limit1|attr"name"}}"#];
 
 pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<HostNetworks> {
@@ -17,7 +17,7 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<HostNetworks> {
     };
     Ok(HostNetworks {
         named: client.host_networks.iter().map(entry).collect::<anyhow::Result<_>>()?,
-        // As in Nomad: a wildcard would also take the port on the addresses of the named networks.
+        // As in Nomad, bind the wildcard address only if there are no named networks: it would occupy the port on their addresses too.
         binds_wildcard: client.bind_wildcard_default_host_network.unwrap_or(true) && client.host_networks.is_empty(),
         is_wildcard_explicit: client.bind_wildcard_default_host_network.is_some(),
         is_address_explicit: !client.advertise_ip.is_empty() || client.host_networks.contains_key(DEFAULT_HOST_NETWORK),

@@ -1,4 +1,4 @@
-//! `client.ingress`.
+//! The `client.ingress` block: settings of the node's Caddy ingress proxy.
 
 use super::file::{ClientBlock, IngressBlock};
 use anyhow::{bail, ensure};
@@ -8,7 +8,7 @@ use std::path::Path;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
-/// `None` unless this is an ingress node.
+/// Builds the ingress settings; `None` unless this is an ingress node.
 pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressSettings>> {
     if client.ingress == IngressBlock::default() {
         return Ok(None);
@@ -45,7 +45,7 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
     if let Some(range) = trusted_proxies.iter().find(|range| !is_address_range(range)) {
         bail!("client.ingress.trusted_proxies: {range:?} must be an IP address, or a range such as 10.0.0.0/16");
     }
-    // A Caddy that runs as a job gets its directory as a host volume, and asks for the ports itself.
+    // If the directory is also a host volume, Caddy runs as a job. That job requests the ports itself, so by default they are not reserved.
     let is_a_job = client.host_volumes.values().any(|volume| Path::new(&volume.path) == Path::new(&directory));
     let proxy = ProxySettings { http_port, https_port, acme_directory, email, acme_ca_file, renew_interval, dns_provider, trusted_proxies };
     Ok(Some(IngressSettings { directory: directory.into(), reserves_ports: reserve_ports.unwrap_or(!is_a_job), proxy }))

@@ -3,7 +3,7 @@
 use super::document::{get, set, take};
 use serde_json::Value;
 
-/// floe's keys, each with its Nomad spellings in order of precedence. floe's own key wins.
+/// Each floe key with its Nomad aliases, in order of precedence. The floe key overrides all aliases.
 const ALIASES: &[(&str, &[&str])] = &[
     ("plugin.raw_exec.config.enabled", &["client.options.driver.raw_exec.enable"]),
     ("client.allow_caps", &["plugin.exec.config.allow_caps", "plugin.java.config.allow_caps"]),
@@ -29,14 +29,14 @@ const ALIASES: &[(&str, &[&str])] = &[
 ];
 const INTERFACE: &str = "client.network_interface";
 
-/// Address lists, each with a list that is appended to it.
+/// Pairs of a floe address list and a Nomad address list that is appended to it.
 const JOIN_LISTS: [(&str, &str); 3] = [
     ("client.servers", "client.server_join.retry_join"),
     ("server.retry_join", "server.start_join"),
     ("server.retry_join", "server.server_join.start_join"),
 ];
 
-/// Rewrites the document, and returns warnings.
+/// Rewrites the document's Nomad keys to floe's, and returns warnings.
 pub(super) fn translate(document: &mut Value) -> Vec<String> {
     let mut warnings = Vec::new();
     if let Some(Value::String(name)) = get(document, INTERFACE).filter(|name| **name != "") {
@@ -82,12 +82,13 @@ fn is_loopback(address: &str) -> bool {
     address == "localhost" || address.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// In Nomad, `bind_addr` and `tls` cover all ports. In floe, the first is for RPC and the certificate is for remote API callers.
+/// Translates the listener and TLS settings, and returns a warning if the certificate is ignored. In Nomad, `bind_addr` and `tls` cover all
+/// ports. In floe, `bind_addr` applies only to RPC, and the certificate only to remote API callers.
 fn listeners(document: &mut Value) -> Option<String> {
     let has_own_ca = get(document, "tls.ca_file").is_some();
     let serves_https = get(document, "tls.http").is_some_and(|http| is_true(http));
     let http = text(document, "addresses.http").or_else(|| text(document, "bind_addr").filter(|_| has_own_ca && serves_https));
-    // The API always listens on loopback.
+    // Drop loopback addresses, because the API always listens on loopback.
     let remote = http.map(|list| list.split(' ').filter(|address| !is_loopback(address)).collect::<Vec<_>>().join(" "));
     if let Some(remote) = &remote {
         set(document, "addresses.http", remote.as_str().into());
@@ -104,7 +105,7 @@ fn listeners(document: &mut Value) -> Option<String> {
     })
 }
 
-/// What happens to a Nomad key that floe lacks.
+/// Whether a Nomad key that floe does not support is rejected or ignored, and why.
 #[derive(Clone, Copy)]
 pub(super) struct Rule {
     pub(super) key: &'static str,

@@ -1,9 +1,9 @@
-//! Configurations written for Nomad.
+//! Tests with configurations written for Nomad.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::*;
 
-/// Checks a file that has no extension.
+/// Validates `text` as a configuration file without a file extension.
 fn read(text: &str) -> Result<AgentConfig, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();

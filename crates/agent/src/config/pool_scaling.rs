@@ -1,4 +1,4 @@
-//! `autoscaler.scaling` and `autoscaler.hcloud`: the scaling policies of node pools. Reads no token.
+//! `autoscaler.scaling` and `autoscaler.hcloud`: the scaling policies of node pools. The API token file is not read here.
 
 use super::check;
 use anyhow::{Context, anyhow, bail, ensure};
@@ -10,7 +10,7 @@ use floe_server::HcloudConfig;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Hetzner's limit.
+/// Hetzner's limit on the number of servers in a placement group.
 const MAX_PLACEMENT_GROUP_SERVERS: usize = 10;
 
 wire! {
@@ -21,7 +21,7 @@ wire! {
         "ca_file" ca_file: String,
     }
 
-    /// A cluster policy.
+    /// A cluster scaling policy for one node pool.
     pub(crate) struct PoolScalingBlock {
         "enabled" enabled: Option<bool>,
         "type" kind: String,
@@ -40,7 +40,7 @@ pub(super) fn hcloud(block: &HcloudBlock) -> anyhow::Result<HcloudConfig> {
     })
 }
 
-/// The enabled policies. Disabled ones are checked too.
+/// Validates all policies, and returns the enabled ones.
 pub(super) fn policies(blocks: &BTreeMap<String, PoolScalingBlock>, has_hcloud: bool) -> anyhow::Result<Vec<PoolPolicy>> {
     let mut policies: Vec<PoolPolicy> = Vec::new();
     for (name, block) in blocks {
@@ -64,7 +64,7 @@ fn policy(name: &str, block: &PoolScalingBlock, has_hcloud: bool) -> anyhow::Res
     Ok(policy)
 }
 
-/// Settings that Hetzner will refuse. They are warnings, so that a server with such a policy still starts.
+/// Reports settings that Hetzner will reject. These are warnings rather than errors, so that a server with such a policy still starts.
 pub(super) fn warnings(policy: &PoolPolicy) -> Vec<String> {
     let Target::Hcloud(target) = &policy.target else { return Vec::new() };
     let group = (target.placement_group.is_some() && policy.max > MAX_PLACEMENT_GROUP_SERVERS)
@@ -75,7 +75,7 @@ pub(super) fn warnings(policy: &PoolPolicy) -> Vec<String> {
     group.into_iter().chain(labels).map(|reason| format!("autoscaler.scaling of node pool {:?}: {reason}", policy.pool)).collect()
 }
 
-/// A key may have a prefix, as in `example.com/team`, and a value may be empty.
+/// Whether this is a valid Hetzner label. A key may have a prefix, as in `example.com/team`, and a value may be empty.
 fn is_label(key: &str, value: &str) -> bool {
     let is_word = |text: &str, max_bytes: usize| {
         let is_plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
@@ -93,7 +93,7 @@ mod tests {
 
     const GUIDE: &str = include_str!("../../../../docs/guide/node-autoscaling.md");
 
-    /// The guide's example with one replacement. Loading it calls no API.
+    /// Loads the guide's example with `from` replaced by `to`. Loading makes no API calls.
     fn example(from: &str, to: &str) -> Result<AutoscalerConfig, String> {
         let block = &GUIDE[GUIDE.find("    autoscaler {").unwrap()..];
         let block = &block[..block.find("\n    }\n").unwrap() + 7];

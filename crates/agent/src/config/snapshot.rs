@@ -93,7 +93,8 @@ fn bucket(block: &AwsStorageBlock) -> anyhow::Result<Option<Config>> {
     let config = Config {
         bucket: block.s3_bucket.clone(),
         region: block.s3_region.clone(),
-        // Amazon's certificates cover virtual-hosted names of buckets without dots; those of other stores often do not.
+        // Default to path-style URLs, except for Amazon buckets without dots. Amazon's certificates cover the virtual-hosted names of those
+        // buckets; the certificates of other stores often do not.
         path_style: block.s3_force_path_style.unwrap_or(!block.s3_endpoint.is_empty() || block.s3_bucket.contains('.')),
         endpoint,
         key_prefix: format!("{}{slash}", block.s3_key_prefix),

@@ -1,4 +1,5 @@
-//! The `vault` and `consul` blocks: the external stores that templates read, and the paths that each job may read. Reads no token.
+//! The `vault` and `consul` blocks: the external stores that templates read, and the paths that each job may read. Token files are not read
+//! here.
 
 use super::{ConsulBlock, VaultBlock, check};
 use anyhow::{Context, bail};

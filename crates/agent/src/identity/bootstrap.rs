@@ -167,7 +167,7 @@ impl Bootstrapper<'_> {
     }
 }
 
-/// Converts a peer's response into an observation. A rejection is permanent, so it is an error.
+/// Converts a peer's response into a [`PeerStatus`], and stores any join token in `tokens`. A rejection is permanent, so it is an error.
 fn interpret(
     address: &str,
     response: Result<(AgentId, Standing), String>,

@@ -1,4 +1,5 @@
-//! Joining with a host secret: a server exchanges it for a join token. Servers may start, or declare this host, at any later time.
+//! Joining with a host secret: a server exchanges it for a join token. The agent keeps retrying, because the servers may start, or add this
+//! host to their configuration, at any later time.
 
 use super::{AgentConfig, PendingJoin, Record, join, now};
 use anyhow::{Context, bail};
@@ -10,13 +11,13 @@ use floe_server::rpc::{decrypt_response, encrypt_request};
 use http_body_util::Full;
 use std::time::Duration;
 
-/// The pause before all servers are asked again.
+/// Delay before all servers are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a server may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// Asks the configured servers until one admits this machine or rejects its secret for good.
+/// Tries the configured servers until one admits this machine or permanently rejects its secret.
 pub(super) async fn join(
     config: &AgentConfig,
     secret: &HostSecret,
@@ -29,7 +30,7 @@ pub(super) async fn join(
     if servers.is_empty() {
         bail!("a host secret is set, but server.retry_join names no other server: list the servers' RPC addresses (host:port)");
     }
-    // The response is authenticated by the secret, and its token names the CA.
+    // Connect without a pinned CA: the secret authenticates the response, and the join token in the response identifies the CA.
     let channels = Channels::with_config(unpinned_client_config(&Clock::new(now)));
     let mut logged = String::new();
     loop {

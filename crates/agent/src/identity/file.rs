@@ -22,14 +22,15 @@ const MAX_BYTES: usize = 64 << 10;
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Record {
     pub(super) key: Vec<u8>,
-    /// Empty while this machine is joining. The key is already persisted then, because a used token only readmits the same key.
+    /// Empty while this machine is joining. The key is already persisted by then, because a used join token can be retried only with the
+    /// same key.
     pub(super) certificate: Vec<u8>,
     pub(super) authorities: Vec<Vec<u8>>,
     /// The private key of the first CA; empty on clients.
     pub(super) authority_key: Vec<u8>,
     /// Certificate and key of each additional CA that this server holds during a CA rotation.
     pub(super) other_keys: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The round of the cluster's CA set that this machine has adopted.
+    /// The revision of the cluster's set of trusted CAs that this machine has adopted.
     pub(super) authorities_round: u64,
     pub(super) is_founder: bool,
     /// The server that this one has voted for to bootstrap the cluster. Empty if none, and unused after joining.

@@ -26,7 +26,7 @@ enum Attempt {
     Retry(String),
 }
 
-/// Tries each server in turn until one admits or rejects this machine, `first` before the configured ones.
+/// Tries each server in turn until one admits or rejects this machine. The addresses in `first` are tried before the configured ones.
 ///
 /// If no server is reachable, the agent reports through `pending` that it is waiting, and does not fail.
 pub(super) async fn join(
@@ -39,7 +39,7 @@ pub(super) async fn join(
     let token: JoinToken = token.parse().context("join token")?;
     let configured = if config.server { &config.retry_join } else { &config.file.client.servers };
     let mut servers = first.to_vec();
-    // All servers may share one list, and this server is not serving RPC yet.
+    // Skip this server's own address: all servers may share one list, and this server is not serving RPC yet.
     let own_address = config.advertised(pending.rpc.address);
     servers.extend(configured.iter().filter(|s| !first.contains(s) && **s != own_address).cloned());
     if servers.is_empty() {

@@ -63,7 +63,7 @@ pub(super) async fn open(config: &AgentConfig, data_dir: &Path, pending: &Pendin
             (record, servers)
         }
     };
-    // It has no effect once there is an identity.
+    // Remove the rejoin marker, which has no effect once there is an identity.
     let _ = std::fs::remove_file(data_dir.join(reset::REJOIN_MARKER));
     if config.server && record.role()? == Role::Client {
         bail!(
@@ -205,7 +205,7 @@ fn name(config: &AgentConfig) -> anyhow::Result<Name> {
     config.name.parse().with_context(|| format!("name {:?} of this machine", config.name))
 }
 
-/// The validity of the certificate in the data directory `data`; `None` if the machine has not joined a cluster.
+/// The validity period of the certificate in `data_dir`; `None` if the machine has not joined a cluster.
 ///
 /// # Errors
 /// When the identity file cannot be read.

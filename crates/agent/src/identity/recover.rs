@@ -1,5 +1,5 @@
-//! The identity of the first server of a cluster that is recovered under its old CA. The key is new, and the certificate is an ordinary
-//! one.
+//! Creates the identity of the first server of a cluster that is recovered with its existing CA. The server gets a new key and a regular
+//! server certificate.
 
 use super::{AgentConfig, IdentityFile, Record, name, now};
 use anyhow::Context;

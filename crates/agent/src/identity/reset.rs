@@ -1,5 +1,5 @@
-//! What `floe operator reset` leaves in a data directory: the old identity, and a marker that keeps a former server from bootstrapping a second
-//! cluster by accident.
+//! The files that `floe operator reset` leaves in a data directory: a backup of the old identity, and a marker that keeps a former server
+//! from bootstrapping a second cluster by accident.
 
 use super::IdentityFile;
 use anyhow::bail;
@@ -17,7 +17,7 @@ pub fn identity_in(dir: &Path) -> Option<(String, Vec<Ca>)> {
     Some((Keypair::from_pkcs8(&record.key).ok()?.id().to_string(), record.ca_keys().ok()?))
 }
 
-/// The CA keys of a reset identity in `data` that belonged to one of these servers.
+/// Returns the CA keys from a backed-up identity in `data_dir` whose agent ID is one of `servers`.
 pub fn former_ca_keys(data: &Path, servers: &[String]) -> Option<Vec<Ca>> {
     let backups = std::fs::read_dir(data).ok()?.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(BACKUP_PREFIX));
     backups.filter_map(|entry| identity_in(&entry.path())).find(|(id, _)| servers.contains(id)).map(|(_, keys)| keys)

@@ -135,7 +135,7 @@ const ACTIONS: &[(&str, &str, usize)] = &[
     ("GET", "/v1/acl/token/none", 3),
     ("PUT", "/v1/acl/token/none", 3),
     ("DELETE", "/v1/acl/token/none", 3),
-    // No caller in this test is local.
+    // This route also admits local callers, but no caller in this test is local.
     ("GET", "/v1/client/nix/nix-cache-info", 3),
 ];
 

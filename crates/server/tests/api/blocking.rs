@@ -74,7 +74,7 @@ async fn list_index_never_decreases_when_rows_are_deleted() {
     world.stop().await;
 }
 
-/// A read that watched the wrong topic would only respond when its wait ends.
+/// Uses a long wait time, so a query that subscribed to the wrong topic makes the test time out.
 #[tokio::test]
 async fn reads_and_node_streams_wake_when_their_rows_change() {
     let world = World::populated().await;

@@ -1,4 +1,4 @@
-//! Which requests from browsers reach the API.
+//! Tests which browser requests may reach the API.
 
 use crate::{
     access::OPERATOR,
@@ -25,7 +25,7 @@ async fn get(world: &World, host: &str, path: &str, headers: Headers<'_>) -> Tes
 async fn without_acls_only_programs_and_the_ui_reach_the_api() {
     let world = World::new().await;
     let cases: &[(&str, Headers<'_>, u16)] = &[
-        // curl, Node.js and PowerShell, under any name.
+        // curl, Node.js and PowerShell, with any host name.
         ("floe.test", &[], 200),
         ("floe.test", &[("accept-language", "*"), ("sec-fetch-mode", "cors")], 200),
         ("floe.test", &[("user-agent", "Mozilla/5.0 (Windows NT 10.0; en-US) PowerShell/7.4.0")], 200),
@@ -43,7 +43,7 @@ async fn without_acls_only_programs_and_the_ui_reach_the_api() {
         ("127.0.0.1:4646", &[("origin", "null")], 403),
         ("127.0.0.1:4646", &[("origin", "http://127.0.0.1:4646.other.test")], 403),
         ("127.0.0.1:4646", &[("origin", "http://x@127.0.0.1:4646")], 403),
-        // Names and addresses for which browsers omit Sec-Fetch-Site.
+        // Host names and addresses for which browsers omit Sec-Fetch-Site.
         ("other.test:4646", &[LANGUAGE, ("user-agent", "curl/8")], 403),
         ("other.test:4646", &[LANGUAGE, ("x-nomad-token", "any")], 403),
         ("other.test:4646", &[("user-agent", "Mozilla/5.0 (X11) Gecko/20100101 Firefox/140.0")], 403),

@@ -1,4 +1,4 @@
-//! The typed client against a real socket.
+//! Tests of the typed API client over a real socket.
 
 use crate::world::World;
 use floe_api::{ApiClient, ApiError, Rows};

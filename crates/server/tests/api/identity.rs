@@ -1,4 +1,4 @@
-//! Workload identities: who gets one, what it allows, and how long it is valid.
+//! Workload identities: which nodes may request one, what it allows, and how long it is valid.
 
 use crate::{
     access::OPERATOR,
@@ -39,7 +39,7 @@ impl Cluster {
         let eval = world.as_operator("PUT", "/v1/jobs", &json!({ "Job": job_with_identities() })).await;
         let path = format!("/v1/evaluation/{}?index={}", eval["EvalID"].as_str().unwrap(), eval["EvalCreateIndex"]);
         assert_eq!(world.as_operator("GET", &path, &Value::Null).await["Status"], "complete");
-        // A rotation returns once its key can sign.
+        // Rotate the root key to wait for a signing key: a rotation returns once the new key can sign.
         world.as_operator("PUT", "/v1/operator/keyring/rotate", &Value::Null).await;
         Cluster { alloc: world.alloc_of("j").0, world, node }
     }
@@ -139,7 +139,7 @@ async fn an_attached_policy_applies_to_the_token_and_to_templates() {
     assert!(before[0].denied && before[0].variable.is_none());
     assert_eq!(before[1].variables.as_ref().unwrap().keys().collect::<Vec<_>>(), ["nomad/jobs/j"]);
 
-    // The waiting call returns when the policy appears.
+    // The blocking call returns when the policy is created.
     request.wants.iter_mut().zip(&before).for_each(|(want, value)| want.known = value.version);
     request.wait_ms = 30_000;
     let (after, _) =

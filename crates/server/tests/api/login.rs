@@ -39,7 +39,7 @@ fn now() -> i64 {
     jiff::Timestamp::now().as_second()
 }
 
-/// `base` with the fields of `changes`. Null removes one.
+/// Returns `base` with the fields of `changes` applied. A null value removes the field.
 fn with(mut base: Value, changes: Value) -> Value {
     base.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
     base.as_object_mut().unwrap().retain(|_, value| !value.is_null());
@@ -64,7 +64,7 @@ async fn respond(State(provider): State<Arc<Provider>>, uri: Uri, body: String) 
     })
 }
 
-/// A server with the policy `shop` and the auth method `idp`.
+/// Starts a mock provider, and a server with the policy `shop` and the auth method `idp`.
 async fn set_up(kind: &str, config: Value) -> (World, Arc<Provider>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -155,7 +155,7 @@ async fn an_oidc_login_is_bound_to_its_client_and_keeps_the_client_secret_encryp
     });
     let (world, provider) = set_up("OIDC", config).await;
     add_rule(&world, "admins in list.groups", "shop").await.ok();
-    // Writing back what was read keeps the secret.
+    // Updating the auth method with the redacted configuration from a read preserves the client secret.
     let stored = world.as_operator("GET", "/v1/acl/auth-method/idp", &Value::Null).await;
     world.as_operator("PUT", "/v1/acl/auth-method/idp", &stored).await;
     assert!(!format!("{stored} {:?}", world.server.view()).contains("hunter2"));

@@ -1,4 +1,4 @@
-//! Every implemented route, as a client sees it.
+//! Tests of every implemented HTTP route, from an API client's point of view.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, unreachable_pub)]
 
 mod access;

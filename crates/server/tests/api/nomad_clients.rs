@@ -76,7 +76,7 @@ async fn a_followed_log_starts_with_existing_output() {
     let world = World::populated().await;
     let alloc = world.server.view().allocs().find(|alloc| alloc.node_id == "n1").unwrap().id.clone();
     let path = format!("/v1/client/fs/logs/{alloc}?task=task&origin=end&offset=0");
-    // The fake node responds with the stream, the offset, and whether that counts from the end.
+    // The fake node echoes the log type, the offset, and whether the offset is relative to the end.
     assert_eq!(world.get(&path).await.json()["Data"], "c3Rkb3V0IDAgZmFsc2U=", "stdout 0 false");
     assert_eq!(world.get(&format!("{path}&plain=true")).await.text(), "stdout 0 true");
     world.stop().await;

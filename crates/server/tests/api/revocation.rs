@@ -1,4 +1,4 @@
-//! Open requests end when their token is deleted, expires or loses the permission.
+//! In-flight requests end when their token is deleted, expires or loses the required permission.
 
 use crate::{
     access::OPERATOR,

@@ -32,7 +32,7 @@ async fn every_route_requires_exactly_its_declared_permission() {
         }
         for namespace in ["default", "other"] {
             if let Some(rules) = policy(spec.permission, namespace) {
-                // Snapshots belong to a plugin, and their routes document this second permission.
+                // CSI snapshots belong to a plugin, so their routes also require plugin read access, as documented.
                 let needs_plugin = matches!(spec.name, "CsiSnapshots" | "DeleteCsiSnapshot");
                 let rules = if needs_plugin { rules + "\nplugin { policy = \"read\" }" } else { rules };
                 callers.push((namespace, world.token_with(namespace, &rules).await, namespace == "default"));

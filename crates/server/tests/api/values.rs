@@ -172,7 +172,7 @@ async fn a_call_blocks_until_a_value_changes() {
     let services = now.values[0].service.as_deref().unwrap();
     assert!(services.len() == 2 && services.iter().all(|s| s.service_name == "www"));
     assert_eq!(now.values[1].services.as_ref().unwrap()[0].name, "www");
-    // A lagging server reports itself unavailable instead of denying what it has not applied yet.
+    // A lagging server reports itself unavailable, instead of rejecting the request based on stale state.
     let ahead = AskValues { index: u64::MAX, ..values_request(&node, wants(&[0; 3])) };
     assert_eq!(world.call_values(client(&node), &ahead).await.0, StatusCode::SERVICE_UNAVAILABLE);
     world.stop().await;

@@ -37,7 +37,7 @@ async fn put(world: &World, verb: &str, volume: Value) -> TestResponse {
     let path = format!("/v1/volume/host/{verb}");
     let request = json!({ "Volume": volume });
     let request = world.put(&path, &request);
-    // A rejected volume is never advertised.
+    // Do not wait for `advertise` to finish, because a rejected volume is never advertised.
     tokio::pin!(request);
     tokio::select! {
         response = &mut request => response,

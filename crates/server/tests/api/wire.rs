@@ -1,4 +1,4 @@
-//! The rules that hold for every route.
+//! HTTP conventions shared by all routes: methods, errors, body limits, headers and encodings.
 
 use crate::world::{World, job, web};
 use axum::{body::Body, http::Request};

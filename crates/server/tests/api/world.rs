@@ -1,4 +1,4 @@
-//! Test fixture: a server in a temporary directory with fake nodes, called through its router without a socket.
+//! The [`World`] test fixture: a single server in a temporary directory with fake nodes, called through its HTTP router without a socket.
 
 use axum::{
     Router,

@@ -1,4 +1,4 @@
-//! `service` and `services`.
+//! Tests of `service` and `services`.
 
 use super::*;
 use floe_model::service::CheckStatus::{self, Critical, Passing, Warning};

@@ -56,7 +56,8 @@ fn templates_render_as_in_nomad() {
     for case in cases() {
         let expected = case.get("floe").unwrap_or(&case["nomad"]);
         assert_eq!(*expected != case["nomad"], case["why"].is_string(), "{case}");
-        // Naming nomadVar changes how fields are evaluated, and must not change the result.
+        // Also render with a comment that mentions nomadVar. That enables the rewriting of field accesses, which must not change the
+        // result.
         for prefix in ["", "{{/* nomadVar */}}"] {
             let result = render(&format!("{prefix}{}", case["template"].as_str().unwrap()), &RenderOptions::default(), &cluster());
             let actual = result.clone().map_or(Json::Null, |r| r.binary.map_or_else(|| json!(r.text.unwrap()), |bytes| json!(bytes)));
@@ -74,7 +75,7 @@ fn every_function_has_a_case() {
     let cases = cases();
     let agreed = cases.iter().filter(|case| !case["nomad"].is_null() && case["why"].is_null());
     let words: BTreeSet<&str> = agreed.flat_map(|case| case["template"].as_str().unwrap().split([' ', '(', ')'])).collect();
-    // The recording was made without a Consul.
+    // Exclude `service` and `services`, because Nomad's results were recorded without Consul.
     let recorded = functions::all().map(|(name, _)| *name).filter(|name| !matches!(*name, "service" | "services"));
     let uncovered: Vec<&str> = recorded.filter(|name| !words.contains(name)).collect();
     // End-to-end tests run these against Vault.
