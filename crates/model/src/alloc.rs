@@ -61,10 +61,10 @@ wire! {
         "NextAllocation" next_allocation: AllocId,
         "RescheduleTracker" reschedule_tracker: Option<RescheduleTracker>,
         "NetworkStatus" network_status: Option<AllocNetworkStatus>,
-        /// The interpolated fields of its services, as its client reported them.
+        /// The interpolated fields of the allocation's services, as reported by the client.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         "ServiceValues" service_values: crate::service::ServiceValues,
-        /// The statuses of its checks, as its client reported them.
+        /// The statuses of the allocation's health checks, as reported by the client.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         "Checks" checks: crate::service::CheckStates,
         "PreemptedAllocations" preempted_allocations: Vec<AllocId>,
@@ -272,8 +272,8 @@ impl Allocation {
     pub fn index(&self) -> Option<u32> {
         crate::ids::alloc_index(&self.name)
     }
-    /// Whether the allocation ended without a failed task, even if it was stopped. [`Allocation::batch_outcome`] tells whether the work was
-    /// done.
+    /// Whether the allocation ended without a failed task, even if it was stopped. Use [`Allocation::batch_outcome`] to find out whether a
+    /// batch allocation finished its work.
     pub fn ran_successfully(&self) -> bool {
         self.client_status == AllocClientStatus::Complete
     }
@@ -330,10 +330,10 @@ pub struct AllocUpdate {
     pub deployment_status: Option<AllocDeploymentStatus>,
     /// The network status, once the network is set up.
     pub network_status: Option<AllocNetworkStatus>,
-    /// The interpolated fields of its services.
+    /// The interpolated fields of the allocation's services.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub service_values: crate::service::ServiceValues,
-    /// The statuses of its checks.
+    /// The statuses of the allocation's health checks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: crate::service::CheckStates,
 }

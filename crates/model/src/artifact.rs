@@ -24,7 +24,7 @@ pub enum Getter {
 /// A parsed artifact source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// The protocol to fetch it with.
+    /// The protocol used to fetch the artifact.
     pub getter: Getter,
     /// A URL or file path, without the options that floe handles itself.
     pub address: String,
@@ -347,7 +347,7 @@ impl Algorithm {
 pub enum Checksum {
     /// A literal digest, in hex.
     Digest(Algorithm, String),
-    /// The URL of a checksum file that lists the digest.
+    /// The URL of a checksum file that contains the digest.
     Listed(String),
 }
 

@@ -6,16 +6,16 @@ use crate::report::quoted;
 const IGNORED_OPTIONS: [&str; 13] =
     ["rw", "private", "rprivate", "bind", "rbind", "exec", "nosuid", "nodev", "z", "Z", "cached", "delegated", "consistent"];
 
-/// A file or directory that a container sees at another path.
+/// A file or directory that is mounted into a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BindMount {
     /// A host path, or a path relative to the task directory.
     pub source: String,
     /// The path in the container.
     pub destination: String,
-    /// Whether writes are refused.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// Whether programs in it cannot be executed.
+    /// Whether executing files from the mount is forbidden.
     pub no_exec: bool,
     /// Whether later host mounts below the source appear in the container.
     pub propagate_from_host: bool,

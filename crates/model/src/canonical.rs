@@ -76,7 +76,8 @@ pub fn canonicalize(job: &mut Job) {
     }
 }
 
-/// Nomad stores only `stagger` and `max_parallel` of a job's `update` block, and `job inspect` fills the other fields with zeros.
+/// Strips the zero values that `nomad job inspect` adds to a job's `update` block. Nomad stores only `stagger` and `max_parallel` of that
+/// block, and prints the other fields as zeros.
 fn without_zero_fill(update: UpdateStrategy) -> Option<UpdateStrategy> {
     let zero = Some(crate::Nanos::ZERO);
     if [update.healthy_deadline, update.min_healthy_time, update.progress_deadline] != [zero; 3] {
@@ -118,8 +119,8 @@ fn group_defaults(group: &mut TaskGroup, inherited: &JobDefaults<'_>) {
     group.restart_policy = Some(restart);
 }
 
-/// Whether a group without a network mode expects a bridge, as under other container engines: all its tasks run images, and one publishes
-/// ports.
+/// Whether a group without a network mode should default to `bridge`, as in other container engines: all its tasks run container images,
+/// and at least one publishes ports.
 fn wants_bridge(group: &TaskGroup) -> bool {
     let allows_bridge =
         |t: &Task| runs_images(&t.driver) && t.config.get("network_mode").and_then(Value::as_str).is_none_or(|mode| mode == "bridge");
@@ -135,7 +136,7 @@ fn ephemeral_disk(disk: &mut EphemeralDisk) {
     *size_is_default &= *size_mb.get_or_insert(DEFAULT_EPHEMERAL_DISK_MB) == DEFAULT_EPHEMERAL_DISK_MB;
 }
 
-/// Records which groups state no disk size. Call it before [`canonicalize`] on a job that will be submitted.
+/// Marks the groups that do not set an ephemeral disk size. Call this before [`canonicalize`] on a job that will be submitted.
 pub fn mark_default_disks(job: &mut Job) {
     for disk in job.task_groups.iter_mut().map(|group| group.ephemeral_disk.get_or_insert_default()) {
         disk.size_is_default |= disk.size_mb.is_none();

@@ -2,15 +2,15 @@
 
 use crate::{Allocation, Job, JobId, JobKey, StringMap, declared::OWNER_KEY, job::ParameterizedJobConfig, report::quoted};
 
-/// Follows the parent's ID in the ID of a dispatched job.
+/// The text that follows the parent's ID in the ID of a dispatched job.
 pub const DISPATCH_INFIX: &str = "/dispatch-";
-/// Follows the parent's ID in the ID of a periodic launch.
+/// The text that follows the parent's ID in the ID of a periodic child job.
 pub const PERIODIC_INFIX: &str = "/periodic-";
-/// The node attribute of clients that write dispatch payloads and give a child its parent's variables.
+/// Node attribute set by clients that can write dispatch payloads and give a child job access to its parent's variables.
 pub const CHILD_JOBS_ATTRIBUTE: &str = "floe.child_jobs";
-/// The largest dispatch payload.
+/// Maximum size of a dispatch payload.
 pub const MAX_PAYLOAD_BYTES: usize = 16 << 10;
-/// The largest total size of the metadata values of a dispatch.
+/// Maximum total size of the metadata values in a dispatch request.
 pub const MAX_DISPATCH_META_BYTES: usize = 64 << 10;
 
 impl Job {
@@ -19,7 +19,8 @@ impl Job {
         (!self.parent_id.is_empty()).then(|| JobKey::new(self.namespace.clone(), self.parent_id.as_str()))
     }
 
-    /// The ID of the job that a user submitted: this one, or the ancestor of a child. Access to secrets follows it.
+    /// The ID of the job that a user submitted: this job's own ID or, for a child job, its ancestor's. Access to secrets is based on this
+    /// ID.
     pub fn submitted_id(&self) -> &str {
         if self.parent_id.is_empty() {
             return self.id.as_str();
@@ -36,12 +37,12 @@ impl Job {
         self.parameterized_job.is_some() && !self.dispatched
     }
 
-    /// Whether the job's schedule is active. That of a parameterized job applies only to its dispatched children.
+    /// Whether the job's periodic schedule is active. A parameterized job's schedule applies only to its dispatched children.
     pub fn is_scheduled(&self) -> bool {
         !self.stop && !self.is_parameterized() && self.periodic.as_ref().is_some_and(|periodic| periodic.enabled != Some(false))
     }
 
-    /// A copy of this job as its child, with `suffix` appended to the ID.
+    /// Creates a child job: a copy of this job with `suffix` appended to the ID.
     #[must_use]
     pub fn child(&self, suffix: &str) -> Job {
         let id = format!("{}{suffix}", self.id);
@@ -61,7 +62,7 @@ impl Allocation {
 }
 
 impl ParameterizedJobConfig {
-    /// Checks the arguments of a dispatch.
+    /// Validates the payload and metadata of a dispatch request.
     ///
     /// # Errors
     /// Names the first argument that is missing or not allowed.

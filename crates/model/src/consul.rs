@@ -10,14 +10,14 @@ use crate::{
 use std::collections::BTreeMap;
 
 wire! {
-    /// Which Consul a group or task talks to.
+    /// The Consul cluster, namespace and partition that a group or task uses.
     pub struct Consul {
         "Namespace" namespace: String,
         "Cluster" cluster: String,
         "Partition" partition: String,
     }
 
-    /// Membership of a service in Consul's mesh.
+    /// A service's `connect` block, which adds it to the service mesh.
     pub struct ConsulConnect {
         "Native" native: bool,
         "Gateway" gateway: Option<ConsulGateway>,
@@ -83,7 +83,7 @@ wire! {
         "Config" config: BTreeMap<String, Value>,
     }
 
-    /// Interception of a group's traffic.
+    /// Transparent proxy settings, which redirect a group's traffic through its proxy.
     pub struct ConsulTransparentProxy {
         "UID" uid: String,
         "OutboundPort" outbound_port: u16,
@@ -94,7 +94,7 @@ wire! {
         "NoDNS" no_dns: bool,
     }
 
-    /// Paths that a proxy serves without the mesh.
+    /// Paths that a proxy exposes to callers outside the mesh.
     pub struct ConsulExposeConfig {
         "Paths" paths: Vec<ConsulExposePath>,
         "Path" path: Vec<ConsulExposePath>,
@@ -142,7 +142,7 @@ wire! {
         "CertResource" cert_resource: String,
     }
 
-    /// TLS of a gateway.
+    /// A gateway's TLS settings.
     pub struct ConsulGatewayTlsConfig {
         "Enabled" enabled: bool,
         "TLSMinVersion" tls_min_version: String,

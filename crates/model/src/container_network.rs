@@ -1,6 +1,6 @@
 //! Default networking for containers whose group sets no network mode: they get their own network, as under Docker.
 //!
-//! The default is written into the job at registration, so stored jobs never change their meaning.
+//! The default is written into the job at registration, so the behaviour of a stored job never changes.
 
 use crate::{
     Job, Task, TaskGroup, Value,
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 const NETWORK_MODE: &str = "network_mode";
 const BRIDGE: &str = "bridge";
 
-/// Node attribute of clients that connect single tasks of a host-mode group to the bridge.
+/// Node attribute set by clients that can attach individual tasks of a host-mode group to the bridge.
 pub const TASK_BRIDGE: &str = "network.task_bridge";
 
 fn declared_mode(task: &Task) -> Option<&str> {
@@ -39,10 +39,10 @@ pub fn relies_on_default(job: &Job) -> bool {
     job.task_groups.iter().any(|group| has_no_network_config(group) && group.tasks.iter().any(uses_default))
 }
 
-/// Gives containers their own network, before the job is canonicalized. Returns warnings.
+/// Gives containers without a network mode their own network, and returns warnings. Runs before the job is canonicalized.
 ///
-/// A group whose `stored` version runs such a container in the node's network stays there: declared jobs are submitted again after every
-/// upgrade, and must not lose their listeners.
+/// If the `stored` version of a group runs such a container on the host network, the group stays on it. Jobs that are managed from job
+/// files are resubmitted after every upgrade, and must not lose their listening ports.
 pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
     let mut warnings: Vec<String> = job.task_groups.iter_mut().flat_map(legacy_network::upgrade).collect();
     job.task_groups.iter_mut().for_each(bridge_for_port_maps);
@@ -63,11 +63,11 @@ pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
     warnings
 }
 
-/// Puts the containers of a host-mode group on the bridge if one of them publishes a port under another number, as Docker does.
+/// Puts the containers of a host-mode group on the bridge if one of them maps a host port to a different container port, as Docker does.
 fn bridge_for_port_maps(group: &mut TaskGroup) {
     let Some(network) = group.network().filter(|n| n.network_mode() == NetworkMode::Host) else { return };
     let has_no_mode = |task: &Task| runs_images(&task.driver) && declared_mode(task).is_none();
-    // Canonicalization puts such a group on the bridge as a whole.
+    // Skip a group that canonicalization will put on the bridge as a whole.
     if network.mode.is_empty() && group.tasks.iter().all(|task| has_no_mode(task) || declared_mode(task) == Some(BRIDGE)) {
         return;
     }
@@ -114,10 +114,10 @@ pub fn is_isolated(group: &TaskGroup, task: &Task) -> bool {
 
 /// Node attribute with the IPv6 subnet of a dual-stack bridge.
 pub const BRIDGE_IPV6: &str = "network.bridge_ipv6";
-/// Prefix of the node attributes that explain why a CNI network is unusable; its name follows.
+/// Prefix of the node attributes that explain why a CNI network is unusable. The network's name follows the prefix.
 pub const CNI_PROBLEM: &str = "network.cni_problem.";
 
-/// A user-defined Docker network, which stands for the CNI network of that name.
+/// The user-defined Docker network that the task names, if any. It refers to the CNI network of the same name.
 fn named_network(task: &Task) -> Option<&str> {
     declared_mode(task).filter(|mode| !matches!(*mode, "" | "host" | "none" | BRIDGE))
 }
@@ -137,7 +137,7 @@ pub fn cni_network_of<'a>(group: &'a TaskGroup, task: &'a Task) -> Option<&'a st
     named_network(task).or_else(|| declared_cni_networks(group).next()).filter(|_| runs_images(&task.driver) && is_isolated(group, task))
 }
 
-/// The labels of the ports that lead into the allocation's namespace. Tasks bind the others on the node.
+/// The labels of the ports that are mapped into the allocation's network namespace. Tasks bind all other ports directly on the host.
 pub fn mapped_ports(group: &TaskGroup) -> BTreeSet<&str> {
     let is_host = group_mode(group) == NetworkMode::Host;
     let exceptions = group.tasks.iter().filter(|task| is_isolated(group, task) == is_host);

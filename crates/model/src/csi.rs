@@ -9,7 +9,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// The volume type.
+/// The `type` of a volume request for a CSI volume.
 pub const CSI: &str = "csi";
 /// Maximum size of a volume specification as JSON, in bytes.
 pub const MAX_SPECIFICATION_BYTES: usize = 64 << 10;
@@ -31,13 +31,13 @@ string_enum! {
 }
 
 wire! {
-    /// A volume of a storage provider.
+    /// A volume managed by a storage provider through a CSI plugin.
     pub struct CsiVolume {
         "Namespace" namespace: Namespace,
         "ID" id: String,
         /// The volume's name at the provider.
         "Name" name: String,
-        /// The provider's ID. Empty until the volume is created.
+        /// The storage provider's ID for the volume. Empty until the volume is created.
         "ExternalID" external_id: String,
         "PluginID" plugin_id: String,
         "RequestedTopologies" requested_topologies: Option<TopologyRequest>,
@@ -89,11 +89,11 @@ wire! {
     /// The attachment of a volume to one node.
     pub struct CsiAttachment {
         "State" state: AttachmentState,
-        /// The allocations that claim the volume, and whether each writes.
+        /// The allocations that claim the volume, each with whether it has write access.
         "Claims" claims: BTreeMap<AllocId, bool>,
         "Capability" capability: CsiCapability,
         "MountOptions" mount_options: Option<CsiMountOptions>,
-        /// The provider's ID of the node, kept because the node may be gone at detach time.
+        /// The storage provider's ID for the node. Stored here because the node may be gone at detach time.
         "ExternalNodeID" external_node_id: String,
         /// Whether a controller attached the volume, and so can detach it from an unresponsive node.
         "ByController" by_controller: bool,
@@ -103,7 +103,7 @@ wire! {
         "CreateIndex" create_index: u64,
     }
 
-    /// A plugin task on a node.
+    /// The status of a plugin task on a node.
     pub struct CsiInfo {
         "PluginID" plugin_id: String,
         "AllocID" alloc_id: AllocId,
@@ -129,7 +129,7 @@ wire! {
         "SupportsExpand" expands: bool,
     }
 
-    /// What a node plugin reports.
+    /// The node information and capabilities that a node plugin reports.
     pub struct CsiNodeInfo {
         "ID" id: String,
         /// Zero means no limit.
@@ -156,7 +156,7 @@ wire! {
 }
 
 impl CsiAccessMode {
-    /// Whether only one node may have the volume.
+    /// Whether the volume may be attached to only one node at a time.
     pub fn is_single_node(self) -> bool {
         matches!(self, Self::SingleNodeWriter | Self::SingleNodeReader)
     }
@@ -185,7 +185,7 @@ pub struct CsiUse {
 }
 
 impl CsiUse {
-    /// The use that a volume request describes; `None` unless it is for a CSI volume.
+    /// Converts a volume request; `None` unless the request is for a CSI volume.
     pub fn of(request: &VolumeRequest, namespace: &Namespace, alloc_name: &str) -> Option<Self> {
         (request.volume_type == CSI).then(|| {
             let access_mode: CsiAccessMode = request.access_mode.parse().unwrap_or_default();
@@ -197,17 +197,17 @@ impl CsiUse {
         })
     }
 
-    /// The uses of an allocation of `job`.
+    /// All CSI volume uses of an allocation of `job`.
     pub fn all(job: &Job, alloc: &Allocation) -> Vec<Self> {
         let requests = job.group(&alloc.task_group).into_iter().flat_map(|group| group.volumes.values());
         requests.filter_map(|request| Self::of(request, &job.namespace, &alloc.name)).collect()
     }
 
-    /// Whether another use of the same volume excludes this one.
+    /// Whether this use conflicts with another use of the same volume.
     pub fn conflicts(&self, other: CsiCapability, other_writes: bool, same_node: bool) -> bool {
         let modes = [self.capability.access_mode, other.access_mode];
         let writers = self.writes && other_writes && modes != [CsiAccessMode::MultiNodeMultiWriter; 2];
-        // A node attaches and stages a volume once, in one way.
+        // Uses on the same node must have the same capability, because a node attaches and stages a volume only once.
         writers || if same_node { self.capability != other } else { modes.iter().any(|mode| mode.is_single_node()) }
     }
 }
@@ -223,18 +223,18 @@ impl CsiVolume {
         !self.external_id.is_empty() && !self.deleting
     }
 
-    /// Whether one of its capabilities covers `wanted`.
+    /// Whether one of the volume's capabilities covers `wanted`.
     pub fn allows(&self, wanted: CsiCapability) -> bool {
         self.capabilities.iter().any(|own| own.attachment_mode == wanted.attachment_mode && own.access_mode.includes(wanted.access_mode))
     }
 
-    /// Whether a node plugin is in one of its topologies.
+    /// Whether the node plugin is in one of the volume's topologies.
     pub fn is_accessible_from(&self, plugin: &CsiNodeInfo) -> bool {
         let matches = |topology: &Topology| topology.segments.iter().all(|(key, value)| plugin.topology.segments.get(key) == Some(value));
         self.topologies.is_empty() || self.topologies.iter().any(matches)
     }
 
-    /// Its mount options, with the fields that the request sets replaced.
+    /// The volume's mount options, overridden by the fields that `request` sets.
     pub fn mount_options_for(&self, request: &VolumeRequest) -> Option<CsiMountOptions> {
         let Some(wanted) = request.mount_options.clone() else { return self.mount_options.clone() };
         let own = self.mount_options.clone().unwrap_or_default();
@@ -244,7 +244,7 @@ impl CsiVolume {
         })
     }
 
-    /// Replaces the values that may hold credentials.
+    /// Redacts the values that may hold credentials.
     pub fn redact(&mut self) {
         let attachment_options = self.attachments.values_mut().flat_map(|attachment| {
             attachment.publish_context.clear();
@@ -289,19 +289,19 @@ impl Node {
 }
 
 impl Task {
-    /// Whether it is a CSI plugin that mounts volumes.
+    /// Whether the task is a CSI plugin that mounts volumes.
     pub fn is_csi_node_plugin(&self) -> bool {
         self.csi_plugin_config.as_ref().is_some_and(|plugin| plugin.plugin_type != "controller")
     }
 }
 
 impl TaskGroup {
-    /// Whether it requests a CSI volume.
+    /// Whether the group requests a CSI volume.
     pub fn has_csi_volumes(&self) -> bool {
         self.volumes.values().any(|request| request.volume_type == CSI)
     }
 
-    /// Whether it requests a CSI volume or runs a plugin.
+    /// Whether the group requests a CSI volume or runs a CSI plugin.
     pub fn uses_csi(&self) -> bool {
         self.has_csi_volumes() || self.tasks.iter().any(|task| task.csi_plugin_config.is_some())
     }

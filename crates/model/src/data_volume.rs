@@ -1,6 +1,6 @@
-//! Volumes in which a group keeps node-local data, and when its allocations may move away from them.
+//! Volumes that hold a group's node-local data, and the rules for when an allocation may move to a node without that data.
 //!
-//! The state machine calls these functions, so changing their results requires a new cluster version.
+//! The Raft state machine calls these functions, so changing their results requires a new cluster version.
 
 use crate::{
     Job, Nanos, Node, Task, TaskGroup, Value,
@@ -21,7 +21,7 @@ pub const LOCAL_ATTRIBUTE: &str = "unique.volumes.local.";
 pub struct DataVolume {
     /// The volume's name on the node. The name of a named volume is not interpolated.
     pub name: String,
-    /// Whether it is a container's named volume.
+    /// Whether this is a container's named volume rather than a host volume.
     pub is_named: bool,
     /// Whether the job sets `sticky`.
     pub is_sticky: bool,
@@ -30,11 +30,11 @@ pub struct DataVolume {
 /// When an allocation may start on another node without its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mobility {
-    /// Only after its claim is released.
+    /// Only after the allocation's volume claim is released.
     Pinned,
-    /// While its node is unreachable: the `disconnect` block requests a failover.
+    /// While the allocation's node is unreachable, because the `disconnect` block requests a failover.
     OnNodeLoss,
-    /// Whenever it cannot stay: `lost_after = "0s"` marks the data as shared or disposable.
+    /// Whenever the allocation cannot stay on its node, because `lost_after = "0s"` marks the data as shared or disposable.
     Free,
 }
 
@@ -82,7 +82,8 @@ pub fn is_local(node: &Node, volume: &str) -> Option<bool> {
     node.attributes.get(&format!("{LOCAL_ATTRIBUTE}{volume}")).map(|value| value == "true")
 }
 
-/// A volume without any mount counts as written: a `raw_exec` task uses its host path.
+/// Whether any task may write to the volume. A volume without mounts counts as written, because a `raw_exec` task uses its host path
+/// directly.
 fn is_written(group: &TaskGroup, label: &str, request: &VolumeRequest) -> bool {
     let mut mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts).filter(|mount| mount.volume == label).peekable();
     !request.read_only && (mounts.peek().is_none() || mounts.any(|mount| mount.read_only != Some(true)))
@@ -97,7 +98,8 @@ fn written_named_volumes(task: &Task) -> Vec<String> {
     let long = ["mount", "mounts"].into_iter().filter_map(|key| task.config.get(key)).flat_map(blocks);
     let long = long.filter(|mount| is_volume(mount) && mount.get("readonly") != Some(&Value::Bool(true)));
     let long = long.filter_map(|mount| Some(mount.get("source")?.as_str()?.to_owned()));
-    // A name that contains the allocation's ID is new for each replacement. The other variables here are paths.
+    // Of the names with placeholders, keep only those that replacements share. Skip names that contain the allocation ID, which differs for
+    // each replacement, and names that expand to paths.
     let is_reused = |name: &str| name.contains("${") && !["/", "ALLOC_ID}", "_DIR}"].iter().any(|part| name.contains(part));
     short.chain(long).filter(|name| is_valid_name(name) || is_reused(name)).collect()
 }

@@ -1,4 +1,5 @@
-//! Declared jobs: a directory of job files defines an owner's jobs, and the cluster is reconciled with it.
+//! Declarative job management: reconciles the cluster with a directory of job files. The jobs in the directory are "declared", and belong
+//! to a named owner.
 //!
 //! ```text
 //! (owner, declared jobs, existing jobs)  -->  one step per affected job
@@ -97,7 +98,7 @@ pub enum Step {
         /// The job's current modify index.
         index: u64,
     },
-    /// Leave the job untouched: the owner does not own it, or declares it more than once.
+    /// Leave the job untouched, because it does not belong to this owner or is declared more than once.
     Refuse {
         /// The job.
         id: JobId,
@@ -111,7 +112,7 @@ pub enum Step {
         /// The job's current modify index.
         index: u64,
     },
-    /// Keep running a job that is no longer declared.
+    /// Leave a job running although it is no longer declared.
     Keep {
         /// The job.
         id: JobId,

@@ -26,7 +26,7 @@ wire! {
         "TaskGroup" task_group: String,
         "DependsOn" depends_on: Dependency,
         "Met" met: bool,
-        /// Whether the dependency blocks the group. It no longer does once the group has started its current version.
+        /// Whether the dependency currently blocks the group. False once the group has started its current version.
         "Blocking" blocking: bool,
         /// Why the dependency is not met.
         "Description" description: String,
@@ -39,7 +39,7 @@ impl Dependency {
         self.condition.unwrap_or(if target.job_type.is_batch() { Condition::Complete } else { Condition::Healthy })
     }
 
-    /// Why this version of `target` can never meet the dependency.
+    /// Explains why this version of `target` can never meet the dependency; `None` if it can.
     pub fn problem(&self, target: &Job) -> Option<String> {
         if !self.group.is_empty() && target.group(&self.group).is_none() {
             return Some(format!("job {} has no group {}", quoted(target.id.as_str()), quoted(&self.group)));
@@ -67,7 +67,7 @@ impl fmt::Display for Dependency {
 /// A job ID and a group name. The empty name stands for the whole job.
 type Vertex<'a> = (&'a str, &'a str);
 
-/// A dependency cycle that `job` leads into, such as `a.web -> b.db -> a.web`. `find` looks up other jobs.
+/// Finds a dependency cycle that is reachable from `job`, and formats it like `a.web -> b.db -> a.web`. `find` looks up other jobs.
 pub fn find_cycle<'a>(job: &'a Job, find: impl Fn(&str) -> Option<&'a Job>) -> Option<String> {
     let edges = |(id, group): Vertex<'a>| -> Vec<Vertex<'a>> {
         let Some(owner) = (if job.id == id { Some(job) } else { find(id) }) else { return Vec::new() };

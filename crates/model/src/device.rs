@@ -8,7 +8,7 @@ const COMMON_SUFFIX: &str = ".com";
 /// A device name in a job: `type`, `vendor/type` or `vendor/type/name`. An omitted part matches everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeviceName<'a> {
-    /// Without [`COMMON_SUFFIX`]: `nvidia.com/gpu` and `nvidia/gpu` are the same.
+    /// The vendor, without [`COMMON_SUFFIX`]: `nvidia.com/gpu` and `nvidia/gpu` are the same.
     pub vendor: Option<&'a str>,
     /// The device type, such as `gpu`.
     pub device_type: &'a str,

@@ -8,8 +8,8 @@ use crate::{
     host_volume::{AccessMode, used_by},
 };
 
-/// How long an allocation that writes a host volume is not replaced, unless its group sets a timeout. A replacement would start on
-/// another node's volume, without the data. This covers a reboot or a short partition.
+/// Default delay before replacing an allocation that writes a host volume, used if its group sets no timeout. A replacement would start on
+/// another node's volume, without the data, so the delay is long enough for a reboot or a short partition.
 pub const VOLUME_LOST_AFTER: Nanos = Nanos::from_mins(10);
 
 /// When an allocation on an unreachable node is replaced.
@@ -27,7 +27,7 @@ pub enum Replace {
 /// The `disconnect` settings that apply to an allocation, with defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// How long its node counts as disconnected rather than down.
+    /// How long the allocation's node counts as disconnected rather than down.
     pub lost_after: Nanos,
     /// When the allocation is replaced.
     pub replace: Replace,
@@ -51,7 +51,7 @@ impl Policy {
         Policy { lost_after: lost_after.filter(|_| has_started).unwrap_or_default(), replace: Replace::Immediately }
     }
 
-    /// Whether the allocation is still `unknown`, not lost, after its node has been unreachable for `absence`.
+    /// Whether the allocation is still `unknown` rather than `lost` after its node has been unreachable for `unreachable_for`.
     pub fn keeps(self, unreachable_for: Nanos) -> bool {
         self.replace == Replace::Never || unreachable_for < self.lost_after
     }
@@ -80,7 +80,7 @@ fn writes_host_volume(alloc: &Allocation) -> bool {
     alloc.job.as_deref().is_some_and(|job| used_by(job, alloc).iter().any(|(_, mode)| *mode != AccessMode::Reader))
 }
 
-/// Applies `disconnect.reconcile` to two live copies of an allocation: true when the original stays.
+/// Applies `disconnect.reconcile` to an allocation and its replacement when both are live. Returns true if the original is kept.
 pub fn keeps_original(original: &Allocation, replacement: &Allocation) -> bool {
     let strategy = group_of(replacement).and_then(|g| g.disconnect.as_ref()).map_or("", |d| d.reconcile.as_str());
     let version = |a: &Allocation| a.job.as_ref().map(|job| (job.create_index, job.version));
@@ -99,7 +99,7 @@ pub fn keeps_original(original: &Allocation, replacement: &Allocation) -> bool {
     }
 }
 
-/// A better placement score does not count against a running allocation while the challenger is still starting.
+/// Whether `challenger` has the better placement score. A challenger that is not running yet never beats a running allocation.
 fn outscores(challenger: &Allocation, other: &Allocation) -> bool {
     let score = |a: &Allocation| a.metrics.score_meta_data.iter().map(|s| s.norm_score).reduce(f64::max);
     let is_running = |a: &Allocation| a.client_status == AllocClientStatus::Running;
@@ -115,7 +115,8 @@ fn running_since(alloc: &Allocation) -> Option<Timestamp> {
     started.map(|s| s.started_at.max(s.last_restart)).min()
 }
 
-/// Moves the fields from before Nomad 1.8 into the `disconnect` block. One that contradicts the block stays, for validation to report.
+/// Moves the fields from before Nomad 1.8 into the `disconnect` block. A field that contradicts the block is left in place, so that
+/// validation reports it.
 pub(crate) fn upgrade_legacy_fields(group: &mut TaskGroup) {
     if let Some(duration) = group.max_client_disconnect.filter(|s| *s != Nanos::ZERO)
         && *group.disconnect.get_or_insert_default().lost_after.get_or_insert(duration) == duration
@@ -132,7 +133,7 @@ pub(crate) fn upgrade_legacy_fields(group: &mut TaskGroup) {
     }
 }
 
-/// The older fields of a canonical group that contradict its `disconnect` block, each with the block's name for it.
+/// The legacy fields of a canonical group that contradict its `disconnect` block, each paired with the name of its equivalent in the block.
 pub(crate) fn legacy_conflicts(group: &TaskGroup) -> impl Iterator<Item = (&'static str, &'static str)> {
     let is_set = |duration: Option<Nanos>| duration.is_some_and(|s| s != Nanos::ZERO);
     let fields = [

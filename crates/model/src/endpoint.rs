@@ -7,8 +7,8 @@ use crate::{
     service::Service,
 };
 
-/// The address and port of a service. The port comes from its label (the host side, or the allocation's own address), or is a literal, or
-/// is zero. The address is empty if the mode is `alloc_ipv6` and the allocation has no such address.
+/// The address and port of a service. The port is the labelled port (on the host or inside the allocation, depending on the address mode),
+/// a literal number, or zero. The address is empty if the mode is `alloc_ipv6` and the allocation has no IPv6 address.
 pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> (String, i64) {
     let ports = &alloc.allocated_resources.shared.ports;
     let mapping: Option<&PortMapping> = ports.iter().find(|p| p.label == service.port_label);
@@ -30,7 +30,7 @@ pub fn endpoint(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Se
     (if address.is_empty() { node_address(node) } else { address }, port)
 }
 
-/// The allocation with its ports on the node's current addresses; `None` when they already are.
+/// A copy of the allocation whose ports use the node's current addresses; `None` if they are already up to date.
 pub fn readdressed(alloc: &Allocation, node: &Node) -> Option<Allocation> {
     let ports = &alloc.allocated_resources.shared.ports;
     if ports.iter().all(|port| current_address(alloc, node, port) == port.host_ip) {

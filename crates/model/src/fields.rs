@@ -1,7 +1,7 @@
 //! The `Deserialize` implementation that `wire!` structs share.
 //!
-//! It fills a default value in place. A derived implementation keeps a temporary for each field and repeats its logic for maps and sequences,
-//! in every crate and for every format, which made it the largest part of the binary.
+//! It fills a default value in place, to keep the binary small. A derived implementation keeps a temporary for each field and repeats its
+//! logic for maps and sequences, in every crate and for every format, which would make it the largest part of the binary.
 
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use std::{fmt, marker::PhantomData};
@@ -125,7 +125,7 @@ impl Visitor<'_> for &Keys {
 #[cfg(test)]
 mod tests {
     crate::wire! {
-        /// Uses this module.
+        /// Uses this module's `Deserialize` implementation.
         struct Shared { "A" a: u8, #[serde(skip_serializing_if = "String::is_empty")] "B" b: String }
         struct Derived { "A" a: u8, #[serde(alias = "Other")] "B" b: String }
     }

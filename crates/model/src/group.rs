@@ -45,7 +45,7 @@ wire! {
         "DependsOn" depends_on: Vec<crate::dependency::Dependency>,
     }
 
-    /// A condition on a node's attributes (or on where siblings run).
+    /// A placement condition on a node's attributes, or on where the job's other allocations run.
     pub struct Constraint {
         "LTarget" l_target: String,
         "RTarget" r_target: String,
@@ -67,7 +67,7 @@ wire! {
         "SpreadTarget" spread_target: Vec<SpreadTarget>,
     }
 
-    /// The share of one value of a [`Spread`].
+    /// The desired percentage of allocations for one attribute value of a [`Spread`].
     pub struct SpreadTarget {
         "Value" value: String,
         "Percent" percent: u8,
@@ -137,7 +137,7 @@ wire! {
 
 /// Default ephemeral disk size, in MiB.
 pub const DEFAULT_EPHEMERAL_DISK_MB: i64 = 300;
-/// The cluster version from which jobs record that a disk size is the default.
+/// The first cluster version in which jobs record that a disk size is the default.
 pub const DEFAULT_DISK_SINCE: u32 = 14;
 
 impl TaskGroup {

@@ -56,7 +56,7 @@ pub fn name_of<'a>(alloc: &'a Allocation, port: &PortMapping) -> &'a str {
     assigned.map(|p| p.host_network.as_str()).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_HOST_NETWORK)
 }
 
-/// The node's present address in the port's host network, or the assigned address if the node no longer has one.
+/// The node's current address in the port's host network. Falls back to the originally assigned address if the node no longer has one.
 pub fn current_address<'a>(alloc: &Allocation, node: &'a Node, port: &'a PortMapping) -> &'a str {
     address(node, name_of(alloc, port)).filter(|ip| !ip.is_empty()).unwrap_or(&port.host_ip)
 }
@@ -92,7 +92,8 @@ pub fn has_public_default(node: &Node) -> bool {
     address(node, DEFAULT_HOST_NETWORK).is_some_and(is_public)
 }
 
-/// Advice on keeping a node's ports off its public addresses, using the option names of its kind of configuration.
+/// Advice for the operator on keeping a node's ports off its public addresses. Names NixOS options on NixOS hosts, and agent configuration
+/// keys elsewhere.
 pub fn how_to_keep_private(node: &Node) -> String {
     let (address_key, wildcard_key, apply) = if node.attributes.contains_key(NIXOS_VERSION) {
         ("services.floe.client.advertiseAddress", "services.floe.client.bindWildcardDefaultHostNetwork", "deploy the host")

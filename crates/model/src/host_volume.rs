@@ -83,7 +83,7 @@ wire! {
         /// Empty for a static or named volume.
         "VolumeID" volume_id: VolumeId,
         "VolumeName" volume_name: String,
-        /// Whether it is a container's named volume.
+        /// Whether the claim is for a container's named volume.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         "NamedVolume" named_volume: bool,
         /// The node that has the data.
@@ -91,7 +91,8 @@ wire! {
         "NodeID" node_id: NodeId,
         #[serde(default, skip_serializing_if = "String::is_empty")]
         "NodeName" node_name: String,
-        /// The claim was deleted, or its job purged. It is not listed, and only makes replacements prefer the node.
+        /// Set when the claim was deleted or its job was purged. A released claim is not listed; its only effect is that replacements
+        /// prefer the node.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         "Released" released: bool,
         "CreateIndex" create_index: u64,
@@ -121,7 +122,7 @@ impl HostVolume {
             self.capabilities.push(Capability::default());
         }
         if !self.id.is_empty() && operation == VolumeOperation::Create {
-            // An update may send back the whole volume as read from the API, including the fields that the plugin sets.
+            // Clear the fields that the plugin sets, because an update may send back the whole volume as read from the API.
             (self.host_path, self.capacity_bytes) = (String::new(), 0);
         }
     }

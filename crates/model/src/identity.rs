@@ -6,15 +6,15 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The cluster version from which there are signing keys and workload policies.
+/// The first cluster version that supports signing keys and workload policies.
 pub const SINCE_VERSION: u32 = 13;
-/// The attribute of nodes that give tasks their tokens and secrets.
+/// Node attribute set by clients that can provide tasks with identity tokens and secrets.
 pub const NODE_ATTRIBUTE: &str = "floe.workload_identity";
 /// The default name of an `identity` block.
 pub const DEFAULT_NAME: &str = "default";
 /// The name of the identity that logs in to Vault.
 pub const VAULT_NAME: &str = "vault_default";
-/// The audience of the default identity. The HTTP API accepts no token without it.
+/// The audience of the default identity. The HTTP API rejects tokens without this audience.
 pub const API_AUDIENCE: &str = "nomadproject.io";
 /// Maximum number of `identity` blocks per task; the same limit applies to `secret` blocks.
 pub const MAX_PER_TASK: usize = 32;
@@ -24,7 +24,7 @@ pub const MIN_TTL: Nanos = Nanos::from_secs(2);
 pub const MAX_TTL: Nanos = Nanos::from_hours(24 * 3660);
 
 impl WorkloadIdentity {
-    /// The identity for Vault, when neither the job nor the servers' configuration has one.
+    /// The fallback Vault identity, used when neither the job nor the server configuration defines one.
     pub fn for_vault() -> Self {
         Self { name: VAULT_NAME.to_owned(), audience: vec!["vault.io".to_owned()], ttl: Nanos::from_hours(1), ..Self::default() }
     }
@@ -62,7 +62,7 @@ impl Task {
         self.declared_identities().filter(|identity| identity.env || identity.file)
     }
 
-    /// The `vault` block, if the task logs in. Otherwise its templates read Vault with the node's token.
+    /// The `vault` block, if the task logs in to Vault itself. Otherwise its templates read Vault with the node's token.
     pub fn vault_login(&self) -> Option<&Vault> {
         self.vault.as_ref().filter(|vault| !vault.is_for_templates_only() || self.identities.iter().any(|i| i.name == VAULT_NAME))
     }
@@ -91,7 +91,7 @@ impl Job {
     }
 }
 
-/// The payload of a token, with Nomad's claim names. Times are seconds since 1970.
+/// The JWT payload, with Nomad's claim names. Times are seconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Claims {
@@ -105,11 +105,11 @@ pub struct Claims {
     pub aud: serde_json::Value,
     /// The token's unique ID.
     pub jti: String,
-    /// When it was issued.
+    /// Issue time.
     pub iat: i64,
-    /// When it becomes valid.
+    /// Start of the validity period.
     pub nbf: i64,
-    /// When it expires.
+    /// Expiration time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exp: Option<i64>,
     /// The job's namespace.
@@ -131,7 +131,7 @@ pub struct Claims {
     pub extra_claims: StringMap,
 }
 
-/// The servers' settings for tokens.
+/// The server configuration for issuing identity tokens.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Issuer {
     /// The `iss` claim; empty for none.
@@ -142,14 +142,14 @@ pub struct Issuer {
     pub vault_claims: StringMap,
 }
 
-/// A task on its node.
+/// The task that a token identifies, with its allocation, job and node.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The node.
     pub node: &'a Node,
     /// The allocation.
     pub alloc: &'a Allocation,
-    /// Its job.
+    /// The allocation's job.
     pub job: &'a Job,
     /// The task.
     pub task: &'a Task,
@@ -228,10 +228,10 @@ impl<'a> Subject<'a> {
 }
 
 impl Claims {
-    /// Checks a token with a valid signature for use on the HTTP API.
+    /// Checks that a token may be used with the HTTP API. The caller must have verified its signature.
     ///
     /// # Errors
-    /// When it has expired, or is meant for another service, which must not be able to replay it here.
+    /// If the token has expired, or its audience is another service. That service must not be able to replay the token against this API.
     pub fn check_for_api(&self, now: Timestamp) -> Result<(), String> {
         if self.exp.is_some_and(|exp| exp <= seconds(now)) {
             return Err("ACL token expired".to_owned());

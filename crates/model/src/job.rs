@@ -83,7 +83,7 @@ wire! {
         "TaggedTime" tagged_time: i64,
     }
 
-    /// What the web UI shows beside a job.
+    /// The description and links that the web UI shows for a job.
     pub struct JobUiConfig {
         "Description" description: String,
         "Links" links: Vec<JobUiLink>,
@@ -118,7 +118,7 @@ wire! {
         "Regions" regions: Vec<MultiregionRegion>,
     }
 
-    /// How a multi-region deployment goes from region to region.
+    /// How a multi-region deployment rolls out across regions.
     pub struct MultiregionStrategy {
         "MaxParallel" max_parallel: Option<i64>,
         "OnFailure" on_failure: String,
@@ -198,7 +198,7 @@ impl Job {
     pub fn priority(&self) -> i64 {
         self.priority.unwrap_or(DEFAULT_PRIORITY)
     }
-    /// True when the job runs children rather than allocations of its own.
+    /// Whether the job is a template for child jobs (periodic or parameterized), and so has no allocations of its own.
     pub fn is_template(&self) -> bool {
         self.periodic.is_some() || (self.parameterized_job.is_some() && !self.dispatched)
     }

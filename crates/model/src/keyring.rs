@@ -1,5 +1,5 @@
-//! The stored form of the keyring: wrapped root keys, and data encrypted with them. No type here holds a plaintext key or anything that
-//! decrypts one.
+//! The stored form of the keyring: wrapped root keys, and data encrypted with them. No type here holds a plaintext key, or a secret that
+//! could decrypt a key.
 
 use serde::{Deserialize, Serialize};
 

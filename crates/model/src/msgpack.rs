@@ -1,7 +1,7 @@
-//! Reads the MessagePack that rmp-serde writes.
+//! A compact deserializer for the MessagePack that rmp-serde writes.
 //!
-//! rmp-serde's own reader instantiates its whole parser for every visitor, and every struct a second time for byte strings. Here the parser is
-//! not generic, and each type gets only the visitor calls that it asks for.
+//! rmp-serde's own deserializer instantiates its whole parser for every visitor, and every struct a second time for byte strings. Here the
+//! parser is not generic, and each type instantiates only the visitor methods that it needs.
 
 use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, Expected, Unexpected, Visitor};
 
@@ -47,7 +47,7 @@ enum Token<'de> {
     Signed(i64),
     Float(f64),
     Text(&'de [u8]),
-    /// The bytes follow.
+    /// The header of a byte string with this length. Its bytes follow in the input.
     Binary(usize),
     Array(usize),
     Map(usize),
@@ -95,7 +95,8 @@ impl<'de> Reader<'de> {
         Ok(*bytes)
     }
 
-    /// A length of `width` bytes. Each element takes at least a byte, which bounds what callers allocate.
+    /// Reads a length prefix of `width` bytes. Rejects a length beyond the remaining input, since each element takes at least one byte.
+    /// This bounds what callers allocate.
     fn length(&mut self, width: usize) -> Result<usize, Error> {
         let length = self.take(width)?.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
         if length > self.rest.len() { Err(truncated()) } else { Ok(length) }
@@ -185,7 +186,7 @@ impl<'de> Reader<'de> {
         }
     }
 
-    /// A variant is its name, or a map from its name to its content.
+    /// Starts reading an enum variant, which is encoded as its name, or as a map from its name to its content.
     fn variant(&mut self) -> Result<Items<'_, 'de>, Error> {
         if self.is_at_map() { self.map(&"an enum").and_then(Items::single) } else { self.enter(0) }
     }
@@ -195,7 +196,7 @@ fn utf8(bytes: &[u8]) -> Result<&str, Error> {
     str::from_utf8(bytes).map_err(|_| error("a string is not UTF-8"))
 }
 
-/// Methods that only call another one.
+/// Defines `Deserializer` methods that delegate to another method.
 macro_rules! forward {
     ($($method:ident($($argument:ty),*) => $target:ident,)*) => {$(
         fn $method<V: Visitor<'de>>(self, $(_: $argument,)* visitor: V) -> Result<V::Value, Error> {

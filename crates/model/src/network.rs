@@ -30,11 +30,11 @@ wire! {
         "Label" label: String,
         /// The port on the host; zero for a dynamic port.
         "Value" value: i64,
-        /// The port inside the allocation's network; zero means the same as on the host, -1 likewise.
+        /// The port inside the allocation's network; zero or -1 means the same as the host port.
         "To" to: i64,
         "HostNetwork" host_network: String,
         "IgnoreCollision" ignore_collision: bool,
-        /// What a port map forwards: `tcp`, `udp` or `both`; empty means both.
+        /// The protocols that the port mapping forwards: `tcp`, `udp` or `both`; empty means both.
         #[serde(skip_serializing_if = "String::is_empty")]
         "Protocol" protocol: String,
     }

@@ -209,7 +209,8 @@ wire! {
     }
 }
 
-/// Node attribute of clients that prefetch for an allocation and report when they are done (see [`crate::Allocation::needs_prefetch`]).
+/// Node attribute set by clients that can prefetch an allocation's images and packages, and report completion (see
+/// [`crate::Allocation::needs_prefetch`]).
 pub const PREFETCH_ATTRIBUTE: &str = "floe.fetches_first";
 /// The value of [`PREFETCH_ATTRIBUTE`] if prefetching includes artifacts. Older clients, which fetch them at task start, report `1`.
 pub const PREFETCH_WITH_ARTIFACTS: &str = "2";
@@ -219,7 +220,7 @@ pub const CHANGE_SCRIPT_ATTRIBUTE: &str = "floe.change_script";
 /// The value of [`CHANGE_SCRIPT_ATTRIBUTE`] if `run_on_first_render` is supported. Older clients, which ignore it, report `1`.
 pub const SCRIPT_ON_FIRST_RENDER: &str = "2";
 
-/// The attribute of nodes whose templates can read an external store: `vault` or `consul`.
+/// The node attribute that is set if the node's templates can read from an external store: `vault` or `consul`.
 pub fn store_attribute(store: &str) -> String {
     format!("{store}.configured")
 }
@@ -242,7 +243,7 @@ pub fn privileged_attribute(driver: &str) -> String {
 
 /// The attribute in which a client reports why it cannot store new allocations. Servers copy it to the node's `StatusDescription`.
 pub const STORAGE_PROBLEM: &str = "unique.storage.problem";
-/// The cluster version from which a node with a [`STORAGE_PROBLEM`] gets no placements.
+/// The first cluster version in which a node with a [`STORAGE_PROBLEM`] gets no placements.
 pub const STORAGE_PROBLEMS_SINCE: u32 = 14;
 
 /// Maximum number of events kept per node.
@@ -264,7 +265,7 @@ impl Node {
             disk_mb: subtract(total.disk.disk_mb, reserved.disk.disk_mb),
         }
     }
-    /// The MHz of one core, which a task that reserves a core is charged.
+    /// The MHz of one core. A task is charged this much CPU for each core that it reserves.
     pub fn core_mhz(&self) -> i64 {
         let cpu = &self.node_resources.cpu;
         cpu.cpu_shares / i64::from(cpu.total_cpu_cores.max(1))

@@ -35,7 +35,7 @@ wire! {
     pub struct Resources {
         /// Megahertz, a share rather than a limit.
         "CPU" cpu: Option<i64>,
-        /// Whole cores for this task alone; excludes `CPU`.
+        /// Whole cores reserved exclusively for this task. Cannot be combined with `CPU`.
         "Cores" cores: Option<i64>,
         /// Mebibytes reserved.
         "MemoryMB" memory_mb: Option<i64>,

@@ -1,4 +1,4 @@
-//! Canaries, and whether a replacement may run beside the allocation that it replaces.
+//! Rollout rules: canaries, allocation health, and whether a replacement may run alongside the allocation that it replaces.
 
 use crate::{
     AllocClientStatus, Allocation, Deployment, Job, Task, TaskGroup, Value,
@@ -17,9 +17,9 @@ string_enum! {
     pub enum UpdateOrder { Auto = "auto", StartFirst = "start_first", StopFirst = "stop_first" }
 }
 
-/// Drivers without images whose tasks can write only to their allocation directory and their volumes.
+/// Non-container drivers whose tasks can write only to their allocation directory and their volumes.
 const CONFINED_DRIVERS: [&str; 5] = ["exec", "nix", "java", "wasm", "wasm.spin"];
-/// Container settings that name something only one container can have.
+/// Container settings that claim a resource which only one container can hold at a time.
 const EXCLUSIVE_SETTINGS: [&str; 6] = ["devices", "ipv4_address", "ipv6_address", "mac_address", "static_ips", "static_mac"];
 
 impl TaskGroup {
@@ -39,7 +39,8 @@ impl TaskGroup {
         self.update.as_ref().and_then(|update| update.order).unwrap_or_default()
     }
 
-    /// Whether an allocation of this group may start while one of `old` still runs. `leaves_node` is set in a drain.
+    /// Whether an allocation of this group may start while the allocation that it replaces, of group `old`, is still running. `leaves_node`
+    /// is set in a drain, where the replacement runs on another node.
     pub fn starts_before(&self, old: &TaskGroup, leaves_node: bool) -> bool {
         let is_safe = |group: &TaskGroup| group.singleton_reason().is_none() && (leaves_node || !group.has_fixed_port());
         match self.update_order() {
@@ -48,7 +49,7 @@ impl TaskGroup {
         }
     }
 
-    /// Why two instances with the same index may be unsafe.
+    /// Why it may be unsafe to run an allocation and its replacement at the same time; `None` if no reason is known.
     pub fn singleton_reason(&self) -> Option<&'static str> {
         let is_fenced = self.stop_on_client_after().is_some() || self.disconnect.as_ref().is_some_and(|d| d.replace == Some(false));
         let reasons = [
@@ -75,7 +76,7 @@ impl TaskGroup {
     }
 }
 
-/// How a task can reach state outside its allocation.
+/// Describes how a task can reach state outside its allocation; `None` if it cannot.
 fn shared_state(task: &Task) -> Option<&'static str> {
     if !runs_images(&task.driver) {
         return (!CONFINED_DRIVERS.contains(&task.driver.as_str())).then_some("a driver that can write to the host");
@@ -99,7 +100,7 @@ fn shared_state(task: &Task) -> Option<&'static str> {
 }
 
 impl Job {
-    /// Whether the job uses update settings or dependencies that cluster version 12 lacks.
+    /// Whether the job uses update settings or dependencies that cluster version 12 does not support.
     pub fn uses_rollout_features(&self) -> bool {
         let is_new = |u: &UpdateStrategy| {
             u.canary.is_some_and(|n| n > 0)
@@ -133,7 +134,7 @@ impl Allocation {
         self.deployment_status.as_ref().is_some_and(|status| status.canary)
     }
 
-    /// Whether the allocation is desired to run, running and healthy.
+    /// Whether the allocation is running and healthy, and the servers want it to keep running.
     pub fn is_available(&self) -> bool {
         self.is_healthy() && !self.is_server_terminal() && self.client_status == AllocClientStatus::Running
     }
@@ -153,11 +154,11 @@ impl Allocation {
             let has_recovered = if checks.is_empty() { main_tasks().all(|task| task.restarts == 0) } else { !checks.contains(&None) };
             return has_recovered && !self.has_manual_health();
         }
-        // System allocations get no health status outside a deployment.
+        // Count system allocations outside a deployment as healthy, because they never get a health status.
         self.is_healthy() || (self.deployment_id.is_empty() && self.job.as_ref().is_some_and(|job| job.job_type.is_system()))
     }
 
-    /// Whether each check that counts towards health passes; `None` for a check that the client has not reported.
+    /// The result of each check that counts towards health; `None` for a check that the client has not reported.
     fn awaited_checks(&self, group: &TaskGroup) -> Vec<Option<bool>> {
         if group.update.as_ref().and_then(|update| update.health_check).is_some_and(|kind| kind != HealthCheck::Checks) {
             return Vec::new();

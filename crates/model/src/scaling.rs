@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const DEFAULT_COOLDOWN: Nanos = Nanos::from_mins(5);
 /// Default `evaluation_interval`.
 pub const DEFAULT_INTERVAL: Nanos = Nanos::from_secs(10);
-/// Default `query_window`: how far back samples count.
+/// Default `query_window`: the period over which a check's samples are collected.
 pub const DEFAULT_WINDOW: Nanos = Nanos::from_mins(1);
 /// Minimum `evaluation_interval`.
 pub const MIN_INTERVAL: Nanos = Nanos::from_secs(1);
@@ -158,7 +158,7 @@ pub struct Check {
     pub group: String,
     /// The source of the value.
     pub query: Query,
-    /// How far back samples count.
+    /// The period over which samples are collected, ending now.
     pub window: Nanos,
     /// How the value determines the count.
     pub strategy: Strategy,
@@ -182,8 +182,8 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Parses the `policy` of a `scaling` block. `None` if nothing in it is for the built-in autoscaler, so that operators or an external
-    /// autoscaler change the count.
+    /// Parses the `policy` of a `scaling` block. Returns `None` if the policy has no settings for the built-in autoscaler, in which case
+    /// operators or an external autoscaler change the count.
     ///
     /// # Errors
     /// Returns the first problem found, with its location.

@@ -16,7 +16,7 @@ wire! {
         "MemoryOversubscriptionEnabled" memory_oversubscription: bool,
         "RejectJobRegistration" reject_job_registration: bool,
         "PauseEvalBroker" pause_eval_broker: bool,
-        /// How many nodes are scored for a group with a spread or an affinity; 0 is the default.
+        /// How many nodes are scored for a group with a spread or an affinity; 0 selects the default limit.
         "NodeLimitForFeasibilityChecks" node_limit: usize,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,

@@ -40,7 +40,7 @@ wire! {
         "Provider" provider: String,
         "Cluster" cluster: String,
         "Kind" kind: String,
-        /// The host names under which ingress nodes serve it over HTTPS.
+        /// The host names under which ingress nodes serve this service over HTTPS.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         "Hostnames" hostnames: Vec<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -103,7 +103,7 @@ wire! {
         "Tags" tags: Vec<String>,
         "Address" address: String,
         "Port" port: i64,
-        /// The worst status of its checks.
+        /// The worst status among the instance's checks.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         "Status" status: Option<CheckStatus>,
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -118,14 +118,14 @@ wire! {
         "NodeName" node_name: String,
         #[serde(default, skip_serializing_if = "String::is_empty")]
         "NodeAddress" node_address: String,
-        /// How the service address and ingress reach the instance, if they can.
+        /// How traffic for the service's virtual IP address and from ingress nodes reaches the instance; `None` if it cannot.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         "Routing" routing: Option<Box<Routing>>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         "Hostnames" hostnames: Vec<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         "Exposure" exposure: Option<Box<routes::Exposure>>,
-        /// How upstreams reach a `connect` service.
+        /// Set for a `connect` service: the node through which callers with a declared upstream reach the instance.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         "Connect" connect: Option<Box<feed::ConnectNode>>,
         "CreateIndex" create_index: u64,
@@ -151,5 +151,6 @@ impl ServiceRegistration {
 
 /// The built-in service provider.
 pub const PROVIDER_NATIVE: &str = "nomad";
-/// The provider of jobs written for Consul. floe serves these too, and registers them in a node's Consul if it has one.
+/// The provider in jobs written for Consul. floe's own registry handles these services too, and also registers them in a node's Consul
+/// agent if it has one.
 pub const PROVIDER_CONSUL: &str = "consul";

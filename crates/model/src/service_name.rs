@@ -1,4 +1,5 @@
-//! Service names. An unnamed group service is called `JOB-GROUP`, or `JOB-GROUP-group` up to cluster version 12. Each resolves to the other.
+//! Service names. An unnamed group service is called `JOB-GROUP`, or `JOB-GROUP-group` (the legacy name) up to cluster version 12. A lookup
+//! of either name also finds the other.
 
 use crate::Job;
 
@@ -7,9 +8,10 @@ const NOMAD_NAMES_SINCE: u32 = 13;
 /// From this cluster version on, a service whose interpolated name is invalid is not registered.
 const CHECKED_NAMES_SINCE: u32 = 14;
 
-/// Whether a name is usable after interpolation.
+/// Whether a name is valid after interpolation.
 ///
-/// Looser than the DNS label that a job file needs, so that a service can be named after a job such as `my_app`. An unknown variable stays in it.
+/// This is looser than the DNS label required in a job file, so that a service can be named after a job such as `my_app`. Unknown
+/// variables, which interpolation leaves in place, are accepted.
 pub fn is_valid_interpolated(name: &str) -> bool {
     let is_plain = |text: &str| text.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
     let mut parts = name.split("${");
@@ -38,7 +40,8 @@ pub fn relies_on_default(job: &Job) -> bool {
     job.task_groups.iter().flat_map(|group| &group.services).any(|service| service.name.is_empty())
 }
 
-/// Gives unnamed services the legacy name if the stored job has it, so that an unchanged file changes nothing, and while older servers remain.
+/// Gives unnamed services the legacy name in two cases: if the stored job uses it, so that resubmitting an unchanged file changes nothing,
+/// and while the cluster still has older servers.
 pub fn keep_legacy(job: &mut Job, stored: Option<&Job>, cluster_version: u32) {
     for group in &mut job.task_groups {
         let has_legacy_name = stored.is_some_and(|stored| {

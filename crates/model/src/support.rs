@@ -84,7 +84,7 @@ pub fn unsupported(job: &Job) -> Vec<String> {
     report.into_lines()
 }
 
-/// Covers a group's update strategy, after the job's was merged into it.
+/// Destructures a group's merged update strategy, so that a new field fails to compile here. All current fields are supported.
 fn update(u: &UpdateStrategy) {
     let UpdateStrategy {
         max_parallel: _,

@@ -1,14 +1,14 @@
 //! Paths of templates and artifacts, which are relative to the task's directory even with a leading slash.
 
-/// Entries of the task's directory that belong to the client.
+/// Entries in the task directory that are reserved for the client.
 pub const RESERVED: [&str; 2] = ["private", "image"];
-/// The directories that every task sees.
+/// The directories that are mounted into every task.
 const MOUNTED: [&str; 4] = ["local", "secrets", "tmp", "alloc"];
 
 /// The path's top-level entry, if an isolated task can see it only through an explicit mount.
 pub(crate) fn unmounted_entry(path: &str) -> Option<&str> {
     let first = path.split('/').find(|part| !matches!(*part, "" | ".")).unwrap_or_default();
-    // An image has its own /tmp.
+    // `/tmp` counts as unmounted, because a container image has its own.
     (!first.contains("${") && (!MOUNTED.contains(&first) || path.starts_with("/tmp"))).then_some(first)
 }
 

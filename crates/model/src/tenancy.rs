@@ -55,17 +55,18 @@ wire! {
     }
 }
 
-/// Decodes the API form of a specification. Nomad's clients send fields that floe lacks, which must be unset.
+/// Decodes a namespace or node pool specification from the API. Nomad's clients send fields that floe does not support; these are accepted
+/// only if unset.
 ///
 /// # Errors
-/// When it is too large or invalid, or sets an unknown field.
+/// If the specification is too large or invalid, or sets an unknown field.
 pub fn decode<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, String> {
     if json.len() > MAX_SPEC_BYTES {
         return Err(format!("the specification is larger than {MAX_SPEC_BYTES} bytes"));
     }
     let decoded = crate::wire::from_slice::<T>(json).map_err(|error| error.to_string())?;
     let raw: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-    // Nomad derives `Hash` from the other fields.
+    // Ignore `Hash`, which Nomad derives from the other fields.
     match decoded.unknown.iter().find(|path| *path != "Hash" && !raw.get(path.as_str()).is_some_and(is_unset)) {
         Some(path) => Err(format!("not supported yet: field {path}; remove it")),
         None => Ok(decoded.value),
@@ -117,7 +118,7 @@ impl NamespaceSpec {
     pub fn allows_pool(&self, pool: &str) -> bool {
         let Some(pools) = self.node_pools.as_ref().filter(|_| pool != self.default_pool()) else { return true };
         let matches = |patterns: &[String]| patterns.iter().any(|pattern| matches_glob(pattern, pool));
-        // `all` would include the nodes of the denied pools.
+        // If any pool is denied, deny `all` too, because it includes the nodes of the denied pools.
         let is_denied = matches(&pools.denied) || (pool == crate::ids::ALL_NODE_POOL && !pools.denied.is_empty());
         pools.allowed.as_deref().is_none_or(matches) && !is_denied
     }

@@ -1,4 +1,4 @@
-//! Durations and timestamps in their wire formats. Nothing here reads a clock: the leader puts the time into each command.
+//! Durations and timestamps in their wire formats. Nothing here reads a clock: the leader adds a timestamp to each Raft command.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;

@@ -4,10 +4,10 @@ use super::{MAX_TOKEN_POLICIES, MAX_TOKEN_TTL, MIN_TOKEN_TTL, check_policy_name,
 use crate::{Namespace, Nanos, StringMap, Timestamp, Value, VariableKey};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-/// What the API shows in place of a stored client secret.
+/// The placeholder that the API returns instead of a stored client secret.
 pub const REDACTED_SECRET: &str = "redacted";
 
-/// A duration that is written as text, such as `"1h0m0s"`. Nomad's clients refuse a number in these fields.
+/// A duration that is serialized as text, such as `"1h0m0s"`. Nomad's API clients reject a number in these fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TextDuration(pub Nanos);
 
@@ -34,7 +34,7 @@ wire! {
         "ModifyIndex" modify_index: u64,
     }
 
-    /// A policy of a role.
+    /// A role's reference to a policy.
     pub struct PolicyLink {
         "Name" name: String,
     }
@@ -64,9 +64,9 @@ wire! {
         "OIDCDiscoveryURL" discovery_url: String,
         "DiscoveryCaPem" discovery_cas: Vec<String>,
         "OIDCClientID" client_id: String,
-        /// In the state it is empty or [`REDACTED_SECRET`]; see [`AuthMethod::secret_key`].
+        /// Stored as empty or [`REDACTED_SECRET`]. The secret itself is in the variable at [`AuthMethod::secret_key`].
         "OIDCClientSecret" client_secret: String,
-        /// Always refused.
+        /// Not supported: validation rejects any value.
         "OIDCClientAssertion" client_assertion: Option<Value>,
         "OIDCEnablePKCE" enable_pkce: bool,
         "OIDCDisableUserInfo" disable_user_info: bool,
@@ -83,7 +83,7 @@ wire! {
         "VerboseLogging" verbose_logging: bool,
     }
 
-    /// Grants a role, a policy or everything to the logins that its selector matches.
+    /// Grants a role, a policy or management access to the logins that match the rule's selector.
     pub struct BindingRule {
         "ID" id: String,
         "Description" description: String,
@@ -104,10 +104,10 @@ fn check_name(what: &str, name: &str) -> Result<(), String> {
 }
 
 impl AclRole {
-    /// Checks the fields that users set.
+    /// Validates the user-supplied fields.
     ///
     /// # Errors
-    /// With the first problem.
+    /// Returns the first problem found.
     pub fn check(&self) -> Result<(), String> {
         check_name("a role", &self.name)?;
         check_text_length("description", &self.description)?;
@@ -124,15 +124,16 @@ impl AuthMethod {
         self.kind == "OIDC"
     }
 
-    /// The internal variable that holds the client secret, so that it is encrypted and re-encrypted like any other.
+    /// The key of the internal variable that holds the client secret. Storing the secret as a variable gives it the same encryption and
+    /// re-encryption as other variables.
     pub fn secret_key(&self) -> VariableKey {
         VariableKey { namespace: Namespace::default(), path: format!("auth-methods/{}", self.name) }
     }
 
-    /// Checks the fields that users set, apart from keys and URLs.
+    /// Validates the user-supplied fields, except keys and URLs.
     ///
     /// # Errors
-    /// With the first problem.
+    /// Returns the first problem found.
     pub fn check(&self) -> Result<(), String> {
         check_name("an auth method", &self.name)?;
         check_text_length("TokenNameFormat", &self.token_name_format)?;
@@ -155,10 +156,10 @@ impl AuthMethod {
 }
 
 impl BindingRule {
-    /// Checks the fields that users set, apart from the selector.
+    /// Validates the user-supplied fields, except the selector.
     ///
     /// # Errors
-    /// With the first problem.
+    /// Returns the first problem found.
     pub fn check(&self) -> Result<(), String> {
         check_text_length("description", &self.description)?;
         check_text_length("BindName", &self.bind_name)?;

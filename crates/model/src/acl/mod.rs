@@ -75,7 +75,7 @@ pub struct Token {
     pub kind: TokenKind,
     /// The policy names of a client token.
     pub policies: Vec<String>,
-    /// The IDs of its roles, whose policies it also has.
+    /// The IDs of the token's roles. The token also gets the policies of these roles.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
     /// Whether the token is valid in all regions. Only one region is supported so far.

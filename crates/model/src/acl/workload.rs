@@ -1,4 +1,4 @@
-//! The permissions of a task: the policies attached to it, and its own variables.
+//! A task's permissions: the policies attached to the task, plus implicit read access to the task's own variables.
 
 use super::{Permissions, Policy, check_text_length};
 use crate::{Allocation, JobId, Namespace, variable::task_variable_paths};
@@ -14,10 +14,10 @@ wire! {
 }
 
 impl JobAcl {
-    /// Checks that each level names the one above it.
+    /// Validates the selector: a task requires a group, a group requires a job, and a job requires a namespace.
     ///
     /// # Errors
-    /// With the missing or overlong field.
+    /// If a required field is missing, a field is too long, or the namespace is `*`.
     pub fn check(&self) -> Result<(), String> {
         let levels = [("namespace", &self.namespace), ("job", &self.job_id), ("group", &self.group), ("task", &self.task)];
         for ((outer, above), (inner, below)) in levels.iter().zip(levels.iter().skip(1)) {
@@ -37,7 +37,7 @@ impl JobAcl {
     }
 }
 
-/// A task as ACLs see it.
+/// The identity of a task in ACL checks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Workload {
     /// The job's namespace.
@@ -51,7 +51,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// A task of an allocation.
+    /// The workload identity of `task` in `alloc`.
     pub fn of(alloc: &Allocation, task: &str) -> Self {
         Self { namespace: alloc.namespace.clone(), job: alloc.submitted_job_id(), group: alloc.task_group.clone(), task: task.to_owned() }
     }

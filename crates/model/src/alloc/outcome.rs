@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// The client description of an allocation that reached its `max_run_duration`. Nomad's clients match this string.
 pub const TIMED_OUT: &str = "allocation exceeded max_run_duration";
-/// The start of the client description of a batch allocation that was stopped before its tasks ended.
+/// The client description prefix of a batch allocation that was stopped before its tasks ended.
 pub const INTERRUPTED: &str = "Tasks were interrupted";
 
 /// How a `complete` batch or sysbatch allocation ended.
@@ -13,9 +13,9 @@ pub const INTERRUPTED: &str = "Tasks were interrupted";
 pub enum BatchOutcome {
     /// The tasks ran to completion.
     Succeeded,
-    /// It was stopped first, for example by a drain. The work runs again if the job still wants it.
+    /// The allocation was stopped before its tasks finished, for example by a drain. The work runs again if the job still requires it.
     Interrupted,
-    /// It reached its `max_run_duration`. The work does not run again.
+    /// The allocation reached its `max_run_duration`. The work does not run again.
     TimedOut,
 }
 
@@ -32,7 +32,8 @@ impl BatchOutcome {
     }
 }
 
-/// Whether the tasks ended before a stop reached them. Older clients do not report [`INTERRUPTED`], so the events decide.
+/// Whether the tasks exited on their own, before the stop request reached them. This is derived from task events because older clients do
+/// not report [`INTERRUPTED`].
 fn ended_unprompted(tasks: &BTreeMap<String, TaskState>) -> bool {
     let has = |kind: &str| tasks.values().flat_map(|task| &task.events).any(|e| e.event_type == kind);
     tasks.values().all(|task| task.state == TaskPhase::Dead)
@@ -40,7 +41,7 @@ fn ended_unprompted(tasks: &BTreeMap<String, TaskState>) -> bool {
 }
 
 impl Allocation {
-    /// `None` unless it is a `complete` allocation of a batch or sysbatch job.
+    /// How the allocation ended. `None` unless it is a `complete` allocation of a batch or sysbatch job.
     pub fn batch_outcome(&self) -> Option<BatchOutcome> {
         let is_batch = self.job.as_ref().is_some_and(|job| job.job_type.is_batch());
         (is_batch && self.client_status == AllocClientStatus::Complete)

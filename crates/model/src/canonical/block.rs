@@ -1,4 +1,4 @@
-//! Defaults for the smaller job blocks.
+//! Defaults for the smaller job blocks. Each function fills in the block that it is named after.
 
 use super::default_if_empty;
 use crate::{

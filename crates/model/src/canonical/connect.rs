@@ -1,4 +1,5 @@
-//! Defaults for Consul Connect blocks. The Envoy ones are rejected at registration, but plan and inspect output shows them.
+//! Defaults for Consul Connect blocks. Envoy-specific blocks are rejected at registration, but still get defaults because plan and inspect
+//! output shows them.
 
 use super::{block, default_if_empty, task};
 use crate::{

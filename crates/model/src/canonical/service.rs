@@ -79,7 +79,7 @@ fn check_restart(r: &mut CheckRestart) {
 
 /// Replaces `${JOB}`, `${TASKGROUP}`, `${TASK}` and `${BASE}` (all three, joined by dashes). Other placeholders are left for the client.
 ///
-/// A name that could itself form a placeholder is not substituted; otherwise a second run might replace more than the first.
+/// Names that could themselves form a placeholder are not substituted, which keeps the expansion idempotent.
 fn expand(text: &str, names: &Names<'_>) -> String {
     let inert = |s: &str| !s.is_empty() && !s.contains(['$', '{', '}']);
     let all_inert = inert(names.job) && inert(names.group) && inert(names.task);

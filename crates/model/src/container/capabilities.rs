@@ -1,4 +1,4 @@
-//! `cap_add` and `cap_drop` against a node's allow-list.
+//! Resolves a task's `cap_add` and `cap_drop` against the node's allow-list of Linux capabilities.
 
 use crate::task::{DEFAULT_CAPABILITIES, HOST_USER_CAPABILITIES, capability_name};
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ impl Request {
         Self { add: set(add), drop: set(drop), host_users }
     }
 
-    /// The first added capability that the allow-list lacks. `None` as the list selects the default.
+    /// The first added capability that is not in the allow-list. An `allowed` of `None` means the default allow-list.
     pub fn denied(&self, allowed: Option<&str>) -> Option<&str> {
         self.add.iter().map(String::as_str).find(|name| *name != ALL && !(is_known(name) && self.allows(allowed, name)))
     }
@@ -63,14 +63,14 @@ impl Request {
         }
     }
 
-    /// The default set without what is dropped and with what is added, limited to a comma-separated allow-list.
+    /// Computes the granted capabilities: the default set, minus `cap_drop`, plus `cap_add`, limited to the comma-separated list `allowed`.
     pub fn grant(&self, allowed: Option<&str>) -> Grant {
         let is_implied = |name: &str| (DEFAULT_CAPABILITIES.contains(&name) || self.add.contains(ALL)) && !self.drop.contains(name);
         let is_wanted = |name: &str| self.add.contains(name) || (is_implied(name) && !self.drop.contains(ALL));
         let mut names: Vec<&str> = known().filter(|name| is_wanted(name) && self.allows(allowed, name)).collect();
-        // Tracing the task's own processes works inside a user namespace.
+        // SYS_PTRACE does not need the host's user namespace: a task can trace its own processes without it.
         let host_users = self.host_users || names.iter().any(|name| is_restricted(name) && *name != "SYS_PTRACE");
-        // With the node's user IDs, MKNOD would open the node's disks.
+        // Never grant MKNOD: in the host's user namespace it would give access to the node's disks.
         names.retain(|name| !INEFFECTIVE_DEFAULTS.contains(name) || (host_users && *name == "NET_BIND_SERVICE"));
         Grant { names: names.into_iter().map(str::to_owned).collect(), host_users }
     }

@@ -12,7 +12,7 @@ use crate::{
 pub(crate) fn upgrade(group: &mut TaskGroup) -> Vec<String> {
     resolve_mode_aliases(group);
     let mut warnings = Vec::new();
-    // Validation comes later, and the rewrite is quadratic in the number of ports.
+    // Skip oversized port lists: the rewrite is quadratic in the number of ports, and validation has not run yet.
     let task_networks = group.tasks.iter().flat_map(|task| &task.resources).flat_map(|resources| &resources.networks);
     if task_networks.chain(&group.networks).flat_map(NetworkResource::ports).count() > crate::validate::MAX_LIST {
         return warnings;
@@ -35,7 +35,7 @@ pub(crate) fn upgrade(group: &mut TaskGroup) -> Vec<String> {
 fn resolve_mode_aliases(group: &mut TaskGroup) {
     let resolve = |task: &Task| {
         let declared = task.config.get("network_mode")?.as_str().filter(|_| runs_images(&task.driver))?;
-        // Podman's `task:NAME`. Containers of a group with the same mode share a namespace.
+        // Resolve Podman's `task:NAME` to the named task's mode: containers in a group that have the same mode share a network namespace.
         let mode = match declared.strip_prefix("task:") {
             Some(name) => setting(group.task(name)?, "network_mode").unwrap_or_default(),
             None => declared,
@@ -55,7 +55,7 @@ fn resolve_mode_aliases(group: &mut TaskGroup) {
 fn move_to_group(mut own: NetworkResource, task: &mut Task, networks: &mut Vec<NetworkResource>) {
     own.mbits = None;
     own.ports().for_each(|port| publish(task, &port.label));
-    // A task's network never decided the mode.
+    // Drop the mode, which has no effect on a task-level network.
     own.mode.clear();
     if let Some(shared) = networks.first_mut() {
         shared.reserved_ports.append(&mut own.reserved_ports);

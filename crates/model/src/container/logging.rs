@@ -1,4 +1,4 @@
-//! The `logging` block of image tasks.
+//! The `logging` block of container tasks.
 
 use super::blocks;
 use crate::{StringMap, Task, Value, report::quoted, resources::parse_bytes, validate::runs_images};
@@ -6,14 +6,14 @@ use crate::{StringMap, Task, Value, report::quoted, resources::parse_bytes, vali
 /// The destination of a task's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Logging {
-    /// To the log files. These limits apply where they are below those of the `logs` block.
+    /// The task's log files. Each limit applies only if it is lower than the one in the `logs` block.
     Files {
         /// `max-file`.
         max_files: Option<u32>,
         /// `max-size`.
         max_bytes: Option<u64>,
     },
-    /// To the log files and the node's journal, with the options `tag`, `labels` and `env`.
+    /// The task's log files and the node's journal. Holds the options `tag`, `labels` and `env`.
     Journal(StringMap),
     /// The output is discarded.
     Discard,

@@ -1,4 +1,4 @@
-//! The meaning of container settings in a task's `config`, shared by admission, placement and clients.
+//! Interprets the container settings in a task's `config`. Shared by admission, the scheduler and clients.
 
 pub mod capabilities;
 pub(crate) mod legacy_network;
@@ -17,12 +17,12 @@ pub fn strings<'a>(task: &'a Task, key: &str) -> Vec<&'a str> {
     task.config.get(key).into_iter().flat_map(blocks).filter_map(Value::as_str).filter(|text| !text.is_empty()).collect()
 }
 
-/// A non-empty string setting of an image task.
+/// A non-empty string from the `config` of a task that runs a container image.
 pub fn setting<'a>(task: &'a Task, key: &str) -> Option<&'a str> {
     task.config.get(key)?.as_str().filter(|text| !text.is_empty() && runs_images(&task.driver))
 }
 
-/// The longest name of a named volume or a CNI network, in bytes.
+/// Maximum length of a named volume's or CNI network's name, in bytes.
 pub const MAX_NAME_BYTES: usize = 255;
 
 /// Whether `name` is valid for a named volume or a CNI network. Such a name is a safe file name.
@@ -35,7 +35,7 @@ pub fn is_valid_name(name: &str) -> bool {
 /// An entry of `security_opt`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecurityOption {
-    /// Describes every task: no new privileges, no AppArmor profile, no SELinux label.
+    /// An option that only restates what applies to every task: no new privileges, no AppArmor profile, no SELinux label.
     Default,
     /// No system call filter.
     NoSeccomp,

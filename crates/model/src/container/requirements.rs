@@ -1,4 +1,4 @@
-//! The node attributes that container settings depend on, and the settings that older agents lack.
+//! The node attributes that container settings require, and the settings that older agents do not support.
 
 use super::{SecurityOption, blocks, capabilities::Request, logging::Logging, setting, strings, uses_unreserved_gpus};
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     validate::{BUILTIN_DRIVERS, runs_images},
 };
 
-/// Node attribute of clients that implement everything that [`version_13_feature`] names.
+/// Node attribute set by clients that support every feature that [`version_13_feature`] can return.
 pub const EXTENDED_CONFIG: &str = "driver.docker.extended_config";
 /// Node attribute: whether `security_opt` may weaken the sandbox.
 pub const UNCONFINED: &str = "driver.docker.unconfined.enabled";
@@ -49,7 +49,7 @@ pub fn required_attributes(task: &Task) -> Vec<(&'static str, &'static str)> {
     all.into_iter().filter(|(needed, ..)| *needed).map(|(_, attribute, description)| (attribute, description)).collect()
 }
 
-/// Keys of image tasks that cluster version 12 refuses with any value.
+/// The container `config` keys that cluster version 12 rejects, whatever their value.
 pub const VERSION_13_KEYS: [&str; 19] = [
     "advertise_ipv6_address",
     "apparmor_profile",
@@ -72,8 +72,8 @@ pub const VERSION_13_KEYS: [&str; 19] = [
     "volume_driver",
 ];
 
-/// The first network or container setting of the group that agents of cluster version 12 would ignore or fail on. A single CNI network is
-/// not listed, because those agents never offer one.
+/// Names the group's first network or container setting that needs cluster version 13, because version 12 agents would ignore it or fail on
+/// it. A single CNI network does not count, because those agents never advertise one.
 pub fn version_13_feature(group: &TaskGroup) -> Option<&str> {
     let network = group.network();
     let is_host = network.is_none_or(|n| n.network_mode() == NetworkMode::Host);

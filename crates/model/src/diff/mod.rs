@@ -27,7 +27,7 @@ use pairs::pairs;
 use serde_json::{Map, Value};
 use values::{Context, Differences, diff_order};
 
-/// The server-set fields (see [`clear_server_fields`]), and the ID, which both jobs share.
+/// Fields excluded from the diff: those that the server sets (see [`clear_server_fields`]), and the ID, which both jobs share.
 const NOT_COMPARED: &[&str] = &[
     "ID",
     "NomadTokenID",

@@ -46,7 +46,7 @@ pub(super) enum Context {
     Omit,
     /// Include them, with the type `None`.
     Show,
-    /// There are none, because one side is missing entirely. Empty fields of the other side are omitted.
+    /// The object exists in only one version, so no field is unchanged. Its empty fields are omitted.
     OneSided,
 }
 

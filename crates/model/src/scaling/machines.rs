@@ -15,7 +15,7 @@ wire! {
     /// A pool's machines and scaling decisions.
     pub struct PoolScaling {
         "NodePool" pool: String,
-        /// By name. A machine is listed from before it is requested until its deletion is confirmed.
+        /// The machines, by name. A machine is added before it is requested from the provider, and removed once its deletion is confirmed.
         "Machines" machines: BTreeMap<String, Machine>,
         /// The newest first.
         "Events" events: Vec<PoolEvent>,
@@ -24,9 +24,10 @@ wire! {
         /// How many machines in a row failed to join the pool.
         "JoinFailures" join_failures: u32,
         "LastJoinFailure" last_join_failure: Timestamp,
-        /// The latest deleted machines, by server ID or else by name. A server that appears late as one of them is deleted too.
+        /// Recently deleted machines, by provider server ID, or by name if the ID is unknown. If the provider later lists a server that
+        /// matches an entry, that server is deleted too.
         "Deleted" deleted: Vec<String>,
-        /// When the nodes of deleted machines were revoked.
+        /// When each deleted machine's node was revoked, by node ID.
         "Revoked" revoked: BTreeMap<String, Timestamp>,
         "ModifyIndex" modify_index: u64,
     }
@@ -34,11 +35,11 @@ wire! {
     /// A machine that the autoscaler created.
     pub struct Machine {
         "State" state: MachineState,
-        /// The target's ID for the machine. Absent while the outcome of the request is unknown; empty if the request failed.
+        /// The provider's ID for the machine. Absent while the outcome of the create request is unknown; empty if the request failed.
         "ServerID" server_id: Option<String>,
-        /// The node that used its join token.
+        /// The node that joined with this machine's join token.
         "NodeID" node_id: NodeId,
-        /// Empty in API responses.
+        /// The hash of the machine's join token. Empty in API responses.
         "TokenHash" token_hash: String,
         "CreateTime" created: Timestamp,
         "ModifyTime" modified: Timestamp,

@@ -1,4 +1,4 @@
-//! Cluster policies: how many machines a node pool gets, and which target creates them.
+//! Node pool autoscaling policies: how many machines a pool gets, and which target (provider backend) creates them.
 
 use super::{Block, Policy, Query, Scope};
 use crate::{Nanos, StringMap, Value, ids::ALL_NODE_POOL, report::quoted, support::PREFIX};
@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 /// Upper limit for a policy's `max`.
 pub const MAX_MACHINES: usize = 1_000;
-/// The longest name of an autoscaled pool. It is part of host names and labels, which have at most 63 characters.
+/// Maximum length of an autoscaled pool's name. The name is part of host names and labels, which have at most 63 characters.
 const MAX_POOL_NAME_BYTES: usize = 48;
-/// The longest `user_data`. Hetzner accepts 32 KiB, and the placeholders grow.
+/// Maximum size of `user_data`. Hetzner accepts 32 KiB; the difference leaves space for expanding placeholders.
 const MAX_USER_DATA_BYTES: usize = 30 << 10;
 /// The placeholder for the join token in `user_data`.
 pub const TOKEN_PLACEHOLDER: &str = "{{join_token}}";
-/// The prefix of the labels that mark a server as floe's.
+/// The prefix of the labels that mark a cloud server as managed by floe.
 const LABEL_PREFIX: &str = "floe-";
 
 string_enum! {
@@ -81,7 +81,7 @@ pub enum Target {
     Exec {
         /// An absolute path.
         command: String,
-        /// Arguments before the operation.
+        /// Arguments that precede the operation's name on the command line.
         args: Vec<String>,
     },
 }
@@ -89,15 +89,15 @@ pub enum Target {
 /// The servers to create at Hetzner Cloud.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HcloudTarget {
-    /// In order of preference.
+    /// Server types, in order of preference.
     pub server_types: Vec<String>,
-    /// In order of preference.
+    /// Locations, in order of preference.
     pub locations: Vec<String>,
     /// The name or ID of an image or snapshot.
     pub image: String,
     /// The template of the cloud-init data.
     pub user_data: String,
-    /// Names or IDs.
+    /// SSH keys, by name or ID.
     pub ssh_keys: Vec<String>,
     /// IDs of private networks.
     pub networks: Vec<u64>,
@@ -212,7 +212,7 @@ fn labels(parent: &mut Block) -> Result<StringMap, String> {
 }
 
 impl Block {
-    /// Also accepts strings, because Nomad Autoscaler policies write booleans that way.
+    /// Reads a boolean. Also accepts strings, because Nomad Autoscaler policies write booleans that way.
     fn flag(&mut self, name: &str, default: bool) -> Result<bool, String> {
         match self.fields.remove(name) {
             None | Some(Value::Null) => Ok(default),

@@ -13,7 +13,7 @@ pub struct Window {
     pub start: String,
     /// When the period ends.
     pub end: WindowEnd,
-    /// An IANA name; empty for UTC.
+    /// An IANA time zone name; empty for UTC.
     pub time_zone: String,
 }
 

@@ -1,4 +1,5 @@
-//! What `connect` means in floe: local ports for upstreams, and service ports that only declared upstreams reach.
+//! floe's implementation of `connect` blocks: each upstream gets a local port, and a service's port is reachable only through declared
+//! upstreams.
 
 use super::{Service, requirements::group_services};
 use crate::{
@@ -33,7 +34,7 @@ impl ConsulUpstream {
     }
 }
 
-/// The port in the allocation's network that a label or a number stands for.
+/// Resolves a port label or number to a port in the allocation's network.
 pub fn inner_port(alloc: &Allocation, label: &str) -> Option<u16> {
     let mapping = alloc.allocated_resources.shared.ports.iter().find(|port| port.label == label);
     u16::try_from(mapping.map_or_else(|| label.parse().unwrap_or(0), |port| port.inner_port())).ok().filter(|port| *port > 0)
@@ -45,12 +46,13 @@ fn local_port(alloc: &Allocation, service: &Service) -> Option<u16> {
     declared.or_else(|| inner_port(alloc, &service.port_label))
 }
 
-/// The port on the allocation's loopback to which connections for this `connect` service go.
+/// The loopback port in the allocation that receives connections for the `connect` service `name`.
 pub fn target_port(alloc: &Allocation, name: &str) -> Option<u16> {
     group_of(alloc)?.services.iter().filter(|service| service.name == name).find_map(|service| local_port(alloc, service))
 }
 
-/// The ports that a group with `connect` publishes on purpose: static ones, those of ordinary services, and those behind ingress.
+/// The labels of the ports that stay public in a group that uses `connect`: static ports, ports of non-`connect` services, and ports served
+/// through ingress. Empty if the group does not use `connect`.
 pub fn public_labels(group: &TaskGroup) -> BTreeSet<&str> {
     if group.services.iter().all(|service| service.connect.is_none()) {
         return BTreeSet::new();
@@ -60,7 +62,7 @@ pub fn public_labels(group: &TaskGroup) -> BTreeSet<&str> {
     fixed.chain(open.map(|service| service.port_label.as_str())).filter(|label| !label.is_empty()).collect()
 }
 
-/// The ports in the allocation's network that nothing but `connect` may reach.
+/// The ports in the allocation's network that are reachable only through `connect`.
 pub fn private_ports(alloc: &Allocation) -> BTreeSet<u16> {
     let Some(group) = group_of(alloc) else { return BTreeSet::new() };
     let public: BTreeSet<u16> = public_labels(group).into_iter().filter_map(|label| inner_port(alloc, label)).collect();

@@ -1,4 +1,4 @@
-//! The catalog feed: the instances of all services, as servers send them to every node.
+//! The catalog feed: the stream of service instance updates that servers send to every node.
 
 use super::{CheckStatus, PROVIDER_CONSUL, Routing, ServiceRegistration, routes::Exposure};
 use crate::{AllocId, Namespace, NodeId};
@@ -15,7 +15,7 @@ wire! {
         "ID" id: String,
     }
 
-    /// What a node needs to route to an instance.
+    /// A service instance, with the fields that a node needs to route to it.
     pub struct Instance {
         "Key" key: InstanceKey,
         "Datacenter" datacenter: String,
@@ -28,20 +28,21 @@ wire! {
         /// The allocation ID. Sent only to the instance's own node, unless it is a `connect` service.
         #[serde(skip_serializing_if = "AllocId::is_empty")]
         "Alloc" alloc: AllocId,
-        /// The route into the allocation's network is sent only to the instance's own node.
+        /// The route to the instance. Its address and port inside the allocation's network are sent only to the instance's own node.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Routing" routing: Option<Box<Routing>>,
-        /// Empty if it has an `exposure`: an older ingress node would serve these names without their settings, such as a password.
+        /// Empty if `exposure` is set, because an older ingress node would serve these host names without their ingress settings, such as a
+        /// password.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         "Hostnames" hostnames: Vec<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         "Exposure" exposure: Option<Box<Exposure>>,
         #[serde(skip_serializing_if = "Option::is_none")]
         "Connect" connect: Option<Box<ConnectNode>>,
-        /// The service address that a node chose. Only in its own snapshots.
+        /// The virtual IP address that the node assigned to the service. Set only in the node's local catalog snapshots.
         #[serde(skip_serializing_if = "Option::is_none")]
         "ServiceAddress" service_address: Option<u32>,
-        /// Only for the instance's own node, and only with provider `consul`.
+        /// The full registration, for registering in Consul. Sent only to the instance's own node, and only if the provider is `consul`.
         #[serde(skip_serializing_if = "Option::is_none")]
         "ForConsul" for_consul: Option<Box<ServiceRegistration>>,
     }
@@ -49,7 +50,7 @@ wire! {
     /// The node that accepts connections for an instance of a `connect` service.
     pub struct ConnectNode {
         "ID" id: NodeId,
-        /// Its RPC address.
+        /// The node's RPC address.
         "Address" address: String,
         /// The service's port on the allocation's loopback; zero if it has none.
         "Port" port: u16,
@@ -75,14 +76,14 @@ impl From<&ServiceRegistration> for InstanceKey {
 }
 
 impl Instance {
-    /// A registration as it is sent to `node`.
+    /// Converts a registration to the form that is sent to `node`.
     pub fn for_node(s: &ServiceRegistration, node: &NodeId) -> Self {
         let (status, weights) = (s.health(), s.effective_weights());
         let weight = if status == CheckStatus::Warning { weights.warning } else { weights.passing };
         let (is_local, is_connect) = (s.node_id == *node, s.connect.is_some());
         let routing = match s.routing.as_deref() {
             Some(routing) if is_local => Some(routing.clone()),
-            // Another node's loopback address would resolve to the receiving node.
+            // Omit a route to another node's loopback address, which would point at the receiving node itself.
             Some(routing) if routing.address.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback()) => {
                 Some(Routing { alloc_address: String::new(), alloc_port: 0, ..routing.clone() })
             }

@@ -9,12 +9,12 @@ string_enum! {
 }
 
 wire! {
-    /// A check's status as its client reported it. It changes with the status, not with every result.
+    /// A check's state as reported by the client. Updated only when the status changes, not with every result.
     pub struct CheckState {
         "Name" name: String,
         "Service" service: String,
         "Status" status: CheckStatus,
-        /// The start of the result that led to a status other than `passing`. Empty before the first result.
+        /// The truncated output of the result that caused a status other than `passing`. Empty before the first result.
         "Output" output: String,
     }
 }
@@ -28,7 +28,8 @@ impl Service {
         format!("{owner}/{}/{}/{position}", self.name, self.port_label)
     }
 
-    /// The worst status of the service's checks. A check that is not reported yet leaves an existing instance at its `previous` status.
+    /// The worst status among the service's checks. A check that has not been reported yet counts as `previous`, the existing instance's
+    /// status, or else as its initial status.
     pub fn status(&self, owner: &str, reported: &CheckStates, previous: Option<CheckStatus>) -> CheckStatus {
         let check_status = |(position, check): (usize, &ServiceCheck)| {
             reported.get(&self.check_id(owner, position)).map(|state| state.status).or(previous).unwrap_or_else(|| check.initial())

@@ -1,4 +1,4 @@
-//! Host names of services, and where their certificates are stored.
+//! Ingress host names of services, and the variables that store their TLS certificates.
 
 use super::routes::services;
 use crate::{Job, VariableKey, ids::DEFAULT_NAMESPACE};
@@ -19,7 +19,7 @@ const CERTIFICATES: &str = "floe/ingress/";
 /// Maximum length of a host name, so that its certificate variable's path fits.
 pub const MAX_HOSTNAME_BYTES: usize = crate::variable::MAX_PATH_BYTES - CERTIFICATES.len();
 
-/// Whether this is a DNS name in lower case with at least two labels, and not an IP address. `*.` may precede it.
+/// Whether `text` is a lowercase DNS name with at least two labels, and not an IP address. A leading `*.` is allowed.
 pub fn is_hostname(text: &str) -> bool {
     let is_label = |label: &str| {
         let has_only_allowed = label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
@@ -40,17 +40,17 @@ pub fn wildcard_of(host: &str) -> Option<String> {
     host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
 }
 
-/// Each host name of the job, with the name of its service.
+/// The host names that the job claims, each with the name of its service.
 pub fn claims(job: &Job) -> impl Iterator<Item = (&str, &str)> {
     services(job).flat_map(|service| service.all_hostnames().map(|host| (host, service.name.as_str())))
 }
 
-/// The variable with a host's certificate. Paths cannot contain dots or asterisks.
+/// The key of the variable that holds a host's certificate. Dots and asterisks are replaced, because variable paths cannot contain them.
 pub fn certificate_key(host: &str) -> VariableKey {
     VariableKey { namespace: DEFAULT_NAMESPACE.into(), path: format!("{CERTIFICATES}{}", host.replace('.', "~").replace('*', "_")) }
 }
 
-/// The host name whose certificate a variable of the default namespace holds.
+/// The inverse of [`certificate_key`]: the host name for a variable path in the default namespace.
 pub fn certificate_host(path: &str) -> Option<String> {
     Some(path.strip_prefix(CERTIFICATES)?.replace('~', ".").replace('_', "*")).filter(|host| is_hostname(host))
 }

@@ -1,13 +1,14 @@
-//! Runtime variables in services and checks.
+//! Interpolation of runtime variables in services and checks.
 //!
-//! Only the client knows a task's environment, while registrations are derived from the replicated state. So the client reports what each field
-//! with a `${...}` expands to, and the state looks the results up. Check fields are never reported: their headers may hold credentials.
+//! Only the client knows a task's environment, but registrations are derived from the replicated state. So the client reports the expanded
+//! value of each field that contains `${...}`, and the state machine looks up those values. Check fields are never reported, because their
+//! headers may hold credentials.
 
 use super::{Service, ServiceCheck};
 use crate::StringMap;
 use std::collections::BTreeMap;
 
-/// By task name (empty for the group): service fields as the job has them, and their interpolated values.
+/// Maps each uninterpolated service field to its interpolated value, by task name (empty for the group).
 pub type ServiceValues = BTreeMap<String, StringMap>;
 
 /// Replaces each field that refers to a variable.

@@ -1,12 +1,13 @@
-//! Service settings that older servers and clients would ignore.
+//! Detects service settings that older servers and clients would ignore.
 
 use super::{PROVIDER_CONSUL, Service, ServiceCheck};
 use crate::TaskGroup;
 
-/// The node attribute of clients that report their checks' statuses, and support everything in [`version_13_feature`].
+/// Node attribute set by clients that report check statuses and support every feature that [`version_13_feature`] can return.
 pub const SERVICE_HEALTH: &str = "floe.service_health";
 
-/// The node attribute of clients that acknowledge each catalog update, for which a stopping instance waits.
+/// Node attribute set by clients that acknowledge each service catalog update. A stopping service instance waits for these
+/// acknowledgements.
 pub const ACKNOWLEDGES_CATALOG: &str = "floe.acknowledges_catalog";
 
 /// The services of a group and of its tasks.
@@ -14,7 +15,7 @@ pub fn group_services(group: &TaskGroup) -> impl Iterator<Item = &Service> {
     group.services.iter().chain(group.tasks.iter().flat_map(|task| &task.services))
 }
 
-/// The first setting of the group's services that needs cluster version 13, and a client of that version.
+/// Names the first setting in the group's services that requires both cluster version 13 and a version 13 client.
 pub fn version_13_feature(group: &TaskGroup) -> Option<&'static str> {
     group_services(group).find_map(|service| service_feature(service).or_else(|| service.checks.iter().find_map(check_feature)))
 }

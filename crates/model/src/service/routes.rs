@@ -4,9 +4,10 @@ use super::{Service, requirements::group_services};
 use crate::{Job, StringMap, TaskGroup};
 use std::net::IpAddr;
 
-/// From this cluster version on, jobs may have `ingress` blocks and wildcard host names, and older job versions keep their claims.
+/// The first cluster version in which jobs may have `ingress` blocks and wildcard host names, and in which a job's older versions keep
+/// their routes reserved.
 pub const INGRESS_ROUTES: u32 = 14;
-/// The node attribute of ingress nodes that serve `ingress` blocks and wildcard host names.
+/// Node attribute set by ingress nodes that support `ingress` blocks and wildcard host names.
 pub const SERVES_ROUTES: &str = "floe.ingress_routes";
 /// The path prefix that covers every request.
 pub const ROOT: &str = "/";
@@ -19,22 +20,22 @@ wire! {
         "StripPath" strip_path: bool,
         /// `http`, `http2` or `grpc`.
         "Protocol" protocol: String,
-        /// Addresses and CIDR ranges. Empty admits all.
+        /// The client IP addresses and CIDR ranges that may connect. Empty allows all.
         "Allow" allow: Vec<String>,
         /// User names and bcrypt hashes.
         "BasicAuth" basic_auth: StringMap,
-        /// An empty value removes the header.
+        /// Headers to set on requests. An empty value removes the header.
         "RequestHeaders" request_headers: StringMap,
-        /// An empty value removes the header.
+        /// Headers to set on responses. An empty value removes the header.
         "ResponseHeaders" response_headers: StringMap,
         "Redirects" redirects: Vec<Redirect>,
-        /// Whether canaries share the requests for `hostnames`.
+        /// Whether canaries receive a share of the requests for `hostnames`.
         "CanaryTraffic" canary_traffic: bool,
-        /// Host names that lead only to canaries.
+        /// Host names that are routed only to canaries.
         "CanaryHostnames" canary_hostnames: Vec<String>,
     }
 
-    /// Requests that ingress nodes answer with a redirect.
+    /// A rule that makes ingress nodes respond to matching requests with a redirect.
     pub struct Redirect {
         /// One of the service's host names. Empty means all.
         "Host" host: String,
@@ -46,12 +47,12 @@ wire! {
         "Status" status: i64,
     }
 
-    /// The routes of one instance, if they are more than an ingress node of cluster version 13 can serve.
+    /// An instance's host names and ingress settings. Present only if they need features that an ingress node of cluster version 13 lacks.
     pub struct Exposure {
         "Hostnames" hostnames: Vec<String>,
-        /// Without the fields for canaries, which `hostnames` already reflects.
+        /// The `ingress` block without its canary fields, which `hostnames` already reflects.
         "Settings" settings: Ingress,
-        /// The modify index of its job. Of differing settings for one route, the newest apply.
+        /// The modify index of the instance's job. If instances have different settings for one route, the highest revision wins.
         "Revision" revision: u64,
     }
 }
@@ -69,7 +70,7 @@ impl Service {
         self.hostnames.iter().chain(self.ingress.iter().flat_map(|ingress| &ingress.canary_hostnames)).map(String::as_str)
     }
 
-    /// Each host name with each path prefix.
+    /// The service's routes: every combination of host name and path prefix.
     pub fn routes(&self) -> impl Iterator<Item = (&str, &str)> {
         let prefixes = || self.ingress.iter().flat_map(|ingress| ingress.prefixes()).chain(self.ingress.is_none().then_some(ROOT));
         self.all_hostnames().flat_map(move |host| prefixes().map(move |path| (host, path)))
@@ -86,7 +87,8 @@ impl Service {
         self.ingress == other.ingress || settings_of(self) == settings_of(other)
     }
 
-    /// The host names that lead to an instance, and their settings. Without an `ingress` block, canaries are like other instances.
+    /// The host names that are routed to an instance, and their settings. Without an `ingress` block, canaries are treated like other
+    /// instances.
     pub fn exposure(&self, role: Role, revision: u64) -> (Vec<String>, Option<Box<Exposure>>) {
         let Some(ingress) = &self.ingress else { return (self.hostnames.clone(), None) };
         let public = self.hostnames.iter().filter(|_| role == Role::Regular || ingress.canary_traffic);
@@ -135,8 +137,10 @@ pub fn is_address_range(text: &str) -> bool {
     length.parse::<u8>().is_ok_and(|bits| bits <= if address.is_ipv4() { 32 } else { 128 } && bits.to_string() == length)
 }
 
-/// Keeps public traffic from the canaries of a canonical job, by giving its services an empty `ingress` block. Returns a warning instead
-/// if the canaries of the `stored` version get such traffic: declared jobs are submitted again after every upgrade, and must not change.
+/// Keeps public traffic away from the canaries of a canonical job by giving their services an empty `ingress` block.
+///
+/// If the canaries of the `stored` version do get public traffic, leaves the job unchanged and returns a warning. Jobs that are managed
+/// from job files are resubmitted after every upgrade, and must not change as a result.
 pub fn apply_canary_default(job: &mut Job, stored: Option<&Job>) -> Option<String> {
     let lacks_ingress_block = |service: &Service| service.ingress.is_none() && !service.hostnames.is_empty();
     let exposes_canaries = |group: &TaskGroup| group.canaries() > 0 && group_services(group).any(lacks_ingress_block);

@@ -1,4 +1,4 @@
-//! Where the service address and ingress send the traffic of an instance.
+//! Routes to service instances, for traffic that arrives at a service's virtual IP address (the "service address") or through ingress.
 
 use super::{Service, connect};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     network::{NetworkMode, NetworkResource, PortMapping},
 };
 
-/// The service port of a dynamic port without `to`, whose number differs between instances.
+/// The port on the service address for a dynamic port without `to`, since such a port's number differs between instances.
 const DEFAULT_SERVICE_PORT: u16 = 80;
 
 wire! {
@@ -19,15 +19,16 @@ wire! {
         /// Where other nodes connect.
         "Address" address: String,
         "Port" port: u16,
-        /// The address in the allocation's own network, which its node uses.
+        /// The instance's address in the allocation's network, used by its own node.
         "AllocAddress" alloc_address: String,
-        /// The port there; zero if the task listens in the node's network.
+        /// The port in the allocation's network; zero if the task listens on the host network.
         "AllocPort" alloc_port: u16,
     }
 }
 
 impl Routing {
-    /// `None` for a service without a reachable port, with an `address` of its own, or that only `connect` may reach.
+    /// Computes the route to an instance. `None` if the service has no reachable port, sets its own `address`, or is reachable only through
+    /// `connect`.
     pub fn of(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> Option<Self> {
         if !service.address.is_empty() {
             return None;
@@ -56,7 +57,7 @@ impl Routing {
         Some(if is_mapped { Self { alloc_address, alloc_port: inner_port, ..via_host } } else { via_host })
     }
 
-    /// What cluster version 13 registers: a dynamic port without `to` is served on the instance's own number.
+    /// The route as cluster version 13 registers it: for a dynamic port without `to`, the service port is the instance's own port number.
     pub fn of_version_13(alloc: &Allocation, node: &Node, group: &TaskGroup, service: &Service) -> Option<Self> {
         let routing = Self::of(alloc, node, group, service)?;
         let own = mapping_of(alloc, service).and_then(|mapping| u16::try_from(mapping.to).ok()).filter(|port| *port > 0);
@@ -64,7 +65,7 @@ impl Routing {
     }
 }
 
-/// The allocation's port that a service names by its label or by its inner number.
+/// The port mapping that a service refers to, by label or by the port number inside the allocation.
 fn mapping_of<'a>(alloc: &'a Allocation, service: &Service) -> Option<&'a PortMapping> {
     let (ports, literal) = (&alloc.allocated_resources.shared.ports, service.port_label.parse::<u16>().ok().filter(|port| *port > 0));
     let by_number = || ports.iter().find(|port| literal.map(i64::from) == Some(port.inner_port()));

@@ -1,4 +1,4 @@
-//! The settings of `connect` that need Envoy or Consul.
+//! Rejects the `connect` settings that need Envoy or Consul.
 
 use crate::{
     consul::{ConsulConnect, ConsulProxy, ConsulSidecarService, ConsulUpstream},
@@ -11,7 +11,7 @@ pub(super) fn connect(r: &mut Report, ConsulConnect { native, gateway, sidecar_s
     r.refuse_if(*native, "native", "tasks get no Consul certificates; use sidecar_service");
     r.refuse_if(gateway.is_some(), "gateway", "set hostnames on the service for ingress; remove it");
     r.refuse_if(sidecar_task.is_some(), "sidecar_task", NO_ENVOY);
-    // There is no default check to disable.
+    // `disable_default_tcp_check` is accepted, because floe adds no default check.
     let Some(ConsulSidecarService { tags, port, proxy, disable_default_tcp_check: _, meta }) = sidecar_service else { return };
     r.within("sidecar_service", |r| {
         for (field, is_set) in [("tags", !tags.is_empty()), ("meta", !meta.is_empty()), ("port", !port.is_empty())] {

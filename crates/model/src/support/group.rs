@@ -61,7 +61,7 @@ pub(crate) fn has_consul_settings(consul: Option<&Consul>) -> bool {
     })
 }
 
-/// Checks a group's network. `mbits` has no effect in Nomad's job language either; `validate` warns about it.
+/// Checks a group's network. `mbits` is accepted because it has no effect in Nomad either; `validate` warns about it.
 fn network(r: &mut Report, group: &TaskGroup, n: &NetworkResource) {
     let NetworkResource { mode: _, reserved_ports, dynamic_ports, mbits: _, device, cidr, ip, dns, hostname, cni } = n;
     let mode = n.network_mode();

@@ -78,7 +78,7 @@ fn check(r: &mut Report, c: &ServiceCheck, has_connect: bool) {
         expose,
         advertise,
     } = c;
-    // A check of a `connect` service runs inside the allocation's network, which is what `expose` asks for.
+    // Accept `expose` for a `connect` service: its checks already run inside the allocation's network.
     r.refuse_if(*expose && !has_connect, "expose", "without connect, the check connects to the service directly; remove it");
     r.refuse_if(!advertise.is_empty(), "advertise", "the check connects to the service directly; remove it");
 }

@@ -34,7 +34,7 @@ pub(super) fn mount(r: &mut Report, driver: &str, read_only: bool, mount: &Volum
     let VolumeMount { volume: _, destination: _, read_only: mount_read_only, propagation_mode, selinux_label } = mount;
     r.refuse_if(driver == "raw_exec", "driver raw_exec", "it uses the host file system directly; use exec, or the host path");
     match propagation_mode.as_str() {
-        // Later submounts propagate with the host's flags; nothing would make them read-only.
+        // Reject propagation into a read-only mount: later submounts keep the host's flags, so they would be writable.
         "host-to-task" if read_only || *mount_read_only == Some(true) => {
             r.refuse_if(
                 true,

@@ -1,4 +1,4 @@
-//! `volumes` and `ports` entries that mean something else in a Compose file.
+//! Catches `volumes` and `ports` entries that are written as in a Docker Compose file, but mean something else in a job.
 
 use super::runs_images;
 use crate::{
@@ -37,7 +37,7 @@ fn undeclared_port(report: &mut Report, text: &str) {
     }
 }
 
-/// Warns about a relative source that no template or artifact populates: it is an empty directory in the allocation.
+/// Warns about a relative source that no template or artifact populates, because it would be an empty directory in the allocation.
 fn volume(report: &mut Report, task: &Task, mount: &BindMount) {
     let source = mount.source.as_str();
     let is_named = setting(task, "volume_driver").is_some() && is_valid_name(source);

@@ -32,12 +32,12 @@ const MAX_OOM_SCORE_ADJ: i64 = 1_000;
 /// The built-in drivers. Any other name refers to an external driver.
 pub const BUILTIN_DRIVERS: &[&str] = &["exec", "raw_exec", "nix", "java", "qemu", "wasm", "wasm.spin", "docker", "podman", "oci"];
 
-/// Whether a driver runs images.
+/// Whether a driver runs container images.
 pub(crate) fn runs_images(driver: &str) -> bool {
     IMAGE_DRIVERS.contains(&driver)
 }
 
-/// Warns about a likely typo of a built-in driver. This is no error, since an external driver may have any name.
+/// Warns if the driver name looks like a typo of a built-in driver. This is not an error, since an external driver may have any name.
 pub(super) fn name(report: &mut Report, driver: &str) {
     // Names of up to three letters are within edit distance of any three-letter driver name, so skip them.
     let suggestion = nearest(driver, BUILTIN_DRIVERS).filter(|suggestion| *suggestion != driver && driver.len() > 3);
@@ -128,7 +128,7 @@ fn command(report: &mut Report, value: Option<&Value>) {
     }
 }
 
-/// Checks `memory_hard_limit` of image tasks. Rejecting it here avoids a failure on the node after the old allocation has stopped.
+/// Checks `memory_hard_limit` of container tasks. Rejecting it here avoids a failure on the node after the old allocation has stopped.
 pub(super) fn memory(report: &mut Report, task: &Task) {
     let limit = task.config.get("memory_hard_limit").and_then(Value::as_i64).filter(|mb| runs_images(&task.driver) && *mb != 0);
     let reserved = task.resources.as_ref().map_or(DEFAULT_MEMORY_MB, Resources::memory_mb);
@@ -180,11 +180,11 @@ fn is_emulator(name: &str) -> bool {
     !machine.is_empty() && machine.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-')
 }
 
-/// Each package must be a store path, or an installable: a flake and one of its packages.
+/// Checks that each Nix package is a store path or an installable (a flake reference with a package name).
 fn packages(report: &mut Report, value: Option<&Value>) {
     for package in value.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
         let names_flake = package.find([':', '#']).is_some_and(|at| at > 0) && !package.starts_with(['.', '-']);
-        // A leading variable is only resolved on the node.
+        // Accept a leading variable, which is only resolved on the node.
         if !names_flake && !package.starts_with('/') && !package.starts_with("${") {
             report.error(format_args!(
                 "packages: {} must be a store path, or a flake with one of its packages, for example \"nixpkgs#hello\"",

@@ -96,7 +96,8 @@ fn groups(report: &mut Report, job: &Job, groups: &[crate::TaskGroup]) {
     }
 }
 
-/// Spaces are rejected because users and scripts split lists of IDs on them. Slashes and line feeds are legal, as in Nomad.
+/// Validates a job ID. Spaces are rejected because users and scripts split lists of IDs on them. Slashes and line feeds are legal, as in
+/// Nomad.
 fn job_id(report: &mut Report, id: &str) {
     names::bounded_name(report, "id", &id.replace('\n', "/"), MAX_JOB_ID_BYTES);
     if id.contains(' ') {

@@ -38,7 +38,7 @@ pub(super) fn update(report: &mut Report, job_type: JobType, u: &UpdateStrategy)
     report.between("max_parallel", parallel, 0, super::MAX_JOB_COUNT, "");
     report.between("canary", canary.unwrap_or(0), 0, super::MAX_JOB_COUNT, "");
     if parallel == 0 {
-        // Updates all allocations at once, without a deployment, so the settings below do not apply.
+        // `max_parallel = 0` updates all allocations at once, without a deployment, so the settings below do not apply.
         return;
     }
     if *auto_promote == Some(true) && canary.unwrap_or(0) == 0 {

@@ -69,7 +69,7 @@ fn device(report: &mut Report, device: &RequestedDevice) {
     constraint::task_constraints(report, constraints);
     constraint::affinities(report, affinities);
     let targets = constraints.iter().map(|c| (&c.l_target, &c.r_target)).chain(affinities.iter().map(|a| (&a.l_target, &a.r_target)));
-    // Node attributes belong in the job's other constraints; here they would never match.
+    // Reject node attributes, which would never match a device. They belong in the job's other constraints.
     for target in targets.flat_map(|(l, r)| [l, r]).filter(|t| t.starts_with("${") && !is_device_target(t)) {
         report.error(format_args!(
             "attribute {} is not a device attribute; use ${{device.model}}, ${{device.vendor}}, ${{device.type}}, ${{device.ids}} or \

@@ -194,7 +194,7 @@ fn require_address(report: &mut Report, group: &TaskGroup, address_mode: &str) {
     }
 }
 
-/// A script check needs a task to run in.
+/// Checks that a script check has a task to run in.
 fn check_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Service, c: &ServiceCheck) {
     if c.check_type != "script" {
         return;

@@ -98,7 +98,7 @@ pub(super) fn task(report: &mut Report, group: &TaskGroup, task: &Task) {
     csi_plugin_config.iter().for_each(|plugin| report.within("csi_plugin", |r| super::csi::plugin(r, plugin)));
 }
 
-/// The name is used as a directory name and in log file names.
+/// Validates a task name, which is used as a directory name and in log file names.
 fn task_name(report: &mut Report, name: &str) {
     names::name(report, "name", name);
     if name.contains(['/', '\\']) {

@@ -15,7 +15,7 @@ pub(crate) fn coerce_config(task: &mut Task) {
     }
 }
 
-/// Nomad's API writes the integers of a `config` as `80.0`.
+/// Converts whole floats back to integers, because Nomad's API writes the integers in a `config` like `80.0`.
 pub(super) fn restore_integers(value: &mut Value) {
     match value {
         Value::Number(number) if number.is_f64() => {

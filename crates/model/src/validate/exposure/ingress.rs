@@ -1,4 +1,5 @@
-//! Validates a service's `ingress` block. A valid block cannot make the proxy reject its configuration, which all sites share.
+//! Validates a service's `ingress` block. All services share one proxy configuration, so a valid block must never cause the proxy to reject
+//! it.
 
 use crate::{
     StringMap,
@@ -85,7 +86,7 @@ fn users(report: &mut Report, users: &StringMap) {
         if user.is_empty() || user.contains(|c: char| c == ':' || c.is_control()) {
             report.error(format_args!("basic_auth: user name {} must not be empty or contain colons or control characters", quoted(user)));
         }
-        // The value is not quoted, because it may be a password.
+        // Omit the value from the message, because it may be a plaintext password.
         if !is_bcrypt(hash) {
             report.error(format_args!(
                 "basic_auth: the value of {} must be a bcrypt hash of cost {} to {}; make one with `caddy hash-password`",
