@@ -343,7 +343,7 @@ pub(crate) struct AllocLogsArgs {
     pub(crate) bytes: Option<u64>,
 }
 
-/// Which tasks of which allocation.
+/// Selects an allocation and, optionally, one of its tasks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TasksArgs {
     /// Allocation ID or prefix
@@ -609,7 +609,7 @@ pub(crate) enum CaCommand {
     },
 }
 
-/// Which server.
+/// Selects a Raft peer by ID or address.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PeerArgs {
     /// Server ID, as shown by list-peers
@@ -620,7 +620,7 @@ pub(crate) struct PeerArgs {
     pub(crate) peer_address: Option<String>,
 }
 
-/// A server that comes back.
+/// Identifies the removed server to add back.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AddPeerArgs {
     /// Server ID, as shown in its agent's log

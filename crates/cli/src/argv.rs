@@ -68,7 +68,7 @@ fn at_nested_command(line: &[OsString]) -> bool {
     args.next().is_some()
 }
 
-/// Whether the command is a dry run, for which exit code 1 means "changes found" rather than failure.
+/// Whether the command is `job plan` or `job reconcile -dry-run`, for which exit code 1 means "changes found" rather than failure.
 pub(crate) fn is_plan(line: &[OsString]) -> bool {
     let reconciles = line.windows(2).any(|args| args == ["job", "reconcile"]);
     line.windows(2).any(|args| args == ["job", "plan"]) || (reconciles && line.iter().any(|arg| arg == "--dry-run"))

@@ -16,7 +16,7 @@ use std::{
 /// Maximum depth of a directory listing.
 const MAX_DEPTH: usize = 16;
 
-/// Reads standard input as [`read_text`] reads a file.
+/// Reads standard input as text, with the same size limit and decoding as [`read_text`].
 pub(crate) fn read_stdin(max_bytes: usize) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     std::io::stdin().take(max_bytes as u64 + 1).read_to_end(&mut bytes).context("read standard input")?;

@@ -1,8 +1,10 @@
 //! The floe binary: the agent, the CLI commands and `floe up`.
 //!
-//! Invoked as `<floe> shim DIR`, it supervises one task; this is dispatched before any thread exists, as libcontainer requires. As `<floe>
-//! fetch-artifacts`, it downloads a task's artifacts, in a separate container. Invoked under the name `nomad`, it behaves the same, so
-//! existing scripts and habits keep working.
+//! It also has internal modes. `<floe> shim DIR` supervises one task; this is dispatched before any thread exists, as libcontainer
+//! requires. `<floe> fetch-artifacts` downloads a task's artifacts, in a separate container. A third mode runs the client's DNS standby
+//! process.
+//!
+//! The binary behaves the same when invoked under the name `nomad`, so existing scripts and habits keep working.
 #![forbid(unsafe_code)]
 
 mod args;

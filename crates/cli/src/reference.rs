@@ -28,7 +28,7 @@ fn assert_page_is_current(name: &str, text: &str) {
     assert_current(&format!("docs/reference/{name}.md"), &page);
 }
 
-/// The Rust files below a directory, in path order.
+/// Returns the contents of all Rust files below a directory, in path order.
 fn sources(dir: &Path) -> Vec<String> {
     let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.retain(|path| path.is_dir() || path.extension().is_some_and(|extension| extension == "rs"));

@@ -34,7 +34,7 @@ pub(crate) enum ClusterCommand {
     },
 }
 
-/// Which inventory.
+/// The inventory path and the output format.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct InventoryArgs {
     /// Inventory file (hosts.nix), or a directory of inventories; diff and plan take exactly one

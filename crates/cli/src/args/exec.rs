@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-/// How a command is talked with.
+/// Standard input, terminal and escape settings of an exec session.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SessionArgs {
     /// Forward standard input

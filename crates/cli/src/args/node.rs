@@ -3,7 +3,7 @@
 use clap::Args;
 use floe_model::Nanos;
 
-/// A node: the one of the agent that is asked, or another.
+/// Selects a node by ID or name, or the queried agent's own node.
 #[derive(Clone, Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct NodeSelector {

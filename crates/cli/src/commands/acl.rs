@@ -14,7 +14,8 @@ use floe_api::{
 use floe_model::acl::{JobAcl, MAX_RULES_BYTES, TokenKind};
 use std::{path::Path, process::ExitCode};
 
-/// `namespace` comes from the flag only: an environment variable must not attach a policy to jobs.
+/// Runs a `floe acl` command. `namespace` must come from the `-namespace` flag, never from the environment, so that an environment variable
+/// cannot attach a policy to jobs.
 pub(super) async fn command(client: &ApiClient, command: &AclCommand, namespace: Option<&str>) -> anyhow::Result<ExitCode> {
     match command {
         AclCommand::Bootstrap { json } => {
@@ -34,7 +35,7 @@ async fn policy(client: &ApiClient, command: &PolicyCommand, namespace: Option<&
     let path = |name: &str| format!("/v1/acl/policy/{}", escape(name));
     match command {
         PolicyCommand::Apply { name, file, description, job, all_jobs, group, task } => {
-            // -namespace is a global flag, so by itself it must not grant anything.
+            // Attach the policy only with -job or -all-jobs. -namespace is a global flag, so by itself it must not grant anything.
             let attaches = job.is_some() || *all_jobs;
             if attaches && namespace.is_none() {
                 bail!("-job and -all-jobs also need -namespace, such as -namespace default");

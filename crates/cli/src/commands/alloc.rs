@@ -115,7 +115,7 @@ async fn ports(client: &ApiClient, alloc: &Allocation) {
     if ports.is_empty() {
         return;
     }
-    // A token may read allocations without being allowed to read nodes.
+    // The node is optional: a token may read allocations without being allowed to read nodes.
     let node = client.node(alloc.node_id.as_str()).await.ok();
     let mut rows = vec![["Label", "Address", "To", "Host Network", "Listens On"].map(output::bold).to_vec()];
     for port in ports {
@@ -203,7 +203,7 @@ pub(super) async fn logs(client: &ApiClient, args: &AllocLogsArgs) -> anyhow::Re
     let chunks = client.logs(alloc.id.as_str(), &query(if args.stderr { "stderr" } else { "stdout" })).await?;
     if args.follow && !(args.stdout || args.stderr || args.tail) {
         let errors = client.logs(alloc.id.as_str(), &query("stderr")).await?;
-        // A closed standard error does not end standard output.
+        // Ignore write errors, so that a closed standard error does not end standard output.
         let errors = errors.map_ok(|chunk| drop(std::io::stderr().write_all(&chunk)));
         futures::stream::select(chunks.map_ok(|chunk| output::raw(&chunk)), errors).try_collect::<()>().await.context(LOGS_INTERRUPTED)?;
         return Ok(ExitCode::SUCCESS);

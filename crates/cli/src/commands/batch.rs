@@ -14,9 +14,9 @@ use floe_api::{
 use floe_model::{Job, JobStatus, Nanos, Timestamp, child_job::MAX_PAYLOAD_BYTES};
 use std::{io::Read, path::Path, process::ExitCode};
 
-/// The exit code when the child was created but did not start or succeed.
+/// Exit code when the child job was created but did not start or succeed.
 const CHILD_FAILED: u8 = 2;
-/// How many children `job status` lists without `-verbose`.
+/// How many child jobs `job status` lists without `-verbose`.
 const SHOWN_CHILDREN: usize = 25;
 
 pub(super) async fn dispatch(client: &ApiClient, args: &DispatchArgs) -> anyhow::Result<ExitCode> {
@@ -38,7 +38,8 @@ pub(super) async fn force(client: &ApiClient, args: &LaunchArgs) -> anyhow::Resu
     follow(client, "Launched Job ID", &client.force_periodic_job(&id).await?, args).await
 }
 
-/// Resolves a prefix. Without a match, or without permission to list jobs, it is taken as the ID and the launch reports any error.
+/// Resolves an ID prefix to a periodic or parameterized job. If nothing matches, or the token may not list jobs, returns the prefix
+/// unchanged, and the launch request reports any error.
 async fn resolve_parent(client: &ApiClient, prefix: &str, is_parent: fn(&JobListStub) -> bool) -> anyhow::Result<String> {
     if client.job_summary(prefix).await.is_ok() {
         return Ok(prefix.to_owned());
@@ -102,7 +103,7 @@ fn describe_launch(client: &ApiClient, job: &Job, next: Option<Timestamp>) -> St
 pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) -> anyhow::Result<ExitCode> {
     let hint = match client.call(floe_api::route::endpoint::NextPeriodicLaunch(job.id.to_string()), &[], &()).await {
         Ok(status) => describe_launch(client, job, status.value.next_launch),
-        // An older server does not have the route.
+        // Older servers lack this route, so compute the next launch locally.
         Err(error) if error.is_not_found() => launch_hint(client, job),
         Err(error) => return Err(error.into()),
     };

@@ -26,7 +26,7 @@ pub(super) fn unfinished_reason(alloc: &AllocationListStub) -> Option<String> {
     }
 }
 
-/// The last attempt at each unit of work: one per allocation name, and per node in a sysbatch job.
+/// Returns the latest unreplaced allocation for each allocation name or, in a sysbatch job, for each name and node.
 pub(super) fn last_attempts<'a>(allocs: impl IntoIterator<Item = &'a AllocationListStub>) -> Vec<&'a AllocationListStub> {
     let mut unreplaced: Vec<_> = allocs.into_iter().filter(|alloc| alloc.next_allocation.is_empty()).collect();
     unreplaced.sort_by_key(|alloc| alloc.create_index);

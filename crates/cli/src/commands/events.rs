@@ -12,7 +12,7 @@ use std::{process::ExitCode, time::Duration};
 use tokio::time::{sleep, timeout};
 
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// Three missed heartbeats.
+/// Reconnect after this long without data, which is three missed heartbeats.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(35);
 
 pub(super) async fn follow(client: &ApiClient, args: &EventsArgs) -> anyhow::Result<ExitCode> {

@@ -30,7 +30,7 @@ pub(super) fn command(args: &FmtArgs) -> anyhow::Result<ExitCode> {
     Ok(code)
 }
 
-/// Symlinks are skipped: they may loop, or lead out of the directory.
+/// Collects the .hcl and .nomad files in `directory`. Skips symlinks, which may loop or lead out of the directory.
 fn collect(directory: &Path, recursive: bool, files: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -44,7 +44,7 @@ fn collect(directory: &Path, recursive: bool, files: &mut Vec<PathBuf>) -> io::R
     Ok(())
 }
 
-/// Returns whether the formatted text differs.
+/// Formats one file as `args` request. Returns whether the formatted text differs from the original.
 fn format(path: &Path, args: &FmtArgs) -> anyhow::Result<bool> {
     let (name, is_stdin) = (path.strip_prefix(".").unwrap_or(path).to_string_lossy(), path == Path::new("-"));
     let text = if is_stdin { source::read_stdin_source()? } else { source::file(path)? };
@@ -69,7 +69,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let old = path.metadata()?;
     let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
     new.write_all(text.as_bytes())?;
-    // Only root can keep another user's ownership.
+    // Ignore errors: only root can give the new file to another user.
     let _ = fchown(new.as_file(), Some(old.uid()), Some(old.gid()));
     new.as_file().set_permissions(old.permissions())?;
     new.as_file().sync_all()?;

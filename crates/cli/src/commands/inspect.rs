@@ -78,7 +78,7 @@ fn piped_input() -> anyhow::Result<Vec<u8>> {
 }
 
 pub(super) async fn api(client: &ApiClient, args: &ApiArgs) -> anyhow::Result<ExitCode> {
-    // A full URL would send the token to another host.
+    // Accept only a path: a full URL would send the token to another host.
     ensure!(args.path.starts_with('/'), "{:?} is not a path such as /v1/jobs; select the agent with -address", args.path);
     let parse =
         |name: &String| Method::parse(&name.to_uppercase()).with_context(|| format!("method {name:?} is not GET, PUT, POST or DELETE"));

@@ -202,7 +202,8 @@ fn show_header(job: &Job) {
     }
 }
 
-/// The API counts interrupted batch allocations as complete. Here they get a column of their own, if there are any.
+/// Prints the allocation counts per task group. The API counts interrupted batch allocations as complete; if there are any, this table
+/// shows them in a separate column.
 fn summary(summary: &JobSummary, allocs: &[AllocationListStub]) {
     output::title("Summary");
     let mut rows =

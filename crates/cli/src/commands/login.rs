@@ -52,7 +52,7 @@ async fn login_with_browser(client: &ApiClient, auth_method: String, address: &s
     let parameters = Query::parse(parameters.context("the server returned an invalid login URL")?.1)?;
     let state = parameters.get("state").context("the login URL has no state")?;
     output::note(&format!("Log in with your browser. If it does not open, visit:\n\n{url}\n"));
-    // If there is no desktop, the user opens the URL manually.
+    // Ignore errors: without a desktop, the user opens the URL manually.
     let _ = Command::new("xdg-open").arg(&url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let (mut browser, query) =
         tokio::time::timeout(TIMEOUT, wait_for_redirect(&listener, state)).await.context("wait for the browser")??;
@@ -95,6 +95,6 @@ async fn read_request(mut stream: TcpStream, state: &str) -> Option<(TcpStream, 
 
 async fn respond(stream: &mut TcpStream, status: &str, text: &str) {
     let head = format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", text.len());
-    // The browser may be gone.
+    // Ignore errors: the browser may have disconnected.
     let _ = stream.write_all((head + text).as_bytes()).await;
 }

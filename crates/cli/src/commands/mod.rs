@@ -62,7 +62,7 @@ pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 const MAX_TOKEN_BYTES: usize = 4_096;
 
 /// Runs a command. The exit code is 0 on success, 2 if a submitted job did not start or an inventory differs from its cluster, and 1
-/// otherwise. `job plan` has its own exit codes.
+/// otherwise. Some commands, such as `job plan`, `doctor` and `alloc exec`, have their own exit codes.
 pub(crate) fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let global = &cli.global;
     match cli.command {
@@ -254,7 +254,7 @@ fn read_token(file: &Path) -> anyhow::Result<String> {
 fn block_on(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the async runtime")?;
     let result = runtime.block_on(command);
-    // Do not wait for blocking tasks: unread output must not prevent the command from exiting.
+    // Shut down without waiting for blocking tasks, so that a blocked write of unread output cannot keep the command from exiting.
     runtime.shutdown_background();
     result
 }

@@ -20,7 +20,7 @@ const QUERY_WAIT: Nanos = Nanos::from_secs(2);
 pub(super) enum Outcome {
     /// All requested allocations are running (or, for a batch job, were placed).
     Success,
-    /// Some are not; the reason has already been printed.
+    /// Some requested allocations are not running; the reason has already been printed.
     Failure,
 }
 
@@ -44,7 +44,8 @@ impl<'a> Monitor<'a> {
         let job = self.client.job(&self.job).await?;
         let mut eval = self.wait_for_eval(eval_id).await?;
         let since = eval.create_index;
-        // The leader cancels an evaluation when a newer one of the job will do its work.
+        // If the evaluation was canceled, follow its successor: the leader cancels an evaluation when a newer one for the same job will do
+        // its work.
         while eval.status == EvalStatus::Canceled {
             let evals = self.client.job_evaluations(&self.job).await?;
             let newer = evals.iter().filter(|e| e.create_index > eval.create_index && e.wait_until.is_never());
@@ -88,8 +89,8 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    /// Follows the allocations of this job version until all are running (and healthy, in a deployment) or the submission fails. `since` is
-    /// the index of the submission.
+    /// Follows the allocations of this job version until all are running (and healthy, in a deployment) or the submission fails.
+    /// `submit_index` is the Raft index of the submission.
     async fn follow_allocs(&mut self, job: &Job, since: u64, eval: &Evaluation) -> anyhow::Result<Outcome> {
         let mut index = 0;
         loop {
@@ -101,11 +102,12 @@ impl<'a> Monitor<'a> {
             for alloc in current.iter().filter(|a| a.create_index >= since || a.eval_id == eval.id) {
                 self.print_updates(alloc, since);
             }
-            // A deployment that succeeded before this submission says nothing about it.
+            // Ignore a deployment that had already succeeded before this submission.
             let is_earlier = |d: &Deployment| d.status == DeploymentStatus::Successful && d.modify_index < since;
             let is_current = |d: &Deployment| d.job_version == job.version && d.job_create_index == job.create_index;
             let mut deployment = self.client.job_deployment(&self.job).await?;
-            // A rollback starts its own deployment as soon as this one fails.
+            // If the latest deployment is for a newer version, look for this version's failed one: a rollback starts its own deployment as
+            // soon as the previous one fails.
             if deployment.as_ref().is_some_and(|latest| latest.job_version > job.version) {
                 let all = self.client.call(floe_api::route::endpoint::JobDeployments(self.job.clone()), &[], &()).await?.value;
                 deployment = all.into_iter().find(|d| is_current(d) && d.status == DeploymentStatus::Failed);
@@ -147,7 +149,8 @@ impl<'a> Monitor<'a> {
         Ok(is_superseded)
     }
 
-    /// Whether another batch of a system job's update is pending. Servers without deployments for system jobs update them on a timer.
+    /// Whether another batch of a system job's rolling update is pending. Servers that do not support deployments for system jobs start
+    /// each batch on a timer.
     async fn has_next_batch(&self, job: &Job) -> anyhow::Result<bool> {
         let is_next = |e: &Evaluation| e.triggered_by == EvalTrigger::RollingUpdate && !e.is_terminal();
         Ok(job.job_type == JobType::System && self.client.job_evaluations(&self.job).await?.iter().any(is_next))
@@ -181,8 +184,8 @@ impl<'a> Monitor<'a> {
             self.progress.waiting("waiting for allocations to become healthy");
             return None;
         }
-        // A failure counts until the allocation is replaced. An allocation that this submission placed counts even while it awaits its
-        // replacement.
+        // A failed allocation fails the submission until it is replaced. That includes an allocation that this submission placed and that
+        // is now stopped and waiting for its replacement.
         let is_wanted = |a: &AllocationListStub| a.desired_status == AllocDesiredStatus::Run || self.printed.contains_key(a.id.as_str());
         let wanted: Vec<_> = allocs.iter().filter(|a| is_wanted(a) && a.next_allocation.is_empty()).collect();
         if let Some(failed) = wanted.iter().find(|a| a.client_status == AllocClientStatus::Failed) {
@@ -210,7 +213,7 @@ impl<'a> Monitor<'a> {
             updates.push((true, format!("placed: allocation {id} ({}) on node {}", alloc.name, alloc.node_name)));
         }
         for (task, state) in &alloc.task_states {
-            // A task may exit with 0 because it was told to stop.
+            // Do not report an exit after the stop request as a success: a task may exit with 0 because it was asked to stop.
             let stopped_at = state.events.iter().find(|e| e.event_type == event::KILLING).map_or(i64::MAX, |e| e.time);
             for task_event in &state.events {
                 let key = format!("{task} {} {}", task_event.event_type, task_event.time);
@@ -232,13 +235,13 @@ impl<'a> Monitor<'a> {
                 }
             }
         }
-        // The allocation's existing events belong to an earlier submission.
+        // Report an in-place update without the allocation's existing events, which belong to an earlier submission.
         if is_new && alloc.create_index < since {
             updates = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
         for (key, check) in &alloc.checks {
             let passes = check.status == CheckStatus::Passing;
-            // A check without a result yet is critical, and has no output.
+            // Skip checks that have no result yet: they are critical and have no output.
             if (passes || !check.output.is_empty()) && printed.insert(format!("check {key} {}", check.status)) {
                 let reason = if passes { String::new() } else { format!(": {}", check.output) };
                 updates.push((passes, format!("{}: check {:?} of service {:?} in {id}{reason}", check.status, check.name, check.service)));

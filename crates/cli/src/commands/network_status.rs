@@ -38,8 +38,8 @@ pub(super) fn show_host_networks(node: &Node) {
     output::line(columns(&rows));
 }
 
-/// Describes where a port accepts connections, which can be more than the advertised address. `node` is `None` if the caller cannot read
-/// it.
+/// Describes where a port accepts connections, which may include more addresses than the advertised one. `node` is `None` if the caller may
+/// not read the node.
 pub(super) fn listens_on(alloc: &Allocation, node: Option<&Node>, port: &PortMapping) -> String {
     let is_mapped = mapped_protocols(alloc).iter().any(|(mapped, protocols)| mapped.label == port.label && !protocols.is_empty());
     match node.map(|node| host_network::mapped_address(alloc, node, port)) {
@@ -69,7 +69,7 @@ fn socket(ip: &str, port: i64) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
 
-/// `alloc status -network`: the interfaces, and the path of each port.
+/// Prints the output of `alloc status -network`: the allocation's interfaces, and the path that traffic takes to each port.
 pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
     output::title("Network Interfaces");
     if alloc.client_status.is_terminal() {
@@ -104,7 +104,8 @@ pub(super) fn paths(alloc: &Allocation, node: Option<&Node>) {
     node.into_iter().for_each(problems);
 }
 
-/// The path to one address of the allocation; `None` if the port is not published in that address family.
+/// Describes the path that traffic takes to one address of the allocation. Returns `None` if the port is not published in that address
+/// family.
 fn path(alloc: &Allocation, node: Option<&Node>, port: &PortMapping, inside: &str) -> Option<String> {
     let target = socket(inside, port.inner_port());
     if is_direct(alloc) {

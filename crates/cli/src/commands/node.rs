@@ -96,7 +96,7 @@ fn show_volumes(node: &Node, verbose: bool) {
 pub(super) async fn revoke(client: &ApiClient, node: &str) -> anyhow::Result<ExitCode> {
     let id = match resolve::node(client, node).await {
         Ok(found) => found.id.to_string(),
-        // A purged node may still have a valid certificate.
+        // Accept a full ID that is not listed: a purged node may still have a valid certificate.
         Err(_) if node.parse::<AgentId>().is_ok() => node.to_owned(),
         Err(error) => return Err(error),
     };
@@ -138,7 +138,7 @@ async fn list(client: &ApiClient, args: &NodeStatusArgs) -> anyhow::Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-/// The node's status, or why a connected node gets no placements.
+/// Formats the node's status. A ready node that reports a problem, and so gets no placements, is shown as unhealthy with the reason.
 fn health(status: floe_model::NodeStatus, problem: &str) -> String {
     if status == floe_model::NodeStatus::Ready && !problem.is_empty() {
         format!("{} ({problem})", output::status("unhealthy"))

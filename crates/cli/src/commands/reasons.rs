@@ -1,4 +1,4 @@
-//! Prints the reasons for unhealthy allocations below an allocation table.
+//! Explains why allocations are unhealthy, in a table below an allocation list.
 
 use crate::output::{self, columns};
 use floe_api::types::AllocationListStub;
@@ -31,7 +31,7 @@ fn reasons(alloc: &AllocationListStub) -> Vec<[String; 3]> {
     let restarts = |state: &TaskState| state.state != TaskPhase::Dead && state.restarts > 0;
     let task_row = |(task, state): (&String, &TaskState)| {
         let reason = state.reason().filter(|_| state.failed || is_pending(state) || restarts(state))?;
-        // A multi-line message would break the table.
+        // Collapse whitespace, because a multi-line message would break the table.
         Some([task.clone(), state.restarts.to_string(), reason.split_whitespace().collect::<Vec<_>>().join(" ")])
     };
     let found: Vec<_> = alloc.task_states.iter().filter_map(task_row).collect();

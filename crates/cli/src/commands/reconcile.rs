@@ -1,7 +1,7 @@
 //! `floe job reconcile`: syncs the cluster with a directory of job files.
 //!
-//! `floe_model::declared` chooses the steps. This module reads the files, queries the cluster, and applies each step with a check on the
-//! modify index that it was planned at. One job's failure does not stop the others.
+//! `floe_model::declared` chooses the steps. This module reads the files, queries the cluster, and applies each step only if the job's
+//! modify index has not changed since planning. One job's failure does not stop the others.
 
 use super::{block_on, client, plan, source};
 use crate::{
@@ -132,7 +132,7 @@ pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> any
     for file in &args.namespace_file {
         tally.record_sync(file, super::tenancy::sync_namespace(&client, file, args.dry_run).await);
     }
-    // A namespace whose last file was removed still has jobs to prune.
+    // Also visit every namespace in which the owner has jobs: one whose last file was removed still has jobs to prune.
     let query = [("meta", "true".to_owned()), ("namespace", chosen.unwrap_or("*").to_owned())];
     let present: Vec<JobListStub> = client.get("/v1/jobs", &query).await?.value;
     for job in present.iter().filter(|job| job.meta.as_ref().and_then(owner_of) == Some(owner.name())) {
@@ -241,7 +241,7 @@ impl Run<'_> {
         let stubs: Vec<JobListStub> = self.client.get("/v1/jobs", &[("meta", "true".to_owned())]).await?.value;
         let present: Vec<ExistingJob> = stubs
             .into_iter()
-            // Child jobs are managed by their parents.
+            // Skip child jobs, which their parents manage.
             .filter(|job| job.parent_id.is_empty())
             .map(|job| {
                 let owner = job.meta.as_ref().and_then(owner_of);
@@ -250,7 +250,7 @@ impl Run<'_> {
                 ExistingJob { id: job.id, index: job.job_modify_index, owner, stop: job.stop }
             })
             .collect();
-        // An unreadable file may declare any job, so no job can be assumed to have been removed.
+        // Prune only if every file was read: an unreadable file may declare any job.
         let leftovers = if self.args.prune && self.declared.is_complete { Leftovers::Prune } else { Leftovers::Keep };
         Ok(plan_steps(&self.owner, &self.declared.order, &present, leftovers))
     }

@@ -14,7 +14,8 @@ pub(super) async fn job(client: &ApiClient, prefix: &str) -> anyhow::Result<Stri
     job_among(client, prefix, &client.jobs(Rows::with_prefix(prefix)).await?)
 }
 
-/// Picks the job that matches `prefix`, and narrows a wildcard namespace to that job's. A parent takes precedence over its children.
+/// Picks the job that matches `prefix`. If the client's namespace is the wildcard, switches it to that job's namespace. A parent job takes
+/// precedence over its children.
 pub(super) fn job_among(client: &ApiClient, prefix: &str, jobs: &[floe_api::types::JobListStub]) -> anyhow::Result<String> {
     let candidates = jobs.iter().filter(|job| job.parent_id.is_empty() || !job.parent_id.starts_with(prefix));
     let ids: std::collections::BTreeSet<String> = candidates.map(|job| job.id.to_string()).collect();

@@ -66,7 +66,7 @@ pub(super) fn bootstrap_secret() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Generates a key-encryption key locally: servers must obtain it only through the key file.
+/// Generates a key-encryption key locally, without an agent: servers must obtain it only through the key file.
 pub(super) fn keyring_key(out: Option<&Path>) -> anyhow::Result<ExitCode> {
     let key = floe_keyring::generate_key_file().context("generate random numbers")?;
     match out {

@@ -7,7 +7,7 @@ use clap::Parser;
 use floe_api::{ApiClient, ApiError, route::endpoint::Search, search::SearchRequest};
 use std::process::ExitCode;
 
-/// Search contexts, and the command group of each.
+/// Maps each context (object type) of the search API to the CLI command that shows such objects.
 const GROUPS: &[(&str, &str)] = &[
     ("allocs", "alloc"),
     ("nodes", "node"),
@@ -41,10 +41,11 @@ pub(super) fn command(global: &Global, args: &JobStatusArgs) -> anyhow::Result<E
     super::run(Cli { global: global.clone(), command })
 }
 
-/// The command group and ID of the one object with this prefix. Jobs take precedence, and are left to `job status`.
+/// Finds the one object with this ID prefix, and returns its CLI command (such as `alloc`) and full ID. Returns `None` if nothing matches,
+/// or if a job does: jobs take precedence, and `job status` handles them.
 async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Option<(&'static str, String)>> {
     let matches = match client.call(Search, &[], &SearchRequest { prefix: prefix.to_owned(), context: "all".to_owned() }).await {
-        // Older servers have no search, and `job status` names a missing permission.
+        // Fall back to `job status`: older servers have no search API, and `job status` reports a missing permission itself.
         Err(ApiError::Refused { status: 403 | 501, .. }) => return Ok(None),
         response => response?.value.matches,
     };

@@ -100,7 +100,7 @@ pub(super) async fn pool(client: &ApiClient, command: &PoolCommand) -> anyhow::R
     Ok(ExitCode::SUCCESS)
 }
 
-/// The stored namespace, or a new one of that name.
+/// Returns the existing namespace `name`, or a default specification with that name.
 pub(super) async fn stored_or_new(client: &ApiClient, name: &str) -> anyhow::Result<NamespaceSpec> {
     let all: Vec<NamespaceSpec> = client.get(NAMESPACES, &[]).await?.value;
     Ok(all.into_iter().find(|n| n.name == name).unwrap_or_else(|| NamespaceSpec { name: name.into(), ..NamespaceSpec::default() }))
@@ -119,7 +119,7 @@ pub(super) async fn sync_namespace(client: &ApiClient, file: &Path, dry_run: boo
     Ok(!specs.is_empty())
 }
 
-/// As [`sync_namespace`], for a file of node pools.
+/// Like [`sync_namespace`], for a file of node pools.
 pub(super) async fn sync_pools(client: &ApiClient, file: &Path, dry_run: bool) -> anyhow::Result<bool> {
     let stored: Vec<NodePool> = client.get(POOLS, &[]).await?.value;
     let mut pools = read(file, false, floe_jobspec::parse_node_pools)?;
@@ -149,7 +149,7 @@ fn read_namespaces(path: &Path, json: bool) -> anyhow::Result<Vec<NamespaceSpec>
     read(path, json, |input| floe_jobspec::parse_namespace(input).map(|spec| vec![spec]))
 }
 
-/// Reads a specification in HCL, JSON or Nix. JSON with a `Name` key has the API's form.
+/// Reads a specification in HCL, JSON or Nix. JSON with a top-level `Name` key is decoded as an API object instead.
 fn read<T: DeserializeOwned>(path: &Path, json: bool, parse: fn(&ParseInput<'_>) -> Result<Vec<T>, ParseErrors>) -> anyhow::Result<Vec<T>> {
     let name = path.to_string_lossy();
     let text = if name == "-" { source::read_stdin_source()? } else { source::file(path)? };

@@ -16,7 +16,7 @@ pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<Ex
         None => client.namespace().map(|namespace| format!("?namespace={}", escape(namespace))).unwrap_or_default(),
     };
     let secret = if args.authenticate { one_time_token(&client).await? } else { None };
-    // Browsers do not send the fragment, so the token reaches no proxy log.
+    // Put the token in the URL fragment: browsers do not send it, so it reaches no proxy log.
     let url = format!("{}/ui/{page}{}", client.address(), secret.map(|secret| format!("#ott={secret}")).unwrap_or_default());
     if !args.show_url && open(&url) {
         output::note("Opening the web UI in your browser. If nothing happens, visit:");
@@ -25,7 +25,7 @@ pub(super) async fn command(global: &Global, args: &UiArgs) -> anyhow::Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// The page of the one job, allocation or node with this ID prefix. Jobs take precedence.
+/// Returns the UI path of the one job, allocation or node with this ID prefix. Jobs take precedence.
 async fn resolve_page(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
     let namespace = client.namespace().unwrap_or(DEFAULT_NAMESPACE);
     let request = SearchRequest { prefix: prefix.to_owned(), context: "all".to_owned() };

@@ -7,7 +7,8 @@ use floe_model::{AllocClientStatus, AllocDesiredStatus, Nanos};
 /// Maximum number of allocations listed individually.
 const MAX_LISTED: usize = 5;
 
-/// Reads the allocations and warns. A job that does not exist yet, or that the token may only submit, gives no warning.
+/// Fetches the job's allocations and warns about those on unreachable nodes. Prints nothing if the job does not exist yet, or if the token
+/// may submit it but not read it.
 pub(super) async fn warn_for_job(client: &ApiClient, job: &str) -> Result<(), ApiError> {
     match client.job_allocations(job, 0, Nanos::ZERO).await {
         Ok(allocs) => warn(client, &allocs.value).await,

@@ -179,7 +179,7 @@ async fn wait_until_finished(client: &ApiClient, job: &str, job_type: JobType) -
             if !super::completion::last_attempts(&response.value).iter().all(has_succeeded) {
                 return Ok(ExitCode::from(2));
             }
-            // Groups that depend on the finished ones may have yet to start.
+            // Succeed only once the whole job is dead: groups that depend on the finished ones may not have started yet.
             let job = client.job(job).await?;
             if job.status == floe_model::JobStatus::Dead && super::completion::has_succeeded(&job, &response.value) {
                 return Ok(ExitCode::SUCCESS);

@@ -60,7 +60,7 @@ async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// Refuses an ingress certificate that would take its site down.
+/// Rejects an invalid or out-of-date ingress certificate, because storing it would take its site down.
 fn check_certificate(variable: &Variable) -> anyhow::Result<()> {
     let Some(host) = floe_model::service::ingress::certificate_host(&variable.path) else { return Ok(()) };
     let item = |name: &str| variable.items.get(name).map_or("", String::as_str);

@@ -67,7 +67,8 @@ impl Lock<'_> {
         let argv = if args.shell { vec!["/bin/sh".to_owned(), "-c".to_owned(), args.command.join(" ")] } else { args.command.clone() };
         let (program, arguments) = argv.split_first().context("the command is missing")?;
         let mut command = Command::new(program);
-        // A separate process group lets signals reach the command's children, but would detach it from a terminal.
+        // Run the command in its own process group, so that signals also reach its children. Skip this on a terminal, from which it would
+        // detach the command.
         let has_group = !std::io::stdin().is_terminal();
         if has_group {
             command.process_group(0);
@@ -76,7 +77,7 @@ impl Lock<'_> {
             (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
         let mut child = command.args(arguments).spawn().with_context(|| format!("run {program}"))?;
         let pid = child.id().context("the command has no process ID")?.cast_signed();
-        // The command may just have exited.
+        // Ignore errors: the command may just have exited.
         let send = |signal: Signal| _ = kill(Pid::from_raw(if has_group { -pid } else { pid }), signal);
         let mut lost = std::pin::pin!(self.renew_until_lost(expires));
         loop {
@@ -102,7 +103,7 @@ pub(super) async fn command(client: &ApiClient, args: &VarLockArgs) -> anyhow::R
     let mut is_waiting = false;
     let expires = loop {
         match lock.send("lock-acquire").await {
-            // A slow response may leave too little of the lease.
+            // Acquire again if a slow response left less than half of the TTL.
             Ok(expires) if expires < Instant::now() + args.ttl.to_std() / 2 => continue,
             Ok(expires) => break expires,
             Err(error) if is_conflict(&error) && args.early_return => {

@@ -10,7 +10,7 @@ pub(crate) struct SearchPath(Vec<PathBuf>);
 impl SearchPath {
     /// `job_directory` is `None` for a job read from standard input.
     pub(crate) fn new(job_directory: Option<&SourceDir>) -> Self {
-        // Services run in /, which would expose every file.
+        // Skip the working directory if it is /, as it is for system services, because that would expose every file.
         let working = std::env::current_dir().ok().filter(|directory| directory.parent().is_some());
         Self(job_directory.map(|dir| dir.root.clone()).into_iter().chain(working).collect())
     }

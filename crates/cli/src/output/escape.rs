@@ -9,10 +9,11 @@ use std::{
     sync::LazyLock,
 };
 
-/// The prefix of a marked colour sequence. The sequence is valid, so code that measures or strips colours needs no special case.
+/// The prefix of floe's own colour codes: the start of an ANSI escape sequence, followed by a random number. The result is still a valid
+/// sequence, so code that measures or strips colours needs no special case.
 static MARK: LazyLock<String> = LazyLock::new(|| format!("\u{1b}[{};", RandomState::new().hash_one(0)));
 
-/// A colour or weight, by its SGR code. `{}` starts it and `{:#}` ends it.
+/// A text colour or weight, identified by its ANSI SGR code. Formatting with `{}` starts the style, and `{:#}` resets it.
 #[derive(Clone, Copy)]
 pub(super) struct Style(pub(super) u8);
 
@@ -27,7 +28,7 @@ fn is_unsafe(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Escapes in JSON notation, so that a JSON document keeps its meaning.
+/// Appends `c`, escaped in JSON notation if necessary, so that escaping a JSON document does not change its meaning.
 fn push_escaped(out: &mut String, c: char) {
     match c {
         '\n' => out.push_str("\\n"),
@@ -39,7 +40,7 @@ fn push_escaped(out: &mut String, c: char) {
     }
 }
 
-/// Escapes line breaks too, for text that must stay on one line. Keeps floe's colours marked.
+/// Escapes unsafe characters including line breaks, for text that must stay on one line. floe's own colour codes keep their marker.
 pub(crate) fn one_line(text: &str) -> String {
     let escape = |part: &str| {
         let mut out = String::with_capacity(part.len());

@@ -1,10 +1,10 @@
-//! docs/reference/agent.md. Keys and types come from the `wire!` declarations of the configuration; defaults and descriptions from agent_keys.txt,
-//! which must cover exactly the same keys.
+//! Generates docs/reference/agent.md. Keys and types come from the `wire!` declarations of the agent configuration. Defaults and
+//! descriptions come from agent_keys.txt, which must cover exactly the same keys.
 
 use super::{in_repository, sources};
 use std::collections::BTreeMap;
 
-/// The `keyring` blocks are decoded by their label.
+/// The label of each kind of `keyring` block, and the struct that it is decoded into.
 const KEYRING_BLOCKS: [(&str, &str); 4] =
     [("file", "FileBlock"), ("credential", "CredentialBlock"), ("age", "AgeBlock"), ("transit", "TransitBlock")];
 
@@ -79,7 +79,7 @@ impl Page {
     }
 }
 
-/// A list in modules/keys.json, which another test compares with the code.
+/// Formats one key list from modules/keys.json as Markdown. Another test checks that file against the code.
 fn listed(name: &str) -> String {
     let lists: BTreeMap<String, Vec<String>> = serde_json::from_slice(&std::fs::read(in_repository("modules/keys.json")).unwrap()).unwrap();
     lists.get(name).unwrap().iter().map(|key| format!("- `{key}`\n")).collect()

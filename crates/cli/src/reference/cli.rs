@@ -1,4 +1,4 @@
-//! docs/reference/cli.md, from the definitions that `--help` prints.
+//! Generates docs/reference/cli.md from the same clap definitions as `--help`.
 
 use crate::{args::Cli, argv::ALIASES};
 use clap::{Arg, Command, CommandFactory};

@@ -1,4 +1,5 @@
-//! docs/reference/metrics.md, from the source files that build samples: each metric name there is followed by its help text.
+//! Generates docs/reference/metrics.md by scanning the source files that build metric samples, where each metric name is followed by its
+//! help text.
 
 use super::{in_repository, sources};
 use std::collections::BTreeMap;

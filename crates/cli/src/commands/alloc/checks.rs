@@ -26,7 +26,7 @@ pub(in crate::commands) async fn checks(client: &ApiClient, args: &AllocChecksAr
 }
 
 fn describe(check: &AllocCheck, verbose: bool) -> String {
-    // The output comes from the service, and must not control the terminal.
+    // Replace control characters: the output comes from the service, and must not control the terminal.
     let text = check.output.trim().chars().map(|c| if c.is_control() { ' ' } else { c });
     let mut rows = vec![
         ("ID", if verbose { check.id.clone() } else { String::new() }),

@@ -15,7 +15,7 @@ use std::{
     process::ExitCode,
 };
 
-/// Part of the placeholder key in the templates.
+/// A substring of the placeholder SSH key in the templates.
 pub(super) const EXAMPLE_KEY: &str = "ExampleExampleExample";
 const MAX_KEY_FILE_BYTES: usize = 64 << 10;
 
@@ -49,7 +49,8 @@ pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
         written.with_context(|| format!("write {}", path.display()))?;
     }
     store.create_shared()?;
-    // With encryption, the inventory is incomplete until it has the hosts' public keys.
+    // Issue host secrets now only without encryption. With agenix or sops-nix, the inventory is incomplete until it lists the hosts' public
+    // keys.
     if args.secrets == SecretsTool::Files {
         let project = Project::open(&ProjectArgs { path: dir.clone(), secrets_dir: None })?;
         project.declared.hosts.values().try_for_each(|host| store.issue(host, false).map(drop))?;

@@ -1,7 +1,7 @@
 //! `floe cluster jobs`: reconciles the jobs that all servers declare, unless that would undo a newer deployment.
 //!
-//! The cluster stores the revisions that it has applied. A server that boots an older generation finds its revision among them and does
-//! nothing.
+//! A revision is a digest of the job files. The cluster stores the revisions that it has applied. A server that boots an older NixOS
+//! generation finds its revision among them and does nothing.
 
 use crate::{
     args::{ClusterJobsArgs, JobReconcileArgs},
@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Exists while `floe cluster apply` has a generation on trial on this host.
+/// File that exists while `floe cluster apply` has activated a generation on this host and not yet confirmed it.
 const TRIAL_MARKER: &str = "/var/lib/floe-apply/trial";
 /// Maximum number of stored revisions.
 const MAX_REVISIONS: usize = 1000;
@@ -46,8 +46,8 @@ pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow
         return Ok(ExitCode::SUCCESS);
     }
     let code = reconcile::reconcile(client.clone(), jobs).await?;
-    // After a failure, the systemd unit retries and must not find its revision recorded. `floe cluster apply` (-force) does not retry and
-    // has already changed some jobs, so its revision is recorded.
+    // Record the revision only on success: after a failure, the systemd unit retries and must not find it recorded. The exception is `floe
+    // cluster apply` (-force), which does not retry and has already changed some jobs.
     if !jobs.dry_run && (code == ExitCode::SUCCESS || args.force) {
         retry(jobs, async || record(&client, &path, &revision).await).await.context("record the revision of the jobs")?;
     }

@@ -59,7 +59,7 @@ fn check(args: &InventoryArgs) -> anyhow::Result<ExitCode> {
     Ok(if is_usable { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Loads the inventory at `path`, which must hold exactly one, and a valid one.
+/// Loads the inventory at `path`. Fails unless there is exactly one inventory and it is valid.
 fn load_single(path: &Path) -> anyhow::Result<(String, DeclaredCluster)> {
     let mut inventories = files::read(path)?;
     if inventories.len() > 1 {

@@ -1,4 +1,4 @@
-//! Evaluates inventories that the built-in evaluator does not support with `nix eval`. Nix only turns the file into data; floe still
+//! Falls back to `nix eval` for inventories that the built-in evaluator does not support. Nix only turns the file into data; floe still
 //! validates it.
 
 use anyhow::{Context, bail};

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// Number of nodes fetched concurrently.
 const CONCURRENCY: usize = 16;
-/// Must be read after the node list, so that the response covers every autoscaled node in that list.
+/// API path that lists the autoscaled pools. Query it after the node list, so that the response covers every autoscaled node in that list.
 pub(super) const SCALING_POOLS: &str = "/v1/scaling/pools";
 /// HTTP statuses with which a server without node autoscaling responds to [`SCALING_POOLS`].
 pub(super) const UNKNOWN_ROUTE: [u16; 2] = [404, 501];

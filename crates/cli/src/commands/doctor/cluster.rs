@@ -1,4 +1,4 @@
-//! The checks that need only the API.
+//! The `floe doctor` checks that need only the HTTP API.
 
 use super::{Finding, Outcome, finding, shared};
 use crate::{commands::operator, output};
@@ -105,7 +105,7 @@ impl Cluster {
         let is_server = |node: &Node| members.iter().any(|member| member.tags.get("id").is_some_and(|id| id == node.id.as_str()));
         let check_node = async |node: &Node| {
             let before = output::now_nanos();
-            // Other checks report unresponsive nodes.
+            // Skip a node that does not respond; other checks report it.
             let stats = client.host_usage(node.id.as_str()).await.ok()?;
             skew(&node.name, stats.timestamp, &(before..=output::now_nanos()))
         };
@@ -161,7 +161,7 @@ fn skew(host: &str, time: i64, window: &RangeInclusive<i64>) -> Option<Finding> 
 
 /// Reports ports that are reachable beyond the private network although their job did not request that.
 fn exposed(node: &Node, allocs: &[Allocation]) -> Option<Finding> {
-    // A task in host mode binds the address that it is given. That is a finding only on a node that also has a private address.
+    // A task in host network mode binds the node's advertised address. Report a public one only if the node also has a private address.
     let advertises_public = node.attributes.contains_key(host_network::EXPOSED_ADDRESS) && host_network::has_public_default(node);
     let mut ports = Vec::new();
     for alloc in allocs.iter().filter(|alloc| !alloc.is_terminal()) {

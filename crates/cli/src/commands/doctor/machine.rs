@@ -1,4 +1,4 @@
-//! The checks of this machine's disks and certificate.
+//! The `floe doctor` checks for this machine's disks and certificate.
 
 use super::{Finding, Outcome, finding, shared};
 use crate::output;
@@ -18,12 +18,13 @@ const RENEWAL_GRACE: Nanos = Nanos::from_hours(24);
 /// The agent on this machine.
 pub(super) struct Local {
     data_dir: PathBuf,
-    /// Only servers open connections to nodes.
+    /// Whether the agent is a server. Only servers open connections to nodes.
     pub(super) is_server: bool,
 }
 
 impl Local {
-    /// If the agent is unreachable or reports no data directory, the NixOS module's default is assumed.
+    /// Queries the local agent's data directory and role. If the agent is unreachable or reports no data directory, assumes the NixOS
+    /// module's default.
     pub(super) async fn find(client: &ApiClient) -> anyhow::Result<Self> {
         let is_local = ["://127.", "://localhost", "://[::1]"].iter().any(|host| client.address().contains(host));
         ensure!(is_local, "the agent is on another machine: run floe doctor there");
@@ -56,7 +57,7 @@ pub(super) async fn certificates(client: &ApiClient, local: &anyhow::Result<Loca
     let now = Timestamp(output::now_nanos());
     let own = floe_agent::certificate_validity(&shared(local)?.data_dir)?.context("this machine has no certificate")?;
     let mut findings = Vec::from_iter(certificate_finding(own, now));
-    // Errors are ignored: a client may not read the CA, and no agent with an expired certificate can.
+    // Skip the CA check on errors: a client may lack permission to read the CA, and an agent with an expired certificate never can.
     if let Ok(reply) = client.get::<AuthorityReply>("/v1/operator/ca", &[]).await {
         let expiring = reply.value.authorities.iter().filter(|ca| ca.signs && ca.not_after < now.plus(CA_EXPIRY_WARNING));
         findings.extend(expiring.map(|ca| finding(format!("the CA expires at {}", ca.not_after), "run floe operator ca rotate")));

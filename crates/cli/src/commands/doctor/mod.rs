@@ -1,4 +1,4 @@
-//! `floe doctor`: checks this machine and its cluster, and names the fix for each finding. It changes nothing.
+//! `floe doctor`: read-only checks of this machine and its cluster. Each finding comes with a suggested fix.
 
 mod cluster;
 mod ingress;

@@ -1,4 +1,4 @@
-//! The checks of the network between this machine and the other agents.
+//! The `floe doctor` checks for the network between this machine and the other agents.
 
 use super::{
     Finding, Outcome,
@@ -55,13 +55,13 @@ pub(super) async fn firewall(cluster: &Cluster, peers: &anyhow::Result<Peers>) -
     Ok(findings.into_iter().flatten().collect())
 }
 
-/// Detects paths that drop full-size packets, on which connections open and then stall.
+/// Detects network paths that drop full-size packets. On such a path, connections open and then stall.
 pub(super) async fn mtu(peers: &anyhow::Result<Peers>) -> Outcome {
     let check = async |(address, name): (&SocketAddr, &String)| {
         let ip = address.ip().to_string();
         let (interface, mtu) = route(&ip).await?;
         let headers = if address.is_ipv6() { 48 } else { 28 };
-        // A peer that ignores all pings says nothing about the MTU.
+        // Report the path only if a small ping succeeds: a peer that ignores all pings reveals nothing about the MTU.
         let is_dropped = interface != "lo" && !ping(&ip, mtu.saturating_sub(headers)).await? && ping(&ip, 56).await?;
         let fix = format!("lower the MTU of {interface} to that of the path: 1450 in a Hetzner private network, 1400 with a vSwitch");
         anyhow::Ok(
@@ -81,7 +81,7 @@ async fn route(ip: &str) -> anyhow::Result<(String, u32)> {
     let route = run_ip(&["route", "get", ip]).await?;
     let interface = route.pointer("/0/dev").and_then(|name| name.as_str()).with_context(|| format!("there is no route to {ip}"))?;
     let link = run_ip(&["link", "show", "dev", interface]).await?;
-    // The kernel lowers a route's MTU when a router reports a smaller one, and connections then work.
+    // Prefer the route's MTU to the link's: the kernel lowers it when a router reports a smaller one, and connections then work.
     let mtu = route.pointer("/0/metrics/0/mtu").or(link.pointer("/0/mtu")).and_then(|mtu| u32::try_from(mtu.as_u64()?).ok());
     Ok((interface.to_owned(), mtu.with_context(|| format!("read the MTU of {interface}"))?))
 }

@@ -1,4 +1,4 @@
-//! Tells the operator which allocations a drain cannot move, because their data is on the node.
+//! Warns about pinned allocations: those that a drain cannot move, because their data is on the node.
 
 use crate::output;
 use floe_api::{ApiClient, ApiError, Rows};

@@ -1,8 +1,8 @@
-//! Turns a job as Nomad stores it back into one that can be submitted.
+//! Converts a job read from Nomad's API into one that can be submitted to floe.
 
 use serde_json::Value;
 
-/// Constraints that Nomad adds to describe its own requirements, as target prefix and value. floe's nodes would fail them.
+/// Constraints that Nomad adds to jobs by itself, as (`LTarget` prefix, `RTarget`). floe's nodes would fail them.
 const IMPLICIT: &[(&str, &str)] = &[
     ("${attr.vault.version}", ">= 0.6.1"),
     ("${attr.consul.version}", ">= 1.8.0"),
@@ -26,10 +26,10 @@ fn remove_implicit_constraints(owner: &mut Value) {
     }
 }
 
-/// Removes what Nomad derived. The job is stopped unless `start` is set and it is active in Nomad.
+/// Removes the fields and constraints that Nomad derived. Marks the job as stopped unless `start` is set and the job is active in Nomad.
 pub(super) fn prepare(job: &mut Value, start: bool) {
     let Some(fields) = job.as_object_mut() else { return };
-    // Nomad keeps a remnant of the job's update block here, and the whole of it in each group.
+    // Drop the job-level update block: Nomad keeps only part of it here, and copies all of it into each group.
     fields.remove("Update");
     // The target cluster has its own region.
     fields.remove("Region");

@@ -87,7 +87,7 @@ fn source(address: &str) -> anyhow::Result<ApiClient> {
 }
 
 impl Import<'_> {
-    /// Leaves out child jobs and the built-in node pools.
+    /// Lists Nomad's objects of one kind, except child jobs and the built-in node pools.
     async fn list(&self, kind: Kind) -> anyhow::Result<Vec<Value>> {
         let [_, path, ..] = kind.parts();
         let entries = match self.source.get::<Option<Vec<Value>>>(path, &[("namespace", "*".to_owned())]).await {
@@ -100,7 +100,7 @@ impl Import<'_> {
         Ok(entries.into_iter().flatten().filter(|entry| text(entry, "ParentID").is_empty() && !is_built_in(entry)).collect())
     }
 
-    /// Returns what happened to the object.
+    /// Copies one object to floe. Returns a description of the outcome.
     async fn copy(&self, kind: Kind, entry: &Value) -> anyhow::Result<String> {
         let [_, _, prefix, key] = kind.parts();
         let name = text(entry, key);
@@ -116,7 +116,7 @@ impl Import<'_> {
             return self.copy_job(&path, &query, object).await;
         }
         if let Some(fields) = object.as_object_mut() {
-            // Nomad sets this on every node pool. floe's nodes have certificates instead of identity tokens.
+            // Drop this field, which Nomad sets on every node pool. floe's nodes have certificates instead of identity tokens.
             fields.remove("NodeIdentityTTL");
         }
         let object = validate(kind, object)?;
@@ -160,7 +160,7 @@ fn validate(kind: Kind, object: Value) -> anyhow::Result<Value> {
             }
         }
         Kind::Variable => {
-            // A lock belongs to its holder in the old cluster.
+            // Copy only the items: a lock belongs to its holder in the old cluster.
             let Variable { path, items, .. } = wire::from_slice::<Variable>(&bytes)?.value;
             variable::check_path(&path).map_err(|error| anyhow!("{error}"))?;
             variable::check_items(&items).map_err(|error| anyhow!("{error}"))?;

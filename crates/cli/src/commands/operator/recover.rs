@@ -31,7 +31,7 @@ pub(in crate::commands) async fn command(args: &RecoverArgs) -> anyhow::Result<E
         return from_snapshot::command(args, file).await;
     }
     let data_dir = args.data_dir.as_deref().context("-data-dir is missing")?;
-    // Check first, because opening a missing log would create it.
+    // Check that the log exists before opening it, because opening a missing log would create it.
     let log = data_dir.join(SERVER_DIR).join(LOG_FILE);
     let has_log = log.try_exists().with_context(|| format!("look for {} (run this as root, or as the agent's user)", log.display()))?;
     let has_backup = args.rejoin.is_some() && data_dir.join(BACKUP_DIR).is_dir();
@@ -89,7 +89,7 @@ async fn recover(args: &RecoverArgs, dir: DataDir) -> anyhow::Result<ExitCode> {
 
 async fn rejoin(args: &RecoverArgs, data_dir: &Path, dir: DataDir, recovered: Position) -> anyhow::Result<ExitCode> {
     let server = data_dir.join(SERVER_DIR);
-    // An earlier run may have stopped right after moving the log aside.
+    // The log may be missing: an earlier run may have stopped right after moving it aside.
     if server.join(LOG_FILE).is_file() {
         let survey = survey(&dir).await?;
         show(&survey);
@@ -116,7 +116,7 @@ async fn rejoin(args: &RecoverArgs, data_dir: &Path, dir: DataDir, recovered: Po
         std::fs::rename(&server, &backup).with_context(|| format!("set {} aside", server.display()))?;
         std::fs::File::open(data_dir).and_then(|f| f.sync_all()).context("set the log aside")?;
     }
-    // This must follow the move: a server that has dropped its membership must not find its old log.
+    // Clear the membership only after the move: a server that has dropped its membership must not find its old log.
     crate::agent::clear_membership(data_dir)?;
     output::line("Done. Start the agent.");
     Ok(ExitCode::SUCCESS)

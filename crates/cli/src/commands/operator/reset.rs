@@ -22,7 +22,7 @@ const AGENT_STATE: [&str; 3] = [STATE_FILE, "server", "identity"];
 /// The machine's identity and roles before the reset.
 struct PreviousAgent {
     id: Option<String>,
-    /// Differs from `id` if the identity file was replaced.
+    /// The node ID in the client's state. Differs from `id` if the identity file was replaced.
     node_id: Option<String>,
     is_server: bool,
     is_client: bool,
@@ -112,7 +112,7 @@ fn next_steps(previous: &PreviousAgent) -> String {
     let remove = format!("On another server, run `floe operator raft remove-peer -peer-id {id}`, unless this one was removed already.");
     let token = format!("On a server, run `floe server token {flag}`. Save the token in this agent's join_token_file.");
     let start = format!("Check that {servers} names a running server, and start the agent.");
-    // Revoking reschedules the allocations, so the machine with their data must be back first.
+    // Revoke last: revoking reschedules the allocations, so the machine with their data must have rejoined first.
     let rejoin = [previous.is_server.then_some(remove), Some(token), Some(start), revoke.clone()];
     let mut parts = vec![numbered("To rejoin the cluster after the reset:", rejoin)];
     if previous.id.is_none() {

@@ -37,7 +37,7 @@ async fn list(client: &ApiClient, args: &EvalListArgs) -> anyhow::Result<ExitCod
         ("job", args.job.clone()),
         ("status", args.status.map(|status| status.to_string())),
         ("filter", args.filter.clone()),
-        // The extra row is the first of the next page.
+        // Request one extra row, which shows whether there is a next page and where it starts.
         ("per_page", args.per_page.map(|size| (size + 1).to_string())),
         ("next_token", args.page_token.clone()),
     ];

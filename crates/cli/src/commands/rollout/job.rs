@@ -63,7 +63,8 @@ async fn start(client: &ApiClient, target: &JobTarget) -> anyhow::Result<ExitCod
     let id = resolve::job(client, &target.job).await?;
     let job = client.job(&id).await?;
     ensure!(job.stop, "job {id:?} is not stopped");
-    // Stopping created a version without a submission, and a job submitted through the API may have none at all.
+    // Reuse the job source (submission) of the previous version, because stopping the job created a version without one. A job submitted
+    // through the API may have none at all.
     let path = format!("/v1/job/{}/submission", floe_api::client::escape(&id));
     let query = [("version", job.version.saturating_sub(1).to_string())];
     let submission: Option<JobSubmission> = client.get(&path, &query).await.ok().map(|reply| reply.value);
@@ -106,7 +107,7 @@ async fn allocs(client: &ApiClient, args: &JobListing) -> anyhow::Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fetches the status of a job's dependencies. The request, which an older server would refuse, is skipped for a job without any.
+/// Fetches the status of a job's dependencies. Skips the request if the job has none, because older servers would refuse it.
 pub(crate) async fn dependencies(client: &ApiClient, job: &Job) -> anyhow::Result<Vec<DependencyStatus>> {
     if job.task_groups.iter().all(|group| group.depends_on.is_empty()) {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! `floe job restart`. The command drives the batches itself, so interrupting it leaves the remaining allocations alone.
+//! `floe job restart`. The CLI drives the batches itself, so after an interruption the remaining allocations are not restarted.
 
 use super::confirm;
 use crate::{
@@ -14,7 +14,7 @@ use floe_api::{
 use floe_model::{AllocClientStatus, AllocDesiredStatus, Job, JobType, Nanos, alloc::TaskPhase};
 use std::{process::ExitCode, time::Duration};
 
-/// How long an allocation may take to run again, beyond the time that its tasks have to stop.
+/// How long to wait for a restarted allocation to run again, in addition to the time that its tasks may take to stop.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const QUERY_WAIT: Nanos = Nanos::from_secs(2);
 

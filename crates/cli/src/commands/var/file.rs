@@ -1,4 +1,5 @@
-//! The files that `floe var put` reads: specifications in HCL or JSON, `.env` files and flat JSON objects. Errors never quote a value.
+//! Parses the files that `floe var put` reads: variable specifications in HCL or JSON, `.env` files and flat JSON objects. Errors never
+//! quote a value, which may be a secret.
 
 use super::MAX_SPEC_BYTES;
 use crate::files::{read_stdin, read_text};
@@ -6,7 +7,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use floe_api::types::Variable;
 use floe_model::{Value, wire};
 
-/// Reads `@FILE`, or standard input for `-`.
+/// Reads a variable from `@FILE`, or from standard input for `-`.
 pub(in crate::commands) fn specification(argument: &str) -> anyhow::Result<Variable> {
     let text = match argument.strip_prefix('@') {
         Some(file) => read_text(file.as_ref(), MAX_SPEC_BYTES).with_context(|| format!("read the specification {file}"))?,
@@ -48,7 +49,7 @@ fn from_env(text: &str) -> anyhow::Result<Variable> {
 
 /// Parses an HCL specification into the shape of a JSON one.
 fn from_hcl(text: &str, origin: &str) -> anyhow::Result<Value> {
-    // The error omits the source line, which may hold a secret.
+    // Keep only the first line of the error, and drop the quoted source line, which may hold a secret.
     let first_line = |error: floe_jobspec::ParseErrors| anyhow!("{}", error.to_string().lines().next().unwrap_or_default());
     let Value::Object(fields) = floe_jobspec::parse_hcl1(text, origin).map_err(first_line)? else { bail!("{origin} is not an HCL body") };
     let field = |(name, value): (String, Value)| match value {
@@ -59,7 +60,8 @@ fn from_hcl(text: &str, origin: &str) -> anyhow::Result<Value> {
     Ok(fields.into_iter().map(field).collect())
 }
 
-/// With `may_be_flat`, an object of scalars that is not a specification holds the items themselves.
+/// Decodes a variable specification. With `may_be_flat`, an object of scalars that is not a specification is treated as the variable's
+/// items.
 fn from_document(mut document: Value, origin: &str, may_be_flat: bool) -> anyhow::Result<Variable> {
     let invalid = |error| anyhow!("{origin} is not a variable specification (see floe var init): {error}");
     let Value::Object(fields) = &mut document else { bail!("{origin} is not an object") };

@@ -48,7 +48,7 @@ pub(super) async fn list(client: &ApiClient, query: &[(&str, String)]) -> anyhow
     Ok(client.call(endpoint::CsiVolumes, query, &()).await?.value)
 }
 
-/// Resolves a volume ID prefix, and narrows a wildcard namespace to the volume's.
+/// Resolves a volume ID prefix. If the client's namespace is the wildcard, switches it to that volume's namespace.
 pub(super) async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<String> {
     let found = list(client, &[("prefix", prefix.to_owned())]).await?;
     let id = resolve::unique_id("CSI volume", prefix, found.iter().map(|found| found.volume.id.clone()).collect())?;
@@ -119,7 +119,7 @@ pub(super) async fn status(client: &ApiClient, prefix: &str, args: &VolumeStatus
 pub(super) async fn detach(client: &ApiClient, volume: &str, node: &str) -> anyhow::Result<()> {
     let id = find(client, volume).await?;
     let attachments = client.call(endpoint::CsiVolume(id.clone()), &[], &()).await?.value.volume.attachments;
-    // The node may have been purged.
+    // Match the volume's attachments first, because the node may have been purged from the node list.
     let node = match attachments.keys().filter(|id| id.as_str().starts_with(node)).collect::<Vec<_>>().as_slice() {
         [only] if node.len() >= 8 => (*only).clone(),
         _ => resolve::node(client, node).await?.id,

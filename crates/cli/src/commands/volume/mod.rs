@@ -56,7 +56,7 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
         }
         VolumeCommand::Delete { volume, kind: _, force } => {
             let id = resolve::volume(client, volume).await?;
-            // Deleting needs no permission to read claims.
+            // The claims are only needed for a warning, so continue if the token may not read them.
             let claims = match client.volume_claims(Rows::default(), &[]).await {
                 Err(floe_api::ApiError::Refused { status: 403, .. }) => Vec::new(),
                 claims => claims?,
@@ -95,7 +95,7 @@ async fn is_csi(client: &ApiClient, kind: Option<&str>, query: &str) -> anyhow::
     if let Some(kind) = kind {
         return check_type(kind).map(|()| kind == CSI);
     }
-    // The token may allow only one type, and an older server has no CSI.
+    // Treat errors as "no match": the token may allow only one volume type, and older servers do not support CSI.
     let found = csi::list(client, &[("prefix", query.to_owned())]).await.unwrap_or_default();
     if found.is_empty() {
         return Ok(false);

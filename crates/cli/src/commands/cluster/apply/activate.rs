@@ -1,5 +1,5 @@
-//! Activates a system on one host. `guard.sh` runs the activation on the host, and rolls back automatically unless the CLI confirms that
-//! the host is healthy.
+//! Activates a NixOS system on one host, as a trial: the `guard.sh` script runs the activation on the host, and rolls back automatically
+//! unless the CLI confirms that the host is healthy.
 
 use super::{
     POLL_INTERVAL,
@@ -19,7 +19,7 @@ use floe_inventory::{
 use floe_model::node::SchedulingEligibility;
 use std::time::{Duration, Instant};
 
-/// Extra time that the guard waits beyond the CLI's timeout, so that a last-moment verdict still arrives.
+/// Extra time that the guard script waits beyond the CLI's timeout, so that a last-moment keep or roll-back verdict still arrives.
 const GUARD_GRACE: Duration = Duration::from_secs(10);
 const UNREACHABLE: &str = "it was unreachable over SSH";
 
@@ -47,7 +47,7 @@ impl Run<'_> {
             }
             self.arm_guard(host, machine, activation)?;
         }
-        // Services may need this node to recover, so it accepts allocations as soon as it is a healthy member.
+        // Make the node eligible again as soon as it is a healthy member, because services may need it to recover.
         let mut drained = activation.id.as_deref().filter(|_| is_drained && host.role.is_client());
         let is_healthy = || {
             let Some(id) = &activation.id else { return Ok(()) };
@@ -75,7 +75,8 @@ impl Run<'_> {
         }
     }
 
-    /// Drains the node and waits until the cluster can spare the server. Returns whether the node must be made eligible afterwards.
+    /// Drains the node and waits until the server can stop without losing quorum. Returns whether the node must be made eligible
+    /// afterwards.
     fn prepare_host(&self, host: &Host, id: &str, activation: &Activation) -> anyhow::Result<bool> {
         let mut was_eligible = false;
         if activation.drain {
@@ -99,7 +100,7 @@ impl Run<'_> {
         secrets::copy(&self.apply.store, host, self.uploads(host)?)?;
         let mode = if activation.reboot { "boot" } else { "switch" };
         let seconds = (self.timeout() + GUARD_GRACE).as_secs().to_string();
-        // An agent reads its secrets only when it starts.
+        // Request a restart if the new system would not cause one itself: an agent reads its secrets only when it starts.
         let restart = if activation.restarts_agent && !facts.restarts_agent(target) { "yes" } else { "no" };
         let keep_open = match self.prepared.deployment.keep_open.as_slice() {
             [] => String::new(),
@@ -115,14 +116,15 @@ impl Run<'_> {
             bail!(problem);
         }
         if host.role.is_client() {
-            // An older floe does not report its system.
+            // Accept a missing attribute: older floe versions do not report their NixOS system.
             let reported = self.apply.api.responding_node(id)?.attributes.remove(nixos::SYSTEM);
             ensure!(reported.is_none_or(|reported| reported == system), "its node has not reached the servers since the activation");
         }
         Ok(view)
     }
 
-    /// Monitors a trial until it finishes, and sends the verdict. Returns the guard's last status and the last problem seen.
+    /// Monitors a trial activation until it finishes, and tells the guard script whether to keep it or roll back. Returns the guard's last
+    /// status and the last problem seen.
     fn supervise(&self, remote: Remote<'_>, mut is_healthy: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<(String, String)> {
         let (required, name) = (self.apply.args.min_healthy_time.to_std(), &remote.0.name);
         let mut problem = "the activation failed".to_owned();

@@ -1,4 +1,4 @@
-//! Health checks for hosts and services, based on a single view of the cluster.
+//! Health checks for hosts and services, based on a single point-in-time view of the cluster.
 
 use crate::commands::cluster::remote::View;
 use floe_api::types::{AllocationListStub, JobListStub};
@@ -53,8 +53,8 @@ impl Services {
         Self(groups)
     }
 
-    /// Describes the first group whose healthy count is below both its count `before` and its desired count. Existing failures are thus
-    /// ignored.
+    /// Describes the first group whose healthy count is below both its healthy count in `before` and its desired count. Failures that
+    /// already existed in `before` are thus ignored.
     pub(super) fn worse_than(&self, before: &Services) -> Option<String> {
         self.first_below(|group, count| before.0.get(group).map_or(0, |old| old.healthy).min(count.desired))
     }

@@ -50,7 +50,7 @@ fn wait_with_timeout(mut child: Child, timeout: Duration) -> anyhow::Result<Opti
         }
         std::thread::sleep(POLL_INTERVAL.min(timeout));
     }
-    // Not SIGKILL, so that it deletes its temporary SSH key.
+    // Send SIGTERM rather than SIGKILL, so that nixos-anywhere deletes its temporary SSH key.
     kill(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGTERM)?;
     child.wait()?;
     Ok(None)
@@ -68,7 +68,7 @@ fn ssh_settings(flags: &str, destination: &str) -> anyhow::Result<Vec<String>> {
     let (given, defaults) = (resolve(flags)?, resolve("")?);
     let changed = given.lines().filter(|line| !defaults.lines().any(|other| other == *line)).filter_map(|line| line.split_once(' '));
     let setting = |(key, value): (&str, &str)| {
-        // nixos-anywhere passes them to Nix as one string, which is split at spaces.
+        // Reject values with spaces: nixos-anywhere passes the settings to Nix as one string, which is split at spaces.
         ensure!(
             !value.contains(' '),
             "nixos-anywhere cannot use the SSH setting `{key} {value}` from NIX_SSHOPTS: move it to ~/.ssh/config"

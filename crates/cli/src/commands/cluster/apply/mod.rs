@@ -1,5 +1,5 @@
-//! `floe cluster apply`. Steps that can fail harmlessly run first: probing the hosts, building, planning and copying.
-//! `floe_inventory::deploy` chooses the steps, and `run` performs them.
+//! `floe cluster apply`. The work that can fail without harming a host runs first: probing the hosts, building, planning and copying.
+//! `floe_inventory::deploy` chooses the deployment steps, and the `run` module performs them.
 
 mod activate;
 mod health;
@@ -24,7 +24,7 @@ use report::Report;
 use std::{collections::BTreeMap, path::Path, process::ExitCode, time::Duration};
 use tools::Nix;
 
-/// Number of planning attempts before a possibly transient refusal is reported.
+/// Number of planning attempts before a possibly transient error is reported.
 const PLAN_ATTEMPTS: u32 = 3;
 /// Interval between polls of a host or the cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ struct Prepared {
     deployment: Deployment,
     machines: BTreeMap<String, Machine>,
     uploads: BTreeMap<String, Vec<Upload>>,
-    /// The disko script of each host to be installed.
+    /// The disko partitioning script of each host to be installed.
     partitioners: BTreeMap<String, String>,
     is_first_start: bool,
 }
@@ -103,7 +103,8 @@ impl Apply<'_> {
         probe_all(&self.hosts, |host| secrets::paths(declared, host))
     }
 
-    /// Creates missing secrets. Shared secrets are created only if the cluster has none anywhere.
+    /// Creates missing secrets. The cluster-wide secrets are created only for a new cluster: no host has joined or holds a secret, and the
+    /// flake has no encrypted secrets.
     fn create_secrets(&self, probes: &BTreeMap<String, Probe>) -> anyhow::Result<()> {
         let is_new =
             probes.values().all(|probe| !probe.facts.has_joined && probe.digests.is_empty()) && !secrets::has_encrypted(self.project);
@@ -129,7 +130,8 @@ impl Apply<'_> {
         Ok(prepared)
     }
 
-    /// Probes the hosts, after rolling back obsolete trial generations left by an interrupted run.
+    /// Probes the hosts. First rolls back any unconfirmed (trial) generation that an interrupted run left behind, unless it is the target
+    /// system.
     fn settled_probes(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<BTreeMap<String, Probe>> {
         let probes = self.probe()?;
         let mut is_changed = false;
@@ -143,7 +145,7 @@ impl Apply<'_> {
         if is_changed { self.probe() } else { Ok(probes) }
     }
 
-    /// Plans the deployment, retrying refusals that may be due to an election or a host that is still joining.
+    /// Plans the deployment, retrying errors that may be due to an election or a host that is still joining.
     fn plan(&self, targets: &BTreeMap<String, Target>) -> anyhow::Result<Prepared> {
         use DeployError::{Cluster, NoCluster, NotAMember, StillAlive};
         let mut attempt = 1;
@@ -174,7 +176,7 @@ impl Apply<'_> {
         Ok(Prepared { deployment, machines, uploads, partitioners: BTreeMap::new(), is_first_start })
     }
 
-    /// Runs a server's `floe cluster jobs`; returns whether it succeeded, and its output.
+    /// Runs `floe cluster jobs` on a server. Returns whether it succeeded, and its output.
     fn run_jobs(&self, flag: &str) -> anyhow::Result<(bool, String)> {
         let text = self.api.try_servers(|host| Remote(host).run(&["cluster_jobs", flag])).context("submit the declared jobs")?;
         let (output, code) = text.trim_end().rsplit_once('\n').unwrap_or(("", text.trim_end()));

@@ -18,7 +18,7 @@ use floe_inventory::{
 use floe_model::{StringMap, declared::MAX_OWNER_BYTES};
 use std::time::{Duration, Instant};
 
-/// How long a machine may take to reboot. Dedicated servers take minutes.
+/// How long a machine may take to reboot. Bare-metal servers take minutes.
 pub(super) const REBOOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a new server may take to become a voter, beyond `-timeout`.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ impl Run<'_> {
             self.apply.report.end_step(step, result.is_ok());
             result?;
         }
-        // An interrupted run may have opened the firewalls, even if this one has not.
+        // Close the temporary firewall openings on every host. An interrupted run may have opened them, even if this run has not.
         if steps.iter().any(|step| matches!(step, Step::Remove { .. })) {
             self.apply.hosts.iter().try_for_each(|host| Remote(host).run(&["close"]).map(drop))?;
         }
@@ -93,8 +93,8 @@ impl Run<'_> {
         self.wait(self.timeout(), || self.apply.api.view()).context("query the cluster")
     }
 
-    /// The secrets to copy to a host. A host that joins an existing cluster gets a new host secret, because its previous one may be used
-    /// up.
+    /// Returns the secrets to copy to a host. A host that joins an existing cluster gets a new host secret, because its previous one may
+    /// already have been used to join.
     pub(super) fn uploads(&self, host: &Host) -> anyhow::Result<&[Upload]> {
         let uploads = self.prepared.uploads.get(&host.name).map_or([].as_slice(), Vec::as_slice);
         if uploads.iter().any(|upload| upload.kind == Kind::Host) {
@@ -123,7 +123,8 @@ impl Run<'_> {
 
     fn join(&self, host: &Host) -> anyhow::Result<()> {
         if !self.prepared.is_first_start {
-            // A leader that is skipped or about to leave was not switched, so its firewall does not admit the new host.
+            // Move leadership away from a server that is skipped or about to be removed. It still runs the old configuration, so its
+            // firewall does not admit the new host.
             let servers = self.view()?.health.servers;
             let outdated = servers.iter().find(|server| server.leader && !self.prepared.machines.contains_key(&server.name));
             outdated.map_or(Ok(()), |leader| self.transfer_leadership(&leader.id))?;
@@ -180,7 +181,7 @@ impl Run<'_> {
         }
         if is_server {
             self.transfer_leadership(id)?;
-            // The leader refuses a removal that would lose quorum.
+            // No quorum check is needed here: the leader refuses a removal that would lose quorum.
             self.wait(self.timeout(), || match api.view()?.health.servers.iter().any(|server| server.id == id) {
                 true => api.write("DELETE", &format!("/v1/operator/raft/peer?id={id}"), &()),
                 false => Ok(()),
@@ -191,7 +192,8 @@ impl Run<'_> {
                 if !is_server {
                     api.write("PUT", &format!("/v1/operator/node/{id}/revoke"), &())?;
                 }
-                // Older servers cannot purge. The node then stays listed as down, and the next run removes it again.
+                // Ignore errors, because older servers cannot purge nodes. The node then stays listed as down, and the next run removes it
+                // again.
                 let _ = api.write("PUT", &format!("/v1/node/{id}/purge"), &());
             }
             Ok(())
@@ -214,6 +216,6 @@ impl Run<'_> {
 /// The tail of a host's activation log and agent journal, for appending to an error.
 pub(super) fn journal(remote: Remote<'_>) -> String {
     let text = remote.run(&["journal"]).unwrap_or_default();
-    // The text comes from the host, so it must not control the terminal.
+    // Replace control characters: the text comes from the host, and must not control the terminal.
     text.lines().map(|line| format!("\n  | {}", line.replace(char::is_control, " "))).collect()
 }

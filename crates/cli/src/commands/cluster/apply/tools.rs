@@ -58,7 +58,7 @@ impl<'a> Nix<'a> {
         })
     }
 
-    /// Builds the script that partitions a host's disks.
+    /// Builds the disko script that partitions a host's disks.
     pub(super) fn build_partitioner(&self, host: &Host) -> anyhow::Result<String> {
         self.build(host, "diskoScript")?.with_context(|| {
             format!(

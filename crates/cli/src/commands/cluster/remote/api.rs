@@ -1,4 +1,5 @@
-//! Calls the HTTP API through `curl` on a host. The API listens on loopback, and the host's local token never leaves the host.
+//! Calls the HTTP API by running `curl` on a host over SSH. The API listens on loopback, and the host's local ACL token never leaves the
+//! host.
 
 use super::Remote;
 use crate::commands::cluster::query;
@@ -15,7 +16,8 @@ struct Response {
 }
 
 impl Response {
-    /// Health routes report an unhealthy state with an error status and their usual body.
+    /// Decodes the body. Also accepts 429 and 500, because health routes report an unhealthy state with an error status and their usual
+    /// body.
     fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
         match (self.status, serde_json::from_str(&self.body)) {
             (200 | 429 | 500, Ok(value)) => Ok(value),
@@ -46,7 +48,7 @@ fn get<const N: usize>(host: &Host, paths: [&str; N]) -> anyhow::Result<[Respons
 }
 
 impl Remote<'_> {
-    /// The ID of this host's agent, if it is healthy.
+    /// Returns the ID of this host's agent, or fails if the agent is unhealthy.
     pub(crate) fn healthy_agent(self) -> anyhow::Result<String> {
         let [health, agent] = get(self.0, ["/v1/agent/health", "/v1/agent/self"])?;
         let agent: AgentSelf = agent.json()?;
@@ -59,7 +61,7 @@ impl Remote<'_> {
     }
 }
 
-/// A point-in-time view of the cluster.
+/// A point-in-time view of the cluster's servers, nodes, allocations and jobs.
 #[derive(Default)]
 pub(crate) struct View {
     pub(crate) health: OperatorHealthReply,
@@ -128,7 +130,7 @@ impl<'a> Api<'a> {
         Ok(node)
     }
 
-    /// The servers, and the nodes that the autoscaler did not create.
+    /// Queries the servers, and the nodes that the autoscaler did not create.
     pub(crate) fn running(&self) -> anyhow::Result<RunningCluster> {
         self.try_servers(|host| {
             let [health, regions, stubs, pools] =
@@ -145,7 +147,7 @@ impl<'a> Api<'a> {
         })
     }
 
-    /// Sends a write that is safe to repeat.
+    /// Sends a write request. It must be idempotent, because it is retried on the next server after an error.
     pub(crate) fn write(&self, method: &str, path: &str, body: &impl Serialize) -> anyhow::Result<()> {
         let body = serde_json::to_string(body)?;
         let send = |host: &Host| match parse(&Remote(host).run(&["request", "--request", method, "--data-raw", &body, path])?).pop() {

@@ -1,5 +1,5 @@
-//! The lock that excludes a second operator: an SSH session on each server holds a file lock. It is released when this process exits for
-//! any reason.
+//! Prevents concurrent `floe cluster apply` runs: an SSH session on each server holds a file lock. The locks are released when this process
+//! exits for any reason.
 
 use super::Remote;
 use anyhow::{Context, bail};
@@ -46,7 +46,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // ssh may have exited already.
+        // Ignore errors: ssh may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

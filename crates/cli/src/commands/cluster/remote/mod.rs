@@ -19,18 +19,19 @@ use zeroize::Zeroizing;
 const HOST_SCRIPT: &str = include_str!("host.sh");
 pub(super) const GUARD_SCRIPT: &str = include_str!("guard.sh");
 
-/// Every operation is a new connection, which proves that logins still work. Unknown host keys are accepted, and changed ones refused.
+/// Disables connection sharing, so that every operation proves that SSH logins still work. Unknown host keys are accepted, and changed ones
+/// refused.
 const SSH_OPTIONS: &str = "-o BatchMode=yes -o StrictHostKeyChecking=accept-new -o ControlPath=none -o ConnectTimeout=10 \
     -o ServerAliveInterval=5 -o ServerAliveCountMax=3";
 /// Exit status of ssh when the failure is its own rather than the remote command's.
 const SSH_FAILED: i32 = 255;
 
-/// The options for ssh. The user's come first, because ssh takes the first value of each.
+/// Returns the ssh options. Those from `NIX_SSHOPTS` come first, because ssh uses the first value given for each option.
 pub(super) fn ssh_options() -> String {
     format!("{} {SSH_OPTIONS}", std::env::var("NIX_SSHOPTS").unwrap_or_default())
 }
 
-/// A declared host.
+/// SSH access to a host in the inventory.
 #[derive(Clone, Copy)]
 pub(crate) struct Remote<'a>(pub(super) &'a Host);
 
@@ -60,7 +61,7 @@ impl Remote<'_> {
         // The braces make the shell read the whole script first, so a dropped connection runs nothing.
         let script = Zeroizing::new(format!("{{\nset -- {}\n{HOST_SCRIPT}\nexit\n}}\n", *args));
         if let Some(stdin) = &mut child.stdin {
-            // If ssh has already exited, its exit status reports the error.
+            // Ignore write errors: if ssh has already exited, its exit status reports the failure.
             let _ = stdin.write_all(script.as_bytes());
         }
         Ok(child)

@@ -1,4 +1,4 @@
-//! The state of a machine, as `host.sh` reports it.
+//! Reads a host's state and activation progress from the output of `host.sh`.
 
 use super::Remote;
 use anyhow::{anyhow, bail};
@@ -72,7 +72,7 @@ impl Probe {
     }
 }
 
-/// Probes hosts, and the secrets at the paths that `secrets` lists for each. The error names every host that failed.
+/// Probes hosts concurrently, and hashes the secret files that `secrets` lists for each. The error names every host that failed.
 pub(crate) fn probe_all(hosts: &[&Host], secrets: impl Fn(&Host) -> Vec<String> + Sync) -> anyhow::Result<BTreeMap<String, Probe>> {
     let probe = |host: &Host| {
         let paths = secrets(host);
@@ -98,12 +98,12 @@ pub(crate) fn probe_all(hosts: &[&Host], secrets: impl Fn(&Host) -> Vec<String> 
     Ok(probes)
 }
 
-/// The progress of the latest activation on a host.
+/// The progress of the latest activation on a host. An activation is a trial: `guard.sh` rolls it back unless the CLI confirms it in time.
 pub(crate) struct Trial {
     /// One of the statuses listed in `guard.sh`.
     pub(crate) status: String,
     pub(crate) is_finished: bool,
-    /// Whether the host timed out waiting for a verdict.
+    /// Whether the host timed out waiting for the CLI to confirm or roll back.
     pub(crate) has_expired: bool,
     /// The state of `floe.service`.
     pub(crate) agent: String,

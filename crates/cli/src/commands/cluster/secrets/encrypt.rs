@@ -1,4 +1,5 @@
-//! Secrets that are encrypted into the flake, each for one host: `secrets/HOST/NAME.age` or `NAME.json`. nix/lib/secrets.nix refers to them.
+//! Encrypts secrets into the flake with agenix or sops-nix, one file per host and secret: `secrets/HOST/NAME.age` or `NAME.json`.
+//! nix/lib/secrets.nix refers to these files.
 
 use super::{Kind, Store, host_secrets};
 use crate::{commands::cluster::project::Project, files};
@@ -14,7 +15,7 @@ fn directory(project: &Project, host: &Host) -> PathBuf {
     project.root.join("secrets").join(&host.name)
 }
 
-/// A host's encrypted files; none if the cluster uses neither tool.
+/// Returns a host's encrypted files; empty if the cluster uses neither agenix nor sops-nix.
 fn encrypted_files(project: &Project, host: &Host) -> Vec<(Kind, PathBuf)> {
     let extension = match project.declared.cluster.secrets {
         Some(SecretDelivery::Agenix) => "age",

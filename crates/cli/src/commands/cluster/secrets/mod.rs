@@ -1,4 +1,4 @@
-//! The operator's copy of a cluster's secrets, and which host gets which.
+//! The operator's copy of a cluster's secrets, and which hosts receive each secret.
 //!
 //! ```text
 //! ~/.floe-secrets/CLUSTER/bootstrap-secret    servers; host secrets are derived from it
@@ -53,7 +53,7 @@ impl Kind {
     }
 }
 
-/// The secrets that a host gets, with their paths on it. Only servers get the shared ones.
+/// Returns the secrets that a host receives, with their paths on that host. Only servers receive the cluster-wide secrets.
 pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) -> Vec<(Kind, &'a str)> {
     let (cluster, is_server) = (&declared.cluster, host.role.is_server());
     let uses_bootstrap = cluster.secrets.is_some() || declared.servers().count() > 1;
@@ -67,13 +67,13 @@ pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) ->
     paths.into_iter().filter_map(|(kind, path)| Some((kind, path?))).collect()
 }
 
-/// The directory of secrets.
+/// The secrets directory on the operator's machine.
 pub(crate) struct Store {
     pub(super) dir: PathBuf,
 }
 
 impl Store {
-    /// The store of the cluster `name`, which need not exist. It must be outside `flake`.
+    /// Locates the secrets directory of the cluster `name`. The directory need not exist, but must be outside `flake`.
     pub(super) fn locate(given: Option<&Path>, name: &str, flake: &Path) -> anyhow::Result<Self> {
         let default = || std::env::home_dir().map(|home| home.join(".floe-secrets").join(name));
         let dir = given.map(Path::to_owned).or_else(default).context("there is no home directory: set -secrets-dir")?;
@@ -122,11 +122,11 @@ impl Store {
 
     fn write(&self, kind: Kind, host: &str, text: &str) -> anyhow::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
-        // Only a host secret can be replaced without loss.
+        // Overwrite only host secrets: replacing any other secret would lose data.
         files::write_atomic(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == Kind::Host)
     }
 
-    /// Creates the servers' secrets that do not exist; returns their paths.
+    /// Creates the bootstrap secret and the keyring key if they are missing. Returns the paths of the new files.
     pub(super) fn create_shared(&self) -> anyhow::Result<Vec<PathBuf>> {
         let key = floe_keyring::generate_key_file().context("generate random numbers")?;
         let mut created = Vec::new();
@@ -152,7 +152,7 @@ impl Store {
         self.write(Kind::Host, &host.name, &HostSecret::issue(&cluster, &host.name, role).text()).map(|()| true)
     }
 
-    /// Writes the encrypted secrets that are missing or outdated in the flake. The store is read only if there are any.
+    /// Writes the encrypted secrets that are missing or outdated in the flake. If all are current, the store is not read.
     pub(super) fn update_encrypted(&self, project: &Project) -> anyhow::Result<Vec<PathBuf>> {
         let mut written = Vec::new();
         for host in project.declared.hosts.values().filter(|host| encrypt::is_outdated(project, host)) {
@@ -178,7 +178,7 @@ fn resolve(path: &Path) -> anyhow::Result<PathBuf> {
     Ok(resolved)
 }
 
-/// Whether the flake has encrypted server secrets, which new shared secrets would conflict with.
+/// Whether the flake has encrypted server secrets, which newly generated cluster-wide secrets would conflict with.
 pub(super) fn has_encrypted(project: &Project) -> bool {
     project.declared.servers().any(|host| encrypt::exists(project, host))
 }

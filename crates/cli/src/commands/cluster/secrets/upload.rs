@@ -37,10 +37,12 @@ pub(crate) fn paths(declared: &DeclaredCluster, host: &Host) -> Vec<String> {
 }
 
 impl Store {
-    /// Returns the secrets that must be copied to a host. A key is never replaced, because the data that it encrypts would be lost.
+    /// Returns the secrets that must be copied to a host. Fails if the host has a different keyring or WireGuard key: a key is never
+    /// replaced, because the data that it encrypts would be lost.
     pub(crate) fn missing_on(&self, declared: &DeclaredCluster, host: &Host, probe: &Probe) -> anyhow::Result<Vec<Upload>> {
         let held: Vec<&str> = forbidden(declared, host).filter(|path| probe.digests.contains_key(*path)).collect();
-        // A host that is still a server member is refused by the planner instead, with a more specific remedy.
+        // Reject a client that holds server secrets. If the host is still a server in the cluster, let it pass: the planner refuses it with
+        // a more specific fix.
         ensure!(
             held.is_empty() || (probe.facts.has_joined && !probe.facts.admits.is_empty()),
             "{}: it is declared as a client, but holds secrets of a server. Remove them there: rm -rf {} /var/lib/floe/before-reset.*",
@@ -60,7 +62,7 @@ impl Store {
                     self.path(kind, &host.name).display()
                 ),
                 (Kind::Bootstrap | Kind::Hcloud, Some(local), Some(remote)) => local != *remote,
-                // Without host secrets, the bootstrap secret is not needed after bootstrap.
+                // A joined server still needs the bootstrap secret only if the cluster uses host secrets.
                 (Kind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
                 (_, _, remote) => remote.is_none(),
             };
@@ -92,7 +94,7 @@ pub(crate) fn copy(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Re
 /// A temporary file tree with a host's secrets, for `nixos-anywhere --extra-files`.
 pub(crate) fn stage(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::Result<tempfile::TempDir> {
     let context = || format!("prepare the secrets of {}", host.name);
-    // An interruption leaves the directory behind, so create it inside the secrets directory.
+    // Create the temporary directory inside the secrets directory, because an interrupted run leaves it behind.
     let parent = if uploads.is_empty() { std::env::temp_dir() } else { store.dir.clone() };
     let root = tempfile::Builder::new()
         .prefix("floe-install-")
@@ -102,7 +104,7 @@ pub(crate) fn stage(store: &Store, host: &Host, uploads: &[Upload]) -> anyhow::R
     for upload in uploads {
         let relative = Path::new(upload.path.trim_start_matches('/'));
         fs::create_dir_all(root.path().join(relative.parent().unwrap_or(relative))).with_context(context)?;
-        // These become /etc and other directories on the host, so their mode must not depend on the local umask.
+        // Set the mode explicitly: these become /etc and other directories on the host, so it must not depend on the local umask.
         for directory in relative.ancestors().skip(1).filter(|directory| !directory.as_os_str().is_empty()) {
             fs::set_permissions(root.path().join(directory), fs::Permissions::from_mode(0o755)).with_context(context)?;
         }

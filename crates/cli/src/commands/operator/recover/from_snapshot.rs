@@ -5,7 +5,8 @@
 //! starts, because clients would stop their tasks if they found a server without their jobs. As after any recovery, the Raft cluster is a
 //! new one, and the old cluster's servers are refused.
 //!
-//! The log is written first and the identity last, so both the agent and the next run refuse what an interrupted run leaves behind.
+//! The Raft log is written first and the identity last. An interrupted run therefore leaves a log without an identity, which both the agent
+//! and the next run refuse.
 
 use crate::{
     agent::{AgentConfig, RecoveredIdentity},
@@ -64,7 +65,7 @@ pub(super) async fn command(args: &RecoverArgs, file: &Path) -> anyhow::Result<E
     Ok(ExitCode::SUCCESS)
 }
 
-/// The configured data directory. It may hold host volumes, but no agent state.
+/// Returns the configured data directory, and fails if it holds agent state. It may hold host volumes.
 fn empty_data_dir(config: &AgentConfig) -> anyhow::Result<PathBuf> {
     if !config.server || !config.tls {
         bail!(
@@ -84,7 +85,8 @@ fn empty_data_dir(config: &AgentConfig) -> anyhow::Result<PathBuf> {
     Ok(data_dir)
 }
 
-/// The CA keys from the snapshot. A cluster without a keyring has them only in its servers' identity files.
+/// Returns the CA keys from the snapshot. A cluster without a keyring stores them only in its servers' identity files, so they are then
+/// read from the identity that `floe operator reset` moved aside.
 async fn ca_keys(config: &AgentConfig, data_dir: &Path, archive: &Archive) -> anyhow::Result<Vec<Ca>> {
     if archive.metadata.redacted {
         bail!("it is redacted and holds no keys; use the original snapshot");
@@ -108,7 +110,7 @@ async fn decrypt_cas(archive: &Archive, keks: &Keks) -> anyhow::Result<Vec<Ca>> 
     Ok(cas)
 }
 
-/// The encrypted CAs, signing CA first. A CA whose key is not encrypted yet is omitted, unless it is the signing CA, which is an error.
+/// Returns the encrypted CAs, signing CA first. Omits a CA whose key is not encrypted yet, but fails if that is the signing CA.
 fn encrypted_cas(state: &State) -> anyhow::Result<Vec<EncryptedCa>> {
     let found: Vec<EncryptedCa> = match state.ca_state() {
         None => state.encrypted_cas().map(|encrypted| (**encrypted).clone()).collect(),
